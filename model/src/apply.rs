@@ -7,6 +7,7 @@
 //! 2. [`entry`]: one pass over the commands of an entry.
 //! 3. [`once`]: a command that was sent twice is executed once.
 //! 4. [`authorisation`]: the author of the command still has the permission for it.
+//! 5. [`crate::budget`]: a full State does not grow.
 
 mod authorisation;
 mod entry;
@@ -54,9 +55,7 @@ pub fn apply_blank(state: &mut State, index: u64, term: u64) -> Vec<RowChange> {
     (state.index, state.term) = (index, term);
     let mut sink = RowSink::new(index);
     tick.replace_with(&state.tick(), &mut sink);
-    let (rows, checksum) = sink.finish();
-    state.checksum = state.checksum.wrapping_add(checksum);
-    rows
+    state.account(sink)
 }
 
 type Decision = Result<(Answer, Vec<Event>), Rejection>;
@@ -105,6 +104,9 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
         Command::Release => Ok(new_cluster::release(state, at)),
+        Command::ReportBudget { incarnation, bytes_max } => {
+            done(nodes::report_budget(state, *incarnation, *bytes_max))
+        }
     }
 }
 
@@ -145,6 +147,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         // The release of the cluster follows, and gives work to all nodes.
         Event::NodeDrained { draining: false, .. }
         | Event::ClusterFounded(_)
+        | Event::BudgetReported { .. }
         | Event::SessionEnded { .. }
         | Event::VariablePut { .. }
         | Event::VariableDeleted { .. }

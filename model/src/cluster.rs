@@ -1,8 +1,11 @@
 //! The cluster's identity: its id, and the version of the rules it runs under.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    auth::{AuthEvent, AuthPolicy},
     event::Event,
     ids::ClusterId,
     members::{self, Raise},
@@ -14,6 +17,9 @@ use crate::{
     time::Timestamp,
     versions,
 };
+
+/// A cluster that leaves the first version within this time was bootstrapped by a newer binary.
+const NEW_FOR: Duration = Duration::from_secs(600);
 
 /// Written by the first command of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +67,20 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
             events.push(Event::SettingChanged(Setting::Voters(odd)));
         }
     }
+    if raise.to >= versions::BUDGETS && is_new(state, at) {
+        let policy = AuthPolicy { confine_monitoring: true, ..state.auth.policy().clone() };
+        events.push(Event::Auth(AuthEvent::PolicyChanged(policy)));
+    }
     events
+}
+
+/// Whether no program can rely on the defaults of earlier versions. A restored cluster has older tokens.
+fn is_new(state: &State, at: Timestamp) -> bool {
+    state.cluster.is_some_and(|cluster| {
+        cluster.version == versions::FIRST
+            && at.since(cluster.founded_at) < NEW_FOR
+            && state.auth.tokens().all(|token| token.created_at >= cluster.founded_at)
+    })
 }
 
 pub(crate) fn evolve_raised(current: &mut Option<Cluster>, to: u32, sink: &mut RowSink) {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::TrimRequests,
     auth::{AuthCommand, Author},
+    encoding,
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
     lrp::command::LrpCommand,
     members::{KeyHash, MembersCommand, Raise},
@@ -124,6 +125,12 @@ pub enum Command {
     Members(MembersCommand),
     /// Lets a restored cluster run its work. Repeats change nothing.
     Release,
+    /// Records how much State a node can hold. Each incarnation proposes it if its figure is new. Repeats
+    /// change nothing.
+    ReportBudget {
+        incarnation: Incarnation,
+        bytes_max: u64,
+    },
 }
 
 /// A condition that a variable must meet for a write.
@@ -227,7 +234,7 @@ impl From<Opened> for Stored {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
     pub id: CommandId,
-    /// A [`Stored`], encoded with postcard.
+    /// A [`Stored`], in its [`encoding`].
     pub bytes: Bytes,
 }
 
@@ -301,7 +308,7 @@ impl Sealed {
 
     /// Encodes a command and its context under its id. Refuses more than [`COMMAND_BYTES_MAX`] bytes.
     pub fn seal(id: CommandId, opened: Opened) -> Result<Self, SealError> {
-        let bytes = postcard::to_stdvec(&Stored::from(opened)).expect("commands are serialisable");
+        let bytes = encoding::encode(&Stored::from(opened));
         if bytes.len() > COMMAND_BYTES_MAX {
             return Err(SealError::TooLarge { bytes: bytes.len() });
         }
@@ -310,7 +317,7 @@ impl Sealed {
 
     /// Decodes the command. Fails if its version is unknown.
     pub fn open(&self) -> Result<Opened, SealError> {
-        let stored: Result<Stored, _> = postcard::from_bytes(&self.bytes);
+        let stored: Result<Stored, _> = encoding::decode_whole(&self.bytes);
         stored.map(Opened::from).map_err(|e| SealError::Undecodable(e.to_string()))
     }
 }
@@ -329,6 +336,7 @@ impl Command {
             | Self::EndSuspended { .. }
             | Self::TrimEvents { .. }
             | Self::TrimRequests(_)
+            | Self::ReportBudget { .. }
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -354,6 +362,11 @@ impl Command {
     /// The cluster version from which on the command may be proposed. Programs of an earlier version cannot
     /// read it, and would refuse a command that others execute.
     pub fn since(&self) -> u32 {
+        let of_fields = if encoding::has_added_field(self) { versions::BUDGETS } else { versions::FIRST };
+        self.variant_since().max(of_fields)
+    }
+
+    fn variant_since(&self) -> u32 {
         match self {
             Self::FoundCluster { .. }
             | Self::NodeJoined(_)
@@ -385,6 +398,7 @@ impl Command {
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
             Self::Release => versions::MEMBERS,
+            Self::ReportBudget { .. } => versions::BUDGETS,
         }
     }
 }

@@ -41,6 +41,11 @@ pub enum Event {
         node: NodeId,
         draining: bool,
     },
+    /// A node can hold this many bytes of State.
+    BudgetReported {
+        node: NodeId,
+        bytes_max: u64,
+    },
     /// The session of an earlier or lost incarnation ended. Its commands are refused from this entry on.
     SessionEnded {
         incarnation: Incarnation,

@@ -3,9 +3,12 @@
 //!
 //! State remembers the reply of an *executed* command: an answer, or a refusal that depended on the state at
 //! that moment, such as a revision mismatch (as Stripe does). It does not remember refusals after which the
-//! client should send the call again: a full table ([`Rejection::TooMany`]), a contained bug
-//! ([`Rejection::Bug`]) and outdated specs ([`Rejection::BuiltFromOtherSpecs`]). They have changed nothing,
+//! client should send the call again: a limit ([`Rejection::TooMany`], [`Rejection::StateFull`]), a contained
+//! bug ([`Rejection::Bug`]) and outdated specs ([`Rejection::BuiltFromOtherSpecs`]). They have changed nothing,
 //! so running the command again is safe.
+//!
+//! When the table is full, the caller with the most keys loses its oldest one. Before
+//! [`crate::versions::BUDGETS`], a full table refuses all new keys.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,6 +16,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    budget::{Budget, Part, Usage},
     command::{Idempotency, IdempotencyScope},
     rejection::Rejection,
     reply::Reply,
@@ -20,8 +24,12 @@ use crate::{
     time::Timestamp,
 };
 
-/// Keys that State remembers. Further ones are refused until the oldest expires.
+/// Idempotency keys that the cluster remembers. Beyond it, the caller with the most keys loses its oldest.
 pub const KEYS_MAX: usize = 100_000;
+/// A caller never displaces its own keys of this age or less, because it may still repeat their calls.
+const KEPT_MIN: Duration = Duration::from_secs(60);
+/// Keys may take this fraction of the [`crate::budget`].
+const BUDGET_SHARE: u64 = 4;
 /// Keys that one entry removes at most, so that no entry takes long. An entry brings fewer new keys
 /// ([`crate::command::BATCH_COMMANDS_MAX`]), so expired keys never fill the table.
 const EXPIRED_PER_ENTRY_MAX: usize = 2_048;
@@ -56,8 +64,12 @@ impl Remembered {
 pub struct IdempotencyKeys {
     by_scope: OrdMap<Arc<IdempotencyScope>, Remembered>,
     /// The same in the order in which they expire.
-    by_time: OrdSet<(Timestamp, Arc<IdempotencyScope>)>,
+    by_time: ByTime,
+    /// The same for each caller that has any.
+    by_caller: OrdMap<Arc<str>, ByTime>,
 }
+
+type ByTime = OrdSet<(Timestamp, Arc<IdempotencyScope>)>;
 
 impl IdempotencyKeys {
     pub fn len(&self) -> usize {
@@ -68,20 +80,42 @@ impl IdempotencyKeys {
         self.by_scope.is_empty()
     }
 
-    /// Accepts a new call, or returns the remembered reply.
-    pub(crate) fn admit(&self, call: &Idempotency) -> Result<(), Reply> {
-        match self.by_scope.get(&call.scope) {
-            Some(first) if first.answers(call) => {
-                sometimes!("a repeated call gets its first answer");
-                Err(first.reply.clone())
-            }
-            Some(_) => Err(Err(Rejection::IdempotencyKeyReused)),
-            None if self.len() < KEYS_MAX => Ok(()),
-            None => {
-                let what = "idempotency keys".to_owned();
-                Err(Err(Rejection::TooMany { what, count_max: KEYS_MAX as u64 }))
-            }
+    /// The remembered reply to a call.
+    pub(crate) fn earlier_reply(&self, call: &Idempotency) -> Option<Reply> {
+        let first = self.by_scope.get(&call.scope)?;
+        sometimes!("a repeated call gets its first answer", first.answers(call));
+        Some(if first.answers(call) { first.reply.clone() } else { Err(Rejection::IdempotencyKeyReused) })
+    }
+
+    /// The rule for a new key before [`crate::versions::BUDGETS`].
+    pub(crate) fn check_count(&self) -> Result<(), Rejection> {
+        if self.len() < KEYS_MAX {
+            return Ok(());
         }
+        Err(Rejection::TooMany { what: "idempotency keys".to_owned(), count_max: KEYS_MAX as u64 })
+    }
+
+    /// Makes room for a new key of a caller. `usage` is that of State before the changes in the sink.
+    pub(crate) fn make_room(
+        &mut self,
+        caller: &str,
+        at: Timestamp,
+        (usage, budget): (Usage, Option<Budget>),
+        sink: &mut RowSink,
+    ) -> Result<(), Rejection> {
+        let bytes_max = budget.map_or(u64::MAX, |budget| budget.bytes / BUDGET_SHARE);
+        for removed in 0..EXPIRED_PER_ENTRY_MAX {
+            if self.len() < KEYS_MAX && (usage + sink.usage()).of(Part::IdempotencyKeys) < bytes_max {
+                break;
+            }
+            let largest = self.by_caller.values().max_by_key(|keys| keys.len());
+            let Some((first, scope)) = largest.and_then(OrdSet::get_min).cloned() else { break };
+            if *scope.caller == *caller && at.since(first) <= KEPT_MIN {
+                return if removed == 0 { Err(Rejection::KeysTooFast) } else { Ok(()) };
+            }
+            self.forget(first, scope, sink);
+        }
+        Ok(())
     }
 
     /// Remembers the reply of an accepted call, unless the client should retry.
@@ -91,7 +125,10 @@ impl IdempotencyKeys {
         }
         let is_retryable = matches!(
             reply,
-            Err(Rejection::TooMany { .. } | Rejection::Bug { .. } | Rejection::BuiltFromOtherSpecs { .. })
+            Err(Rejection::TooMany { .. }
+                | Rejection::StateFull(_)
+                | Rejection::Bug { .. }
+                | Rejection::BuiltFromOtherSpecs { .. })
         );
         if is_retryable {
             return;
@@ -99,9 +136,27 @@ impl IdempotencyKeys {
         let scope = Arc::new(call.scope);
         let remembered = Remembered { at, body_hash: call.body_hash, reply: reply.clone() };
         remembered.write(&scope, sink);
-        self.by_time.insert((at, scope.clone()));
-        let before = self.by_scope.insert(scope, remembered);
+        let before = self.insert(scope, remembered);
         assert!(before.is_none(), "an admitted call has no reply yet");
+    }
+
+    fn insert(&mut self, scope: Arc<IdempotencyScope>, remembered: Remembered) -> Option<Remembered> {
+        let by_time = (remembered.at, scope.clone());
+        self.by_caller.entry(scope.caller.clone()).or_default().insert(by_time.clone());
+        self.by_time.insert(by_time);
+        self.by_scope.insert(scope, remembered)
+    }
+
+    fn forget(&mut self, first: Timestamp, scope: Arc<IdempotencyScope>, sink: &mut RowSink) {
+        let remembered = self.by_scope.remove(&scope).expect("the time index holds remembered keys");
+        sink.replace(&key(&scope), Some(&remembered), None);
+        let (caller, by_time) = (scope.caller.clone(), (first, scope));
+        self.by_time.remove(&by_time);
+        let own = self.by_caller.get_mut(&caller).expect("each key is listed under its caller");
+        own.remove(&by_time);
+        if own.is_empty() {
+            self.by_caller.remove(&caller);
+        }
     }
 
     /// Forgets keys that are `window` old or older, the oldest first. It runs once for each entry, so a key
@@ -112,19 +167,14 @@ impl IdempotencyKeys {
             if at.since(first) < window {
                 return;
             }
-            let remembered = self.by_scope.remove(&scope).expect("the time index holds remembered keys");
-            sink.replace(&key(&scope), Some(&remembered), None);
-            self.by_time.remove(&(first, scope));
+            self.forget(first, scope, sink);
         }
     }
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let scope: IdempotencyScope =
             postcard::from_bytes(KeyReader::new(key).rest()).map_err(|_| LoadError::unknown_key(key))?;
-        let scope = Arc::new(scope);
-        let remembered: Remembered = rows::decode(key, value)?;
-        self.by_time.insert((remembered.at, scope.clone()));
-        self.by_scope.insert(scope, remembered);
+        self.insert(Arc::new(scope), rows::decode(key, value)?);
         Ok(())
     }
 
@@ -138,6 +188,7 @@ impl IdempotencyKeys {
     /// Whether the index by time holds exactly the remembered keys.
     pub(crate) fn index_matches(&self) -> bool {
         self.by_time.len() == self.by_scope.len()
+            && self.by_caller.values().map(OrdSet::len).sum::<usize>() == self.len()
             && self.by_time.iter().all(|(at, scope)| self.by_scope.get(scope).is_some_and(|r| r.at == *at))
     }
 }
@@ -164,21 +215,43 @@ mod tests {
         let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
         let window = Duration::from_secs(10);
         for key in 0..KEYS_MAX {
-            assert_eq!(keys.admit(&call(key)), Ok(()));
+            assert_eq!(keys.check_count(), Ok(()));
             keys.remember(call(key), Timestamp(key as u64), &Ok(Answer::Done), &mut sink);
         }
         let full = Rejection::TooMany { what: "idempotency keys".to_owned(), count_max: 100_000 };
-        assert_eq!(keys.admit(&call(KEYS_MAX)), Err(Err(full)));
+        assert_eq!(keys.check_count(), Err(full));
         // A remembered key still gets its answer.
-        assert_eq!(keys.admit(&call(0)), Err(Ok(Answer::Done)));
+        assert_eq!(keys.earlier_reply(&call(0)), Some(Ok(Answer::Done)));
 
         let last = Timestamp(KEYS_MAX as u64 - 1).after(window);
         keys.expire(Timestamp(9).after(window), window, &mut sink);
         assert_eq!(keys.len(), KEYS_MAX - 10, "those that are as old as the window");
-        assert_eq!(keys.admit(&call(9)), Ok(()));
-        assert_eq!(keys.admit(&call(10)), Err(Ok(Answer::Done)));
+        assert_eq!((keys.earlier_reply(&call(9)), keys.check_count()), (None, Ok(())));
+        assert_eq!(keys.earlier_reply(&call(10)), Some(Ok(Answer::Done)));
         keys.expire(last, window, &mut sink);
         assert_eq!(keys.len(), KEYS_MAX - 10 - EXPIRED_PER_ENTRY_MAX, "no more than the bound in one entry");
+        assert!(keys.index_matches());
+    }
+
+    #[test]
+    fn a_full_table_drops_the_oldest_key_of_the_caller_with_the_most() {
+        let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
+        let mut of_bob = call(0);
+        of_bob.scope.caller = "bob".into();
+        keys.remember(of_bob.clone(), Timestamp(0), &Ok(Answer::Done), &mut sink);
+        for key in 1..KEYS_MAX {
+            keys.remember(call(key), Timestamp(key as u64), &Ok(Answer::Done), &mut sink);
+        }
+        let (soon, unbounded) = (Timestamp(0).after(KEPT_MIN), (Usage::default(), None));
+        assert_eq!(keys.make_room("ann", soon, unbounded, &mut sink), Err(Rejection::KeysTooFast));
+        assert_eq!(keys.len(), KEYS_MAX);
+
+        let mut later = keys.clone();
+        assert_eq!(later.make_room("ann", soon.after(KEPT_MIN), unbounded, &mut sink), Ok(()));
+        assert_eq!(keys.make_room("bob", soon, unbounded, &mut sink), Ok(()));
+        assert_eq!(keys, later);
+        let are_kept = [of_bob, call(1), call(2)].map(|call| keys.earlier_reply(&call).is_some());
+        assert_eq!(are_kept, [true, false, true]);
         assert!(keys.index_matches());
     }
 
@@ -189,7 +262,7 @@ mod tests {
         let bug = Rejection::Bug { message: String::new() };
         for (key, rejection) in [too_many, bug].into_iter().enumerate() {
             keys.remember(call(key), Timestamp(1), &Err(rejection), &mut sink);
-            assert_eq!(keys.admit(&call(key)), Ok(()));
+            assert_eq!(keys.earlier_reply(&call(key)), None);
         }
         assert!(keys.is_empty());
     }

@@ -20,12 +20,13 @@
 //!
 //! # Modules
 //!
-//! * Input: [`command`]. Output: [`reply`], [`rejection`], [`event`], [`rows`].
+//! * Input: [`command`]. Output: [`reply`], [`rejection`], [`event`], [`rows`]. Their bytes: [`encoding`].
 //! * State: [`state`], and its parts [`cluster`], [`nodes`], [`session`], [`idempotency`], [`settings`],
 //!   [`variables`], [`spec_store`], [`workflow`], [`lrp`], [`task`] and [`auth`], each with its handlers, its
 //!   `evolve` and its rows in one place.
 //! * The members of the cluster: [`members`]. The formats that they may use: [`versions`]. A cluster with the
 //!   content of another one: [`new_cluster`].
+//! * The most memory that State may take: [`budget`].
 //! * Placement of instances and tasks: [`auction`].
 //! * Text and YAML from users' files: [`text_file`].
 //! * Request specs and their linter: [`spec`]. Finished requests, read from rows: [`archive`]. Public events,
@@ -114,8 +115,10 @@ pub mod apply;
 pub mod archive;
 pub mod auction;
 pub mod auth;
+pub mod budget;
 pub mod cluster;
 pub mod command;
+pub mod encoding;
 pub mod event;
 pub mod history;
 pub mod idempotency;

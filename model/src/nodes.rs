@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::NodeJoined,
+    encoding::added,
     event::Event,
     ids::{DiskId, Incarnation, NodeId},
     members::Member,
@@ -38,6 +39,9 @@ pub struct NodeRecord {
     pub draining: bool,
     /// Whether this incarnation is shutting down. It has the effect of `draining` until the incarnation ends.
     pub leaving: bool,
+    /// The most State that it can hold, as it last reported; kept across restarts. See [`crate::budget`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub state_bytes_max: Option<u64>,
 }
 
 impl NodeRecord {
@@ -135,6 +139,17 @@ pub(crate) fn drain(state: &State, node: NodeId, draining: bool) -> Result<Vec<E
     Ok(if known.draining == draining { vec![] } else { vec![Event::NodeDrained { node, draining }] })
 }
 
+/// Decides on `ReportBudget`. An incarnation that has ended changes nothing.
+pub(crate) fn report_budget(
+    state: &State,
+    incarnation: Incarnation,
+    bytes_max: u64,
+) -> Result<Vec<Event>, Rejection> {
+    let is_change =
+        newest_record(state, incarnation)?.is_some_and(|record| record.state_bytes_max != Some(bytes_max));
+    Ok(if is_change { vec![Event::BudgetReported { node: incarnation.node, bytes_max }] } else { vec![] })
+}
+
 /// The record of the incarnation's node, if it is the newest of that node.
 fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&NodeRecord>, Rejection> {
     let node = incarnation.node;
@@ -152,6 +167,10 @@ pub(crate) fn evolve_leaving(nodes: &mut Nodes, incarnation: Incarnation, sink: 
 
 pub(crate) fn evolve_drained(nodes: &mut Nodes, node: NodeId, draining: bool, sink: &mut RowSink) {
     change(nodes, node, sink, |record| record.draining = draining);
+}
+
+pub(crate) fn evolve_budget(nodes: &mut Nodes, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
+    change(nodes, node, sink, |record| record.state_bytes_max = Some(bytes_max));
 }
 
 fn change(nodes: &mut Nodes, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
@@ -174,6 +193,7 @@ pub(crate) fn evolve_joined(nodes: &mut Nodes, joined: &NodeJoined, is_drained: 
         lost: false,
         leaving: false,
         draining: is_drained || known.is_some_and(|known| known.draining),
+        state_bytes_max: known.and_then(|known| known.state_bytes_max),
     };
     if mutant!("leave-kept-over-restart") {
         record.leaving = known.is_some_and(|known| known.leaving);

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::{Denied, NotAuthenticated, token::TokenId},
+    budget::Overrun,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     lrp::{
         guid::{Guid, ProcessGuid},
@@ -258,6 +259,12 @@ pub enum Rejection {
     NoEarlierLrpVersion { guid: ProcessGuid },
     #[error("LRP {guid} has no update that waits for a promotion")]
     NothingToPromote { guid: ProcessGuid },
+    /// The command would add to a State that has reached its budget.
+    #[error("{0}")]
+    StateFull(Overrun),
+    /// The caller's own recent keys fill the table of idempotency keys.
+    #[error("you sent more idempotency keys in the last minute than the cluster can remember")]
+    KeysTooFast,
 }
 
 /// Refuses a text that is too long.

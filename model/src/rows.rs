@@ -1,7 +1,7 @@
 //! The rows of State on disk: tables, keys and changes.
 //!
-//! A row has a key and a value. The first byte of the key names the [`Table`], and the value is a postcard
-//! enum of versions. *Live* rows (tables below 0x80) are [`crate::state::State`] written out: loading them
+//! A row has a key and a value. The first byte of the key names the [`Table`], and the value is an
+//! [encoded](encoding) enum of versions. *Live* rows (tables below 0x80) are [`crate::state::State`] written out: loading them
 //! gives an equal State, and the checksum covers them. *Archive* rows (0x80 and above) are not in State. Each
 //! has the index of the log entry that wrote it, so that a view at an older index can ignore it.
 
@@ -11,11 +11,16 @@ mod sink;
 use std::ops::Range;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use xxhash_rust::xxh3;
 
 pub use key::{Key, KeyReader};
 pub use sink::RowSink;
+
+use crate::encoding;
 
 /// The first byte of a key. A number never gets a second meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,24 +295,21 @@ enum Archived<V> {
 
 /// Decodes the value of a live row.
 pub fn decode<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<V, LoadError> {
-    postcard::from_bytes(value).map(|Live::V1(row)| row).map_err(|e| undecodable(key, e))
+    encoding::decode(value).map(|Live::V1(row)| row).map_err(|e| undecodable(key, e))
 }
 
 /// Decodes the value of an archive row: the index that wrote it, and the row.
 pub fn decode_archive<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<(u64, V), LoadError> {
-    postcard::from_bytes(value)
-        .map(|Archived::V1 { index, row }| (index, row))
-        .map_err(|e| undecodable(key, e))
+    encoding::decode(value).map(|Archived::V1 { index, row }| (index, row)).map_err(|e| undecodable(key, e))
 }
 
 /// As [`decode_archive`], but ignores the last fields of the value.
 pub fn decode_archive_head<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<V, LoadError> {
-    postcard::take_from_bytes(value)
-        .map(|(Archived::V1 { index: _, row }, _)| row)
-        .map_err(|e| undecodable(key, e))
+    decode_archive(key, value).map(|(_, head)| head)
 }
 
-/// As [`decode_archive`], for a table with old rows that have no content; `None` for such a row.
+/// As [`decode_archive`], for a table with old rows that have no content; `None` for such a row. Its
+/// rows are always positional.
 pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<Option<V>, LoadError> {
     let (Archived::V1 { index: _, row: () }, row) =
         postcard::take_from_bytes(value).map_err(|e| undecodable(key, e))?;
@@ -315,16 +317,17 @@ pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> R
     row.map_err(|e| undecodable(key, e))
 }
 
-/// The log index that wrote an archive row. Decodes only the beginning of the value.
+/// The log index that wrote an archive row. Does not decode the row.
 pub fn written_at(key: &[u8], value: &[u8]) -> Result<u64, LoadError> {
-    postcard::take_from_bytes(value)
-        .map(|(Archived::V1 { index, row: () }, _)| index)
-        .map_err(|e| undecodable(key, e))
+    if encoding::is_tagged(value) {
+        return decode_archive(key, value).map(|(index, IgnoredAny)| index);
+    }
+    decode_archive(key, value).map(|(index, ())| index)
 }
 
 /// Decodes a live row of a table with several forms. `V` has a variant for each.
 pub(crate) fn decode_form<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<V, LoadError> {
-    postcard::from_bytes(value).map_err(|e| undecodable(key, e))
+    encoding::decode(value).map_err(|e| undecodable(key, e))
 }
 
 /// The share of one live row in the checksum, which is the sum over all live rows, modulo 2^128.
@@ -332,7 +335,7 @@ pub fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     xxh3::xxh3_128_with_seed(value, xxh3::xxh3_64(key))
 }
 
-fn undecodable(key: &[u8], error: postcard::Error) -> LoadError {
+fn undecodable(key: &[u8], error: impl ToString) -> LoadError {
     LoadError::Undecodable { key: hex(key), reason: error.to_string() }
 }
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     archive::Archive,
     auth::Auth,
+    budget::{Budget, Usage},
     cluster::{self, Cluster},
     event::Event,
     history::History,
@@ -20,7 +21,7 @@ use crate::{
     members::{Member, Members},
     new_cluster::{self, Unreleased},
     nodes::{self, Nodes},
-    rows::{self, Key, LoadError, RowSink, Table},
+    rows::{self, Key, LoadError, RowChange, RowSink, Table},
     session::{SessionReply, Sessions},
     settings::Settings,
     spec_store::SpecStore,
@@ -38,6 +39,7 @@ pub struct State {
     pub(crate) log_time: Timestamp,
     pub(crate) term: u64,
     pub(crate) checksum: u128,
+    pub(crate) usage: Usage,
     /// `None` until the cluster is founded.
     pub cluster: Option<Cluster>,
     /// Set while the cluster is held.
@@ -148,6 +150,29 @@ impl State {
         self.checksum
     }
 
+    /// The estimated memory of all live rows: equal on every node at the same index.
+    pub fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    /// The smallest budget that a node has reported; `None` before the first report. A lost node counts,
+    /// because it may return.
+    pub fn budget(&self) -> Option<Budget> {
+        let reported = self
+            .nodes
+            .iter()
+            .filter_map(|(node, record)| Some(Budget { bytes: record.state_bytes_max?, node: *node }));
+        reported.filter(|budget| !self.is_gone(budget.node)).min()
+    }
+
+    /// Adds the effects of an entry's rows to the checksum and the usage, and returns the rows.
+    pub(crate) fn account(&mut self, sink: RowSink) -> Vec<RowChange> {
+        self.usage = self.usage + sink.usage();
+        let (rows, checksum) = sink.finish();
+        self.checksum = self.checksum.wrapping_add(checksum);
+        rows
+    }
+
     /// The resources that instances and tasks take of a cell in one incarnation.
     pub fn used(&self, cell: Incarnation) -> Used {
         self.lrps.used(cell) + self.tasks.used(cell)
@@ -175,6 +200,7 @@ impl State {
             if table.is_live() {
                 state.load_row(table, &key, &value)?;
                 state.checksum = state.checksum.wrapping_add(rows::row_hash(&key, &value));
+                state.usage.add_row(&key, &value);
             }
         }
         state.requests.finish_load()?;
@@ -266,6 +292,9 @@ impl State {
             }
             Event::NodeLost { incarnation } => nodes::evolve_lost(&mut self.nodes, *incarnation, sink),
             Event::NodeLeaving { incarnation } => nodes::evolve_leaving(&mut self.nodes, *incarnation, sink),
+            Event::BudgetReported { node, bytes_max } => {
+                nodes::evolve_budget(&mut self.nodes, *node, *bytes_max, sink);
+            }
             Event::NodeDrained { node, draining } => {
                 nodes::evolve_drained(&mut self.nodes, *node, *draining, sink);
             }

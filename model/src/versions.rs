@@ -17,8 +17,10 @@ pub const MEMBERS: u32 = 2;
 /// Versions of LRPs, their updates, and instances that outlive their node's restart. From this version on, the
 /// leader confirms reads with the votes of other nodes.
 pub const UPDATES: u32 = 3;
+/// A budget for State, and [added fields](crate::encoding::added). It is not released, so it may still change.
+pub const BUDGETS: u32 = 4;
 /// The newest version that this program knows.
-pub const NEWEST: u32 = UPDATES;
+pub const NEWEST: u32 = BUDGETS;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
 /// then each node can go back to its older program.

@@ -485,7 +485,12 @@ fn the_oldest_records_give_way() {
 /// Compares stored and sent bytes with `golden/auth.txt`. `CAPSTAN_GOLDEN=1` records the file again.
 #[test]
 fn stored_bytes_of_auth_are_as_shipped() {
-    let change = |required, strict, admin_roles| PolicyChange { required, strict, admin_roles };
+    let change = |required, strict, admin_roles| PolicyChange {
+        required,
+        strict,
+        admin_roles,
+        ..PolicyChange::default()
+    };
     let acl = Acl(vec![AclEntry { role: "dba".into(), admin: false, start: true, stop: false }]);
     let sent = [
         (Author::anonymous(), put()),

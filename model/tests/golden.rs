@@ -12,8 +12,10 @@ use std::{fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
     archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
-    auth::{Denied, DeniedBecause, NotAuthenticated, Operation, token::TokenId},
+    auth::{AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange, token::TokenId},
+    budget::{Budget, Overrun, Part},
     command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Settled, Stored},
+    encoding,
     ids::{ClusterId, DiskId, Epoch, JobId, NodeId, RequestId, TryNo},
     lrp::tag::ModificationTag,
     members::InvitationId,
@@ -52,8 +54,8 @@ fn stored_bytes_are_as_shipped() {
 
 /// `kind debug = hex`. The bytes must decode to the value again.
 fn line<T: Debug + PartialEq + Serialize + DeserializeOwned>(kind: &str, value: &T) -> String {
-    let bytes = postcard::to_stdvec(value).unwrap();
-    assert_eq!(postcard::from_bytes::<T>(&bytes).as_ref(), Ok(value));
+    let bytes = encoding::encode(value);
+    assert_eq!(encoding::decode_whole::<T>(&bytes).as_ref(), Ok(value));
     format!("{kind} {value:?} = {}", hex(&bytes))
 }
 
@@ -115,7 +117,11 @@ fn command_after(command: &Command) -> Option<Command> {
             by: "ann".into(),
         })),
         Command::RevertSpecs(_) => Some(Command::Release),
-        Command::Release => None,
+        Command::Release => Some(Command::ReportBudget { incarnation: incarnation(1, 2), bytes_max: 300 }),
+        Command::ReportBudget { .. } => {
+            let confine = PolicyChange { confine_monitoring: Some(true), ..PolicyChange::default() };
+            Some(Command::Auth(AuthCommand::ChangePolicy(confine)))
+        }
     }
 }
 
@@ -246,7 +252,8 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
                 (DeniedBecause::NoRoleMatches, _) => denied(*operation, DeniedBecause::NotGranted),
                 (DeniedBecause::NotGranted, _) => denied(*operation, DeniedBecause::NoRole(*operation)),
                 (DeniedBecause::NoRole(_), _) => denied(*operation, DeniedBecause::Internal),
-                (DeniedBecause::Internal, _) => Rejection::NoSuchToken { id: token() },
+                (DeniedBecause::Internal, _) => denied(*operation, DeniedBecause::Confined),
+                (DeniedBecause::Confined, _) => Rejection::NoSuchToken { id: token() },
             }
         }
         Rejection::NoSuchToken { .. } => Rejection::TokenExists { id: token() },
@@ -276,7 +283,12 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::LrpVersionChanged { .. } => Rejection::NoSuchLrpVersion { guid: guid(), version: 300 },
         Rejection::NoSuchLrpVersion { .. } => Rejection::NoEarlierLrpVersion { guid: guid() },
         Rejection::NoEarlierLrpVersion { .. } => Rejection::NothingToPromote { guid: guid() },
-        Rejection::NothingToPromote { .. } => return None,
+        Rejection::NothingToPromote { .. } => Rejection::StateFull(Overrun {
+            budget: Budget { bytes: 300, node: NodeId(2) },
+            largest: Part::ALL.map(|part| (part, 1)).into(),
+        }),
+        Rejection::StateFull(_) => Rejection::KeysTooFast,
+        Rejection::KeysTooFast => return None,
     })
 }
 

@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
     command::{Command, Stored},
+    encoding,
     ids::NodeId,
     lrp::{
         action::{
@@ -175,8 +176,8 @@ fn updates() -> Vec<String> {
 
 /// The bytes must decode to the value again.
 fn value<T: Debug + PartialEq + Serialize + DeserializeOwned>(name: &str, value: &T) -> String {
-    let bytes = postcard::to_stdvec(value).unwrap();
-    assert_eq!(postcard::from_bytes::<T>(&bytes).as_ref(), Ok(value));
+    let bytes = encoding::encode(value);
+    assert_eq!(encoding::decode_whole::<T>(&bytes).as_ref(), Ok(value));
     format!("{name} = {}", hex(&bytes))
 }
 

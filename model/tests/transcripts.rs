@@ -319,6 +319,7 @@ fn describe_event(event: &Event) -> String {
         Event::VersionRaised { to } => format!("cluster raised to version {to}"),
         Event::Members(event) => format!("{event:?}"),
         Event::NewCluster { cluster, .. } => format!("cluster {} founded with this content", cluster.id),
+        Event::BudgetReported { node, bytes_max } => format!("node {node} holds {bytes_max} bytes"),
         Event::Released { .. } => "cluster released".to_owned(),
     }
 }

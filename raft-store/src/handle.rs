@@ -11,7 +11,7 @@ use capstan_model::{
     command::{Command, Idempotency},
     ids::{ClusterId, CommandId, Incarnation, NodeId},
     reply::Reply,
-    sometimes,
+    sometimes, versions,
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -147,8 +147,12 @@ impl ClusterHandle {
         command: Command,
         options: ProposeOptions,
     ) -> Result<Committed, ProposeError> {
-        let (since, version) = (command.since(), self.view().state().version());
-        if since > version {
+        let version = self.view().state().version();
+        // `since` visits the whole command.
+        if version < versions::NEWEST
+            && let since = command.since()
+            && since > version
+        {
             return Err(ProposeError::NotYet { since, version });
         }
         let started = Instant::now();

@@ -26,9 +26,10 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError
 
 /// Changes the members that the body has.
 pub(crate) async fn change(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
-    let AuthChange { required, strict, admin_roles } = json_body::read(body)?;
+    let AuthChange { required, strict, admin_roles, confine_monitoring } = json_body::read(body)?;
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());
-    let command = AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles });
+    let command =
+        AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring });
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(Command::Auth(command), options).await?;
     reply?;
@@ -52,6 +53,7 @@ pub(crate) fn shown(policy: &AuthPolicy, caller: &Caller, token: Option<String>)
         required: policy.required,
         strict: policy.strict,
         admin_roles: texts(&policy.admin_roles),
+        confine_monitoring: policy.confine_monitoring,
         caller: CallerStatus { name: caller.name.to_string(), roles: texts(&caller.roles), token },
     }
 }

@@ -102,6 +102,7 @@ mod tests {
             lost: false,
             draining,
             leaving: false,
+            state_bytes_max: None,
         };
         (NodeId(id), Arc::new(record))
     }

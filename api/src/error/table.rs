@@ -166,7 +166,10 @@ impl ApiError {
                 Rejection::NoSuchVariable { .. } => NO_SUCH_VARIABLE,
                 Rejection::RevisionMismatch { .. } => (S::PRECONDITION_FAILED, "revision_mismatch"),
                 Rejection::TooLarge { .. } => TOO_LARGE,
-                Rejection::TooMany { .. } => (S::TOO_MANY_REQUESTS, "too_many"),
+                // Waiting does not help against these two limits.
+                Rejection::TooMany { .. } => (S::CONFLICT, "too_many"),
+                Rejection::StateFull(_) => (S::CONFLICT, "state_full"),
+                Rejection::KeysTooFast => (S::TOO_MANY_REQUESTS, "too_many_keys"),
                 Rejection::IdempotencyKeyReused => (S::UNPROCESSABLE_ENTITY, "idempotency_key_reused"),
                 Rejection::InvalidSetting { .. } => (S::BAD_REQUEST, "invalid_setting"),
                 Rejection::NotLive { .. } => NO_SUCH_REQUEST,

@@ -29,7 +29,7 @@ fn each_outcome_has_its_status() {
     let passing = graph::CreateError::Unavailable("the lease of this node is over".to_owned());
     let guid: Guid = "web".parse().unwrap();
     let changed = Rejection::LrpVersionChanged { guid: guid.clone(), current: 8, by: "ann".to_owned() };
-    let cases: [(ApiError, u16, bool); 20] = [
+    let cases: [(ApiError, u16, bool); 21] = [
         (InputError::UnknownRoute.into(), 404, false),
         (InputError::BodyTooLarge { bytes_max: 1 }.into(), 413, false),
         (InputError::TooManyCalls { calls_max: 1 }.into(), 429, true),
@@ -37,7 +37,8 @@ fn each_outcome_has_its_status() {
         (InputError::from(not_created(refused)).into(), 400, false),
         (InputError::from(not_created(passing)).into(), 503, true),
         (Rejection::RevisionMismatch { name: name(), current: None }.into(), 412, false),
-        (Rejection::TooMany { what: "variables".to_owned(), count_max: 1 }.into(), 429, true),
+        (Rejection::TooMany { what: "variables".to_owned(), count_max: 1 }.into(), 409, false),
+        (Rejection::KeysTooFast.into(), 429, true),
         (Rejection::IdempotencyKeyReused.into(), 422, false),
         (changed.into(), 412, false),
         (Rejection::NoSuchLrpVersion { guid: guid.clone(), version: 3 }.into(), 404, false),

@@ -12,7 +12,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct Set {
     /// Require a token from every caller
-    #[arg(long, value_name = "BOOL", required_unless_present_any = ["strict", "admin_roles"])]
+    #[arg(long, value_name = "BOOL", required_unless_present_any = ["strict", "admin_roles", "confine_monitoring"])]
     required: Option<bool>,
     /// Reserve requests without an ACL in their spec for admin roles
     #[arg(long, value_name = "BOOL")]
@@ -20,6 +20,9 @@ pub struct Set {
     /// Roles that may do everything, separated by commas; they replace the present ones
     #[arg(long = "admin-role", value_name = "ROLE", value_delimiter = ',')]
     admin_roles: Option<Vec<String>>,
+    /// Keep tokens with only the roles metrics and endpoints away from requests
+    #[arg(long, value_name = "BOOL")]
+    confine_monitoring: Option<bool>,
 }
 
 pub(super) async fn require(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -27,8 +30,8 @@ pub(super) async fn require(options: &CallOptions, console: &mut Console) -> Res
 }
 
 pub(super) async fn set(set: Set, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let Set { required, strict, admin_roles } = set;
-    change(AuthChange { required, strict, admin_roles }, options, console).await
+    let Set { required, strict, admin_roles, confine_monitoring } = set;
+    change(AuthChange { required, strict, admin_roles, confine_monitoring }, options, console).await
 }
 
 async fn change(change: AuthChange, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {

@@ -22,7 +22,7 @@ pub(super) fn print(
     match options.output {
         Output::Json => console.json(status)?,
         Output::Table => {
-            let AuthStatus { required, strict, admin_roles, caller } = status;
+            let AuthStatus { required, strict, admin_roles, confine_monitoring, caller } = status;
             let you = match &caller.token {
                 Some(token) => format!("{} (token {token})", escape::line(&caller.name)),
                 None => "no token".to_owned(),
@@ -31,6 +31,7 @@ pub(super) fn print(
                 ("REQUIRED", required.to_string()),
                 ("STRICT", strict.to_string()),
                 ("ADMIN ROLES", escape::line(&admin_roles.join(", "))),
+                ("MONITORING", if *confine_monitoring { "confined" } else { "not confined" }.to_owned()),
                 ("YOU", you),
                 ("YOUR ROLES", facts::or_dash(&caller.roles.join(", "))),
             ]))?;

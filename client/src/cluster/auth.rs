@@ -14,6 +14,9 @@ pub struct AuthStatus {
     pub strict: bool,
     /// The roles that allow everything.
     pub admin_roles: Vec<String>,
+    /// Whether tokens with only the roles `metrics` and `endpoints` have no access to requests.
+    #[serde(default)]
+    pub confine_monitoring: bool,
     /// The caller.
     pub caller: CallerStatus,
 }
@@ -44,6 +47,9 @@ pub struct AuthChange {
     /// The roles that allow everything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_roles: Option<Vec<String>>,
+    /// Whether tokens with only the roles `metrics` and `endpoints` have no access to requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confine_monitoring: Option<bool>,
 }
 
 /// The body of `POST /cluster/v1/auth/tokens`.

@@ -206,6 +206,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
                 required: Some(true),
                 strict: Some(true),
                 admin_roles: Some(vec!["root".into()]),
+                confine_monitoring: None,
             })),
         ),
         ("drop-expired", Command::Auth(AuthCommand::DropExpired)),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
 use crate::{
     auth::Author,
-    cluster,
+    budget, cluster,
     command::{Act, Command, Entry, NewCluster, Settled},
     event::Event,
     history,
@@ -66,8 +66,7 @@ where
         history.replace_with(&self.state.history, &mut self.sink);
         archive.replace_with(&self.state.archive, &mut self.sink);
         tick.replace_with(&self.state.tick(), &mut self.sink);
-        let (rows, checksum) = self.sink.finish();
-        self.state.checksum = self.state.checksum.wrapping_add(checksum);
+        let rows = self.state.account(self.sink);
         Applied { replies, events: self.events, rows }
     }
 
@@ -98,6 +97,7 @@ where
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
         let (answer, events) = (self.decide)(self.state, at, command)?;
+        budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         self.take(events);
         if let Some(author) = author {
             self.state.auth.record(at, author, command, &mut self.sink);

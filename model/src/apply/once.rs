@@ -11,6 +11,7 @@ use crate::{
     reply::Reply,
     state::State,
     time::Timestamp,
+    versions,
 };
 
 impl<D> Run<'_, D>
@@ -39,16 +40,22 @@ where
     /// Executes a command once for each `Idempotency-Key`, if the client's call has one.
     fn once_per_key(&mut self, opened: &Opened) -> Reply {
         let Some(call) = &opened.idempotency else { return self.authorised(opened) };
-        let admitted = self.state.idempotency.admit(call);
+        let earlier = self.state.idempotency.earlier_reply(call);
         if mutant!("answered-before-denied")
-            && let Err(earlier) = admitted
+            && let Some(earlier) = earlier
         {
             return earlier;
         }
         // A repeat needs the same permission as the first call.
         self.authorise(opened)?;
-        if let Err(earlier) = admitted {
+        if let Some(earlier) = earlier {
             return earlier;
+        }
+        if self.state.allows(versions::BUDGETS) {
+            let (at, room) = (self.state.log_time, (self.state.usage, self.state.budget()));
+            self.state.idempotency.make_room(&call.scope.caller, at, room, &mut self.sink)?;
+        } else {
+            self.state.idempotency.check_count()?;
         }
         let reply = self.contained(opened);
         self.state.idempotency.remember(call.clone(), self.state.log_time, &reply, &mut self.sink);

@@ -41,6 +41,9 @@ pub enum DeniedBecause {
     /// Only the cluster itself does this.
     #[error("only the cluster itself may do it")]
     Internal,
+    /// See [`AuthPolicy::confine_monitoring`].
+    #[error("a token with only the roles metrics and endpoints has no access to requests")]
+    Confined,
 }
 
 fn shown(caller: &str) -> String {
@@ -88,6 +91,9 @@ fn decide(
             None if policy.required => Err(DeniedBecause::NoSpec),
             None => Ok(()),
             Some(Acl(entries)) if entries.is_empty() && policy.strict => Err(DeniedBecause::Strict),
+            Some(Acl(entries)) if entries.is_empty() && policy.confines(caller) => {
+                Err(DeniedBecause::Confined)
+            }
             Some(Acl(entries)) if entries.is_empty() => Ok(()),
             Some(Acl(entries)) => {
                 let mut own = entries.iter().filter(|entry| caller.has(&entry.role)).peekable();
@@ -98,6 +104,9 @@ fn decide(
                 }
             }
         },
+        None if operation == Operation::ReadRequests && policy.confines(caller) => {
+            Err(DeniedBecause::Confined)
+        }
         None if !policy.required || operation == Operation::ReadRequests => Ok(()),
         None if roles_that_grant(operation).iter().any(|role| caller.has(role)) => Ok(()),
         None => Err(DeniedBecause::NoRole(operation)),

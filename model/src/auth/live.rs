@@ -8,6 +8,7 @@ use super::{
     AuthPolicy, Author, Caller, Credential, NotAuthenticated,
     audit::Trail,
     operation::Operation,
+    operation::only_monitor,
     sign_in::Origin,
     token::{Token, TokenId},
 };
@@ -44,6 +45,15 @@ pub enum AuthEvent {
 impl Auth {
     pub fn policy(&self) -> &AuthPolicy {
         &self.policy
+    }
+
+    /// The tokens for monitoring systems and proxies that may also read and start requests.
+    pub fn unconfined_tokens(&self) -> impl Iterator<Item = &Token> {
+        let policy = self.policy();
+        let is_open = policy.required && !policy.confine_monitoring;
+        let tokens = self.tokens().map(|token| -> &Token { token });
+        tokens
+            .filter(move |token| is_open && only_monitor(&token.roles) && !policy.any_is_admin(&token.roles))
     }
 
     /// A token, expired or not.

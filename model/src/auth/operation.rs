@@ -1,6 +1,6 @@
 //! The operations that take a permission, and the roles that grant them.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +121,7 @@ impl Operation {
             | Command::StartRetry(_)
             | Command::NodeLost { .. }
             | Command::TakeOver
+            | Command::ReportBudget { .. }
             | Command::NodeLeaving { .. }
             | Command::EndSuspended { .. }
             | Command::Expire(_)
@@ -185,6 +186,12 @@ fn of_members(command: &MembersCommand) -> Option<Operation> {
         | MembersCommand::ReplaceAuthority(_) => Some(Operation::Administer),
         MembersCommand::Admit(_) => None,
     }
+}
+
+/// Whether these are only the roles of monitoring systems and proxies.
+pub(super) fn only_monitor(roles: &[Arc<str>]) -> bool {
+    let monitors = [Operation::Metrics.name(), Operation::Endpoints.name()];
+    !roles.is_empty() && roles.iter().all(|role| monitors.contains(&&**role))
 }
 
 /// The roles that grant an operation everywhere, beside the admin roles: `reader`, `operator`, and the

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Caller;
-use crate::rejection::{Rejection, check_size};
+use super::{Caller, operation::only_monitor};
+use crate::{
+    encoding::added,
+    rejection::{Rejection, check_size},
+};
 
 /// The most admin roles, and the most roles of one token.
 pub const ROLES_MAX: usize = 32;
@@ -21,17 +24,26 @@ pub struct AuthPolicy {
     pub strict: bool,
     /// The roles that may do everything, sorted; at least one.
     pub admin_roles: Vec<Arc<str>>,
+    /// Whether callers with only the roles `metrics` and `endpoints` lack what every other caller with a token
+    /// may do: read requests, and start and stop those without an ACL.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub confine_monitoring: bool,
 }
 
 impl Default for AuthPolicy {
     fn default() -> Self {
-        Self { required: false, strict: false, admin_roles: vec!["admin".into()] }
+        Self { required: false, strict: false, admin_roles: vec!["admin".into()], confine_monitoring: false }
     }
 }
 
 impl AuthPolicy {
     pub fn is_admin(&self, caller: &Caller) -> bool {
         self.any_is_admin(&caller.roles)
+    }
+
+    /// Whether [`Self::confine_monitoring`] applies to the caller. Without required tokens it would be pointless.
+    pub(super) fn confines(&self, caller: &Caller) -> bool {
+        self.confine_monitoring && self.required && only_monitor(&caller.roles)
     }
 
     pub(super) fn any_is_admin(&self, roles: &[Arc<str>]) -> bool {
@@ -49,6 +61,9 @@ pub struct PolicyChange {
     pub strict: Option<bool>,
     /// In any order.
     pub admin_roles: Option<Vec<Arc<str>>>,
+    /// See [`AuthPolicy::confine_monitoring`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub confine_monitoring: Option<bool>,
 }
 
 impl PolicyChange {
@@ -60,6 +75,7 @@ impl PolicyChange {
         }
         changed.required = self.required.unwrap_or(changed.required);
         changed.strict = self.strict.unwrap_or(changed.strict);
+        changed.confine_monitoring = self.confine_monitoring.unwrap_or(changed.confine_monitoring);
         if let Some(roles) = &self.admin_roles {
             changed.admin_roles = checked_roles("admin roles", roles)?;
         }

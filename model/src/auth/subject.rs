@@ -48,6 +48,7 @@ pub(crate) fn subject(command: &Command) -> String {
         | Command::StartRetry(_)
         | Command::NodeLost { .. }
         | Command::TakeOver
+        | Command::ReportBudget { .. }
         | Command::NodeLeaving { .. }
         | Command::EndSuspended { .. }
         | Command::Expire(_)
@@ -103,10 +104,15 @@ fn of_auth(command: &AuthCommand) -> String {
         }
         AuthCommand::RevokeToken { id } => format!("revoked token {id}"),
         AuthCommand::DropExpired | AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_) => String::new(),
-        AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles }) => {
+        AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring }) => {
             let switch = |name: &str, on: &Option<bool>| on.map(|on| format!("{name} to {on}"));
             let roles = admin_roles.as_ref().map(|roles| format!("admin_roles to {}", roles.join(", ")));
-            let parts = [switch("required", required), switch("strict", strict), roles];
+            let parts = [
+                switch("required", required),
+                switch("strict", strict),
+                roles,
+                switch("confine_monitoring", confine_monitoring),
+            ];
             format!("set auth {}", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
         }
     }

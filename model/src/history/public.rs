@@ -181,6 +181,7 @@ impl PublicEvent {
             Event::VariableDeleted { name } => Self::Variable(VariableNews::Deleted { name: name.clone() }),
             Event::Lrp(_)
             | Event::ClusterFounded(_)
+            | Event::BudgetReported { .. }
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)
             | Event::HistoryTrimmed { .. }

@@ -1,4 +1,4 @@
-//! The sink: the row changes of one entry, and their effect on the checksum.
+//! The sink: the row changes of one entry, and their effect on the checksum and the usage.
 
 use std::ops::Range;
 
@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::{ARCHIVE_FROM, Archived, Key, Live, RowChange, Table, row_hash};
+use crate::{budget::Usage, encoding::encode_into};
 
 #[derive(Debug)]
 pub struct RowSink {
@@ -15,6 +16,8 @@ pub struct RowSink {
     changes: Vec<Change>,
     /// To be added to the checksum, modulo 2^128.
     checksum: u128,
+    /// To be added to the usage.
+    usage: Usage,
     /// Public events of the entry so far.
     ordinals: u32,
     /// Buffers for encoding. A panic there damages only them, so the sink can still rewind.
@@ -38,14 +41,15 @@ pub(crate) struct Mark {
     bytes: usize,
     changes: usize,
     checksum: u128,
+    usage: Usage,
     ordinals: u32,
 }
 
 impl RowSink {
     /// An empty sink for the entry at `index`.
     pub fn new(index: u64) -> Self {
-        let (bytes, changes, old, new) = Default::default();
-        Self { index, bytes, changes, checksum: 0, ordinals: 0, old, new, drops_rows: false }
+        let (bytes, changes, usage, old, new) = Default::default();
+        Self { index, bytes, changes, checksum: 0, usage, ordinals: 0, old, new, drops_rows: false }
     }
 
     /// A sink that counts the checksum and keeps no rows.
@@ -56,6 +60,11 @@ impl RowSink {
     /// The index of the entry being applied.
     pub fn index(&self) -> u64 {
         self.index
+    }
+
+    /// The change of the usage so far.
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage
     }
 
     /// Counts one more public event of the entry, and returns its number.
@@ -83,9 +92,11 @@ impl RowSink {
         }
         if old.is_some() {
             self.checksum = self.checksum.wrapping_sub(row_hash(key, &self.old));
+            self.usage.remove_row(key, &self.old);
         }
         if new.is_some() {
             self.checksum = self.checksum.wrapping_add(row_hash(key, &self.new));
+            self.usage.add_row(key, &self.new);
             self.put(key);
         } else {
             self.delete(key);
@@ -115,6 +126,7 @@ impl RowSink {
             bytes: self.bytes.len(),
             changes: self.changes.len(),
             checksum: self.checksum,
+            usage: self.usage,
             ordinals: self.ordinals,
         }
     }
@@ -124,6 +136,7 @@ impl RowSink {
         self.bytes.truncate(mark.bytes);
         self.changes.truncate(mark.changes);
         self.checksum = mark.checksum;
+        self.usage = mark.usage;
         self.ordinals = mark.ordinals;
     }
 
@@ -162,15 +175,13 @@ impl RowSink {
     }
 }
 
-fn encode_into<V: Serialize>(buffer: &mut Vec<u8>, value: &V) {
-    buffer.clear();
-    *buffer = postcard::to_extend(value, std::mem::take(buffer)).expect("rows are serialisable");
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::{decode, decode_archive, written_at};
+    use crate::{
+        auth::AuthPolicy,
+        rows::{decode, decode_archive, written_at},
+    };
 
     fn key(name: &str) -> Key {
         Key::new(Table::Variable).fixed(name.as_bytes())
@@ -235,6 +246,17 @@ mod tests {
         assert_eq!(written_at(&key, value), Ok(300));
         assert_eq!(decode_archive(&key, value), Ok((300, "text".to_owned())));
         assert_eq!(changes[1], RowChange::Delete { key: Bytes::copy_from_slice(&key) });
+    }
+
+    #[test]
+    fn a_tagged_archive_row_carries_its_index_too() {
+        let key = Key::new(Table::Event).u64(1);
+        let row = AuthPolicy { confine_monitoring: true, ..AuthPolicy::default() };
+        let mut sink = RowSink::new(300);
+        sink.archive(&key, &row);
+        let RowChange::Put { value, .. } = &sink.finish().0[0] else { panic!("a put") };
+        assert_eq!(written_at(&key, value), Ok(300));
+        assert_eq!(decode_archive(&key, value), Ok((300, row)));
     }
 
     #[test]

@@ -86,6 +86,11 @@ impl SpecStore {
         version.files.iter().map(move |file| (&file.path, text(&file.text)))
     }
 
+    /// The size of the files of the current version.
+    pub(crate) fn current_bytes(&self) -> u64 {
+        self.current().map_or(0, |version| version.files.iter().map(|file| file.bytes).sum())
+    }
+
     pub fn text_bytes(&self) -> u64 {
         self.text_bytes
     }

@@ -36,8 +36,11 @@ pub(crate) struct FinishedRow {
 /// The first fields of a [`super::command::CreateRequest`], for readers that need no chain.
 #[derive(Debug, Deserialize)]
 pub(crate) struct CreatedHead {
+    #[serde(rename = "id")]
     _id: RequestId,
+    #[serde(rename = "request_type")]
     _request_type: Arc<str>,
+    #[serde(rename = "user")]
     _user: Arc<str>,
     pub(crate) args: Vec<RequestArg>,
 }

@@ -10,11 +10,25 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 pub(crate) fn compare(file: &str, found: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
     if std::env::var_os("CAPSTAN_GOLDEN").is_some() {
-        std::fs::write(&path, found).unwrap();
+        let before = std::fs::read_to_string(&path).unwrap_or_default();
+        let kept = |new| before.lines().find(|old| set_fields(old) == set_fields(new)).unwrap_or(new);
+        std::fs::write(&path, found.lines().map(|new| format!("{}\n", kept(new))).collect::<String>())
+            .unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap();
     for (golden, found) in golden.lines().zip(found.lines()) {
-        assert_eq!(found, golden, "stored bytes have changed");
+        assert_eq!(set_fields(found), set_fields(golden), "stored bytes have changed");
     }
     assert_eq!(found.lines().count(), golden.lines().count(), "{file} lacks lines, or has too many");
+}
+
+/// A line without the fields that are `None`, so that an added field changes no line of a released version.
+/// The bytes at its end stay as they are.
+fn set_fields(line: &str) -> String {
+    let mut parts = line.split(", ");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |kept, part| match part.split_once(": None") {
+        Some((name, rest)) if name.chars().all(|c| c.is_ascii_lowercase() || c == '_') => kept + rest,
+        _ => kept + ", " + part,
+    })
 }

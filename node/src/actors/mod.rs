@@ -3,7 +3,7 @@
 //!
 //! * On every node: [`owner`] has a [`request`] actor for each request with work for this node. A request
 //!   actor has a [`sequence`] actor for each sequence with running tries or waiting retries. On a cell,
-//!   `cell` runs the instances and tasks.
+//!   `cell` runs the instances and tasks. `budget` reports how much state the node can hold.
 //! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], [`resolver`] and [`steward`],
 //!   started by `leadership`.
 //! * For all of them: `tools`; `alarm`, which ends them together; `mailbox` and `state_changes`, which wake
@@ -11,6 +11,7 @@
 
 mod alarm;
 pub mod auctioneer;
+mod budget;
 mod cell;
 pub mod converger;
 mod leadership;
@@ -27,6 +28,7 @@ pub mod steward;
 mod tools;
 
 use actix::Actor;
+use futures::future::{FutureExt, join, pending};
 
 use self::state_changes::StateChanges;
 pub use self::{
@@ -41,9 +43,11 @@ pub async fn run(tools: Tools) {
     let changes = StateChanges::of(&tools.cluster);
     let leading = leadership::run(tools.clone(), changes.clone());
     let cell = tools.cell.clone().map(|cell| cell::Cell::new(tools.clone(), changes, cell).start());
-    let all = futures::future::join(leading, owner::run(tools));
+    let reported = budget::report(tools.cluster.clone(), tools.state_bytes_max).then(|()| pending::<()>());
+    let all = join(leading, owner::run(tools));
     tokio::select! {
         _ = all => {}
+        () = reported => {}
         () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
     drop(cell);

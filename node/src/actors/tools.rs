@@ -41,6 +41,8 @@ pub struct Tools {
     pub plain_http: PlainHttp,
     /// `None` if this node makes no scheduled backups.
     pub backup_first: Option<Arc<dyn BackupFirst>>,
+    /// The most state that this node can hold; see [`capstan_model::budget`].
+    pub state_bytes_max: u64,
     /// Ends all actors when one of them panics.
     pub alarm: Alarm,
 }

@@ -1,9 +1,12 @@
-//! The memory and disk that a cell offers.
+//! The memory and disk that a cell offers, and the memory of the node itself.
 
 use std::{fs, io, path::Path};
 
 use capstan_model::lrp::cell::Capacity;
-use nix::sys::statvfs::statvfs;
+use nix::sys::{
+    resource::{Resource, getrlimit},
+    statvfs::statvfs,
+};
 
 use super::group_limit;
 use crate::config::CellSettings;
@@ -24,12 +27,22 @@ pub fn detect(config: &CellSettings, data: &Path) -> io::Result<Capacity> {
     })
 }
 
+/// The memory that this process may use: that of the machine, or a lower limit of its cgroup or its rlimits.
+pub(crate) fn own_memory_bytes() -> u64 {
+    let rlimits = [Resource::RLIMIT_DATA, Resource::RLIMIT_AS].into_iter().flat_map(getrlimit);
+    rlimits.map(|(soft, _)| soft).chain(memory_bytes()).min().unwrap_or(u64::MAX)
+}
+
 fn memory_mb() -> io::Result<u32> {
+    memory_bytes().map(in_mib)
+}
+
+fn memory_bytes() -> io::Result<u64> {
     let meminfo = fs::read_to_string(MEMINFO)?;
     let unknown = || io::Error::new(io::ErrorKind::InvalidData, format!("no MemTotal in {MEMINFO}"));
     let total = total_bytes(&meminfo).ok_or_else(unknown)?;
     let limit = group_limit::memory_bytes(Path::new("/"));
-    Ok(in_mib(limit.map_or(total, |limit| limit.min(total))))
+    Ok(limit.map_or(total, |limit| limit.min(total)))
 }
 
 fn disk_mb(data: &Path) -> io::Result<u32> {

@@ -184,6 +184,7 @@ fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>) -> 
             Start::Node(_) | Start::Join(_) | Start::Restore(_) => PlainHttp::Anywhere,
         },
         backup_first: backups.map(|backups| Arc::new(backups) as Arc<dyn BackupFirst>),
+        state_bytes_max: capstan_model::budget::of_memory(crate::cell::capacity::own_memory_bytes()),
     }
 }
 

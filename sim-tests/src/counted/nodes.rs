@@ -136,5 +136,6 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         authorities: Arc::clone(&parts.authorities),
         plain_http: PlainHttp::Anywhere,
         backup_first: None,
+        state_bytes_max: u64::MAX,
     }
 }

@@ -194,6 +194,7 @@ impl EventLog {
             | Event::SpecsDropped { .. }
             | Event::VersionRaised { .. }
             | Event::NewCluster { .. }
+            | Event::BudgetReported { .. }
             | Event::Released { .. }
             | Event::Members(_) => return None,
         })

@@ -58,6 +58,7 @@ mod tests {
             job_types: Vec::new(),
             lost: false,
             leaving: false,
+            state_bytes_max: None,
             draining,
         };
         let mut after = State::default();

@@ -10,7 +10,7 @@ use capstan_model::{
     lrp::command::LrpCommand,
     rows::{RowChange, Table},
     settings::Setting,
-    versions::{FIRST, MEMBERS, UPDATES},
+    versions::{BUDGETS, FIRST, MEMBERS, UPDATES},
 };
 
 use super::Invariant;
@@ -105,7 +105,9 @@ fn is_ahead(row: &RowChange, version: u32) -> bool {
     let is_of = |table: Table| key.first() == Some(&(table as u8));
     // The second form of a record names the version of its LRP.
     let is_second_form = is_of(Table::ActualLrp) && value == Some(&1);
+    let is_tagged = value == Some(&0x7f);
     is_second_form && version < UPDATES
+        || is_tagged && version < BUDGETS
         || LATER_TABLES.iter().any(|(table, since)| is_of(*table) && version < *since)
 }
 
@@ -127,6 +129,7 @@ fn since(command: &Command) -> u32 {
             | LrpCommand::CellAway { .. }
             | LrpCommand::AnnounceKept { .. },
         ) => UPDATES,
+        Command::ReportBudget { .. } => BUDGETS,
         _ => FIRST,
     }
 }

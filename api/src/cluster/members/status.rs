@@ -121,6 +121,7 @@ mod tests {
             lost: false,
             draining: false,
             leaving: false,
+            state_bytes_max: None,
         }
     }
 

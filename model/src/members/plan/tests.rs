@@ -61,6 +61,7 @@ impl World {
             lost: false,
             draining: false,
             leaving: false,
+            state_bytes_max: None,
         };
         self.state.nodes.insert(node, Arc::new(record));
         let member = Present {

@@ -135,7 +135,7 @@ fn words(operation: &str) -> &str {
 }
 
 fn rules(shown: &Access) -> Markup {
-    let AuthStatus { required, strict, admin_roles, caller } = &shown.status;
+    let AuthStatus { required, strict, admin_roles, caller, .. } = &shown.status;
     // A caller without an admin role could not undo these changes.
     let may_change = *required || caller.roles.iter().any(|role| admin_roles.contains(role));
     let change = |label: &str, rule: &str, value: bool, question: &str| {

@@ -19,7 +19,13 @@ fn access(name: &str, roles: &[&str], required: bool, view: View) -> Access {
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
     let caller = CallerStatus { name: name.to_owned(), roles, token: None };
     Access {
-        status: AuthStatus { required, strict: false, admin_roles: vec!["admin".to_owned()], caller },
+        status: AuthStatus {
+            required,
+            strict: false,
+            admin_roles: vec!["admin".to_owned()],
+            confine_monitoring: true,
+            caller,
+        },
         rights: vec![
             right("requests:start", true),
             right("auth:admin", is_admin),
