@@ -8,7 +8,7 @@ mod mutations;
 mod rules;
 
 use capstan_model::{
-    spec::{Finding, JobTypes, Level, Rule, lint},
+    spec::{Finding, JobTypes, Level, Rule, Specs, Work, lint},
     text_file::Malformed,
 };
 
@@ -134,4 +134,50 @@ fn rules_have_names_of_their_own() {
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), Rule::ALL.len());
+}
+
+#[test]
+fn the_aliases_of_all_files_have_one_limit_but_stored_specs_stay_readable() {
+    // The aliases of each file expand to 10 MB.
+    let file = |name: &str| {
+        let (large, aliases) = ("x".repeat(20_000), "*a, ".repeat(500));
+        format!(
+            "sequences: {{{name}: {{_: [&a {large}, {aliases}], nodes: {{n: {{category: job, type: t}}}}}}}}"
+        )
+    };
+    let (a, b) = (file("A"), file("B"));
+    let files = [("a", &*a), ("b", &*b)];
+    assert_eq!(findings(&files[..1], &JobTypes::default()), []);
+    let [found] = &findings(&files, &JobTypes::default())[..] else { panic!("not one finding") };
+    assert!(found.is_error() && found.message.contains("more than 16 MiB"), "{found}");
+    assert!(Specs::load(files).is_ok());
+}
+
+#[test]
+fn a_long_chain_keeps_one_dependent_and_one_setter_for_each_node() {
+    // The file has the last node first, and only the first node sets the arg.
+    let node = |n: usize| format!("      n{n}: {{<<: *job, args: [{{expected: a}}], deps: [n{}]}}\n", n - 1);
+    let nodes: String = (1..9_000).rev().map(node).collect();
+    let text = format!(
+        "sequences:\n  s:\n    _: &job {{category: job, type: t}}\n    nodes:\n{nodes}      n0: {{<<: *job, sets: [{{arg: a}}]}}\n"
+    );
+    let specs = Specs::load([("a", text)]).unwrap();
+    let nodes = &specs.sequence("s").unwrap().nodes;
+    assert_eq!((&*nodes[0].name, nodes.len()), ("n0", 9_000));
+    assert!(nodes[1..].iter().all(|node| node.dependents.len() <= 1 && node.setters.values().eq([&0])));
+}
+
+#[test]
+fn keys_that_are_the_same_number_are_different_choices() {
+    let text = "sequences: {A: {args: {required: [{name: c}]}, nodes: {
+        x: {category: conditional, if: c, eq: {8: noop, 010: noop, 0x8 : noop, +8: noop, 9: A, 9: noop}},
+        y: {category: job, type: 1.50}}}}";
+    let specs = Specs::load([("a", text)]).unwrap();
+    let nodes = &specs.sequence("A").unwrap().nodes;
+    let Work::Conditional(condition) = &nodes[0].work else { panic!("{nodes:?}") };
+    assert!(condition.branches.keys().map(|key| &**key).eq(["+8", "010", "0x8", "8", "9"]), "{condition:?}");
+    assert_eq!(nodes[1].work, Work::Job("1.50".into()));
+    let warnings: Vec<_> =
+        specs.warnings().iter().map(|warning| (brief(warning), &*warning.message)).collect();
+    assert_eq!(warnings, [("a:2:96 parse?".to_owned(), "key '9' is given twice; its last value is used")]);
 }

@@ -9,7 +9,7 @@ use std::{
 
 use capstan_cli::ports::{SpecFile, SpecFiles};
 use capstan_model::{
-    spec::{self, Finding, JobTypes, Specs},
+    spec::{self, Finding, Specs},
     spec_store::VERSION_BYTES_MAX,
     text_file::{self, Malformed},
 };
@@ -69,7 +69,7 @@ pub fn load(directory: &Path) -> Result<SpecsDir, SpecsDirError> {
 
 fn check(files: &[SpecFile]) -> Result<Specs, Vec<Finding>> {
     let texts = files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
-    spec::lint(texts, &JobTypes::default()).into_specs()
+    spec::lint_accepted(texts).into_specs()
 }
 
 /// Reads every file below `directory` whose name ends in `.yaml` or `.yml`, in any case, hidden ones too. As

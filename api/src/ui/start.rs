@@ -6,7 +6,7 @@ use capstan_model::{
     archive as model,
     auth::Operation,
     ids::RequestId,
-    spec::{Sequence, Specs, nearest},
+    spec::{Sequence, nearest},
     workflow::{
         chain::JobSpec,
         json::{JsonMap, JsonText},
@@ -60,7 +60,7 @@ pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, 
     };
     let sequence = specs.sequence(request_type);
     let args = declared.into_iter().map(|arg| FormArg {
-        is_list: sequence.is_some_and(|sequence| is_list(&specs, sequence, &arg.name)),
+        is_list: sequence.is_some_and(|sequence| is_list(sequence, &arg.name)),
         value: given.get(&arg.name).cloned(),
         wrong: wrong.remove(&arg.name),
         declared: arg,
@@ -98,17 +98,14 @@ async fn plan(
 }
 
 /// Whether a spec repeats steps for the elements of an arg, itself or in a sequence that it calls.
-fn is_list(specs: &Specs, sequence: &Sequence, arg: &str) -> bool {
-    sequence.nodes.iter().any(|node| {
-        let renamed = node.args.iter().filter(|renamed| *renamed.from == *arg);
-        let mut callees = node.work.callees().filter_map(|name| specs.callee(name));
-        node.each.iter().any(|each| *each.from == *arg)
-            || callees.any(|callee| renamed.clone().any(|renamed| is_list(specs, callee, &renamed.to)))
-    })
+fn is_list(sequence: &Sequence, arg: &str) -> bool {
+    sequence.args.iter().any(|declared| *declared.name == *arg && declared.is_list)
 }
 
 #[cfg(test)]
 mod tests {
+    use capstan_model::spec::Specs;
+
     use super::*;
 
     #[test]
@@ -166,7 +163,7 @@ sequences:
 ";
         let specs = Specs::load([("upgrade.yaml", text)]).unwrap();
         let upgrade = specs.sequence("upgrade").unwrap();
-        assert!(is_list(&specs, upgrade, "hosts"));
-        assert!(!is_list(&specs, upgrade, "command"));
+        assert!(is_list(upgrade, "hosts"));
+        assert!(!is_list(upgrade, "command"));
     }
 }

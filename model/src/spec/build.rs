@@ -13,7 +13,7 @@ use super::{
     grammar::{self, Category, Ops},
     node_order::{NamedNode, deps},
     parse::ParsedSequence,
-    timing_checks,
+    setters, timing_checks,
     yaml::Text,
 };
 
@@ -23,7 +23,12 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
     let places: BTreeMap<&str, usize> =
         order.iter().enumerate().map(|(place, (name, _))| (name.value.as_str(), place)).collect();
     let mut nodes: Vec<Node> = order.iter().map(|(name, node)| build_node(name, node, &places)).collect();
-    record_ancestors(&mut nodes);
+    for place in 0..nodes.len() {
+        for dep in nodes[place].deps.clone() {
+            nodes[dep].dependents.push(place);
+        }
+    }
+    setters::record(&mut nodes);
     Sequence {
         name: sequence.name.clone(),
         is_request: body.request == Some(true),
@@ -31,17 +36,6 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
         acl: items(body.acl.as_ref()).map(build_rule).collect(),
         timeout: body.timeout.as_ref().and_then(timing_checks::wait),
         nodes,
-    }
-}
-
-/// Records the ancestors of every node. Each node must come after those it depends on.
-fn record_ancestors(nodes: &mut [Node]) {
-    for place in 0..nodes.len() {
-        let (before, node) = nodes.split_at_mut(place);
-        let node = &mut node[0];
-        let of_deps = node.deps.iter().flat_map(|dep| before[*dep].ancestors.iter().copied());
-        let ancestors: BTreeSet<usize> = of_deps.chain(node.deps.iter().copied()).collect();
-        node.ancestors = ancestors.into_iter().collect();
     }
 }
 
@@ -57,6 +51,7 @@ fn build_args(body: &grammar::Sequence) -> Vec<Arg> {
         desc: text(arg.desc.as_ref()),
         kind,
         default: arg.default.as_ref().map(|default| default.value.as_str().into()),
+        is_list: false,
     };
     kinds
         .into_iter()
@@ -100,7 +95,8 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
             .collect(),
         parallel: node.parallel.as_ref().and_then(|parallel| NonZeroU32::new(parallel.value)),
         deps: deps.into_iter().collect(),
-        ancestors: Vec::new(),
+        dependents: Vec::new(),
+        setters: BTreeMap::new(),
         retry,
         retry_wait: written_wait.or_else(|| (retry > 0).then(Wait::zero)),
         backoff: build_backoff(node),

@@ -8,6 +8,7 @@ use super::{
     grammar::{Category, Node},
     node_order::nodes,
     parse::{Parsed, ParsedSequence},
+    words::shown,
     yaml::Text,
 };
 
@@ -41,7 +42,8 @@ pub(super) fn callees_first<'a>(parsed: &'a Parsed, findings: &mut Findings) -> 
             }
         }
     }
-    let cycle = calls.keys().copied().collect::<Vec<_>>().join(", ");
+    // Each of them gets this list, so all names would need quadratic memory.
+    let cycle = shown(&calls.keys().copied().collect::<Vec<_>>().join(", "));
     for name in calls.keys() {
         let sequence = &parsed.sequences[*name];
         let message = format!("part of cyclical dependency among sequences: {cycle}");

@@ -15,8 +15,15 @@ pub struct Wait {
 
 /// A text that is not a duration in Go's syntax.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a duration such as 500ms, 3s or 1h30m")]
+#[error("{0:?} is not a duration such as 500ms, 3s or 1h30m{hint}", hint = unit_hint(.0))]
 pub struct InvalidWait(String);
+
+/// The end of a message about a duration in days or weeks, which Go's syntax lacks. Empty for other strings.
+pub fn unit_hint(text: &str) -> &'static str {
+    let mut units = text.split(|c: char| c.is_ascii_digit()).skip(1);
+    let is_long = units.any(|unit| unit.trim_start().starts_with(['d', 'w', 'D', 'W']));
+    if is_long { "; the largest unit is h, so write a day as 24h" } else { "" }
+}
 
 /// Each unit in nanoseconds. `ms` comes before `m`, since the first match counts.
 const UNITS: [(&str, u64); 8] = [
@@ -144,6 +151,16 @@ mod tests {
         for (text, nanos) in cases {
             let read = Wait::try_from(Arc::from(text)).ok().map(|wait| wait.duration());
             assert_eq!(read, nanos.map(Duration::from_nanos), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn days_and_weeks_are_refused_for_their_unit() {
+        for (text, is_named) in
+            [("1d", true), ("1d12h", true), ("2 weeks", true), ("5", false), ("5 seconds", false)]
+        {
+            let message = Wait::try_from(Arc::from(text)).unwrap_err().to_string();
+            assert_eq!(message.ends_with("write a day as 24h"), is_named, "{message}");
         }
     }
 }

@@ -1,12 +1,13 @@
-//! The static checks of `each` and `parallel`, which expand a node over lists.
+//! The checks of `each` and `parallel`, which expand a node over lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Position, Rule,
+    ArgKind, Position, Rule, Sequence,
     decode::items,
     finding::SequenceFindings,
-    grammar::Node,
+    grammar::{self, Node},
+    graph_checks::Checked,
     node_checks::expected,
     words::{duplicated, invalid, null},
 };
@@ -81,5 +82,40 @@ fn check_parallel(node: &Node, findings: &mut SequenceFindings<'_>) {
     if node.each.is_none() {
         let message = "field 'parallel' needs 'each'";
         findings.error(Rule::N18, parallel.at, message);
+    }
+}
+
+/// Fills in [`super::Arg::is_list`], and checks C10: a default is a string, so `each` cannot expand it. That
+/// is only a warning, because stored specs must stay valid.
+pub(super) fn find_lists(
+    body: &grammar::Sequence,
+    built: &mut Sequence,
+    checked: &Checked,
+    findings: &mut SequenceFindings<'_>,
+) {
+    let mut lists = BTreeSet::new();
+    for node in &built.nodes {
+        let callees = node.work.callees().filter_map(|name| checked.get(name)?.as_ref());
+        let taken =
+            callees.flat_map(|callee| &callee.args).filter(|arg| arg.is_list && arg.kind != ArgKind::Static);
+        let taken: BTreeSet<&str> = taken.map(|arg| &*arg.name).collect();
+        let expanded = node.args.iter().filter(|arg| taken.contains(&*arg.to)).chain(&node.each);
+        lists.extend(expanded.map(|arg| &*arg.from).filter(|arg| !node.setters.contains_key(*arg)));
+    }
+    built.args.iter_mut().for_each(|arg| arg.is_list = lists.contains(&*arg.name));
+    let Some(args) = &body.args else { return };
+    // All callers of a sequence that is not a request may pass its optional arg.
+    let optional = items(args.optional.as_ref()).filter(|_| built.is_request);
+    for arg in items(args.fixed.as_ref()).chain(optional) {
+        if let (Some(name), Some(default)) = (&arg.name, &arg.default)
+            && lists.contains(name.value.as_str())
+        {
+            let message = format!(
+                "'each' needs a list, but the default of arg '{}' is a string: no request can start with it; \
+                 make the arg required, or let a job set it",
+                name.value
+            );
+            findings.warning(Rule::C10, default.at, message);
+        }
     }
 }

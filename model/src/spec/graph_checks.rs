@@ -17,9 +17,9 @@ use super::{
     finding::{Findings, SequenceFindings},
     grammar,
     nearest::did_you_mean,
-    node_order::{NamedNode, order_nodes},
+    node_order::order_nodes,
     parse::{Parsed, ParsedSequence},
-    retry_checks,
+    retry_checks, setters,
     words::quoted,
 };
 
@@ -47,48 +47,44 @@ fn check_sequence<'a>(
     findings: &mut SequenceFindings<'a>,
 ) -> Option<Sequence> {
     let order = order_nodes(&sequence.body, findings)?;
-    let built = build::build(sequence, &order);
+    let mut built = build::build(sequence, &order);
+    let declared = checks::declared(&sequence.body).collect();
+    let inputs = Inputs { declared, setters: setters::by_arg(&built.nodes), built: &built };
     for (place, (name, node)) in order.iter().enumerate() {
         findings.at_node(&name.value);
-        check_inputs(place, node, &Inputs { sequence, order: &order, built: &built }, findings);
+        check_inputs(place, node, &inputs, findings);
         check_outputs(node, checked, findings);
         retry_checks::check(node, checked, findings);
     }
     findings.at_sequence();
+    each_checks::find_lists(&sequence.body, &mut built, checked, findings);
     Some(built)
 }
 
 /// The sources of the args of a node.
 struct Inputs<'a> {
-    sequence: &'a ParsedSequence,
-    order: &'a [NamedNode<'a>],
+    declared: BTreeSet<&'a str>,
+    setters: BTreeMap<Arc<str>, Vec<usize>>,
     built: &'a Sequence,
 }
 
 impl Inputs<'_> {
-    /// The args that the nodes at these places set.
-    fn set_by(&self, places: impl Iterator<Item = usize>) -> impl Iterator<Item = &str> {
-        let setters = places.flat_map(|place| items(self.order[place].1.sets.as_ref()));
-        setters.filter_map(checks::set_name).map(|name| name.value.as_str())
-    }
-
     /// Whether an arg is declared, or set by an ancestor of the node at this place.
     fn has(&self, place: usize, arg: &str) -> bool {
-        checks::declared(&self.sequence.body).any(|declared| declared == arg)
-            || self.set_by(self.built.nodes[place].ancestors.iter().copied()).any(|set| set == arg)
+        self.declared.contains(arg) || self.built.nodes[place].setters.contains_key(arg)
     }
 
     /// A suggestion for a missing arg of the node at this place.
     fn help(&self, place: usize, arg: &str) -> String {
-        let node = &self.built.nodes[place];
-        let sets = |other: &usize| self.set_by(std::iter::once(*other)).any(|set| set == arg);
-        let others = (0..self.order.len()).filter(|other| *other != place);
-        if let Some(setter) = others.filter(|other| node.ancestors.binary_search(other).is_err()).find(sets) {
-            let setter = &self.order[setter].0.value;
-            return format!("; node {setter} sets it, but is not before this one: see 'deps'");
+        /// Each node of a long chain may lack an arg, so only the nearest ancestors are searched for names.
+        const ANCESTORS_MAX: usize = 100;
+        let nodes = &self.built.nodes;
+        if let Some(setter) = self.setters.get(arg).into_iter().flatten().find(|setter| **setter != place) {
+            return format!("; node {} sets it, but is not before this one: see 'deps'", nodes[*setter].name);
         }
-        let set = self.set_by(node.ancestors.iter().copied());
-        did_you_mean(arg, checks::declared(&self.sequence.body).chain(set))
+        let ancestors = self.built.ancestors(&nodes[place]).take(ANCESTORS_MAX);
+        let set = ancestors.flat_map(|ancestor| &nodes[ancestor].sets).map(|set| &*set.to);
+        did_you_mean(arg, self.declared.iter().copied().chain(set))
     }
 }
 

@@ -11,6 +11,9 @@ use super::{
 };
 use crate::text_file::Malformed;
 
+/// The most bytes that the YAML aliases of all files of a push expand to; each value counts 32 more.
+pub const ALIAS_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The result of the linter.
 #[derive(Debug)]
 pub struct Linted {
@@ -36,8 +39,26 @@ where
     P: AsRef<str>,
     T: AsRef<str>,
 {
+    run(files, jobs, Some(ALIAS_BYTES_MAX))
+}
+
+/// As [`lint`], for specs that are in use already. They may be older than [`ALIAS_BYTES_MAX`], and must stay
+/// readable.
+pub fn lint_accepted<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>) -> Linted
+where
+    P: AsRef<str>,
+    T: AsRef<str>,
+{
+    run(files, &JobTypes::default(), None)
+}
+
+fn run<P: AsRef<str>, T: AsRef<str>>(
+    files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
+    jobs: &JobTypes,
+    alias_bytes_max: Option<usize>,
+) -> Linted {
     let mut findings = Findings::default();
-    let parsed = parse::parse(files, &mut findings);
+    let parsed = parse::parse(files, alias_bytes_max, &mut findings);
     let passed = checks::check(&parsed, &mut findings);
     let checked = graph_checks::check(&parsed, &passed, &mut findings);
     job_checks::check(&parsed, jobs, &mut findings);

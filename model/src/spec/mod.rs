@@ -31,16 +31,17 @@ mod request_list;
 mod retry_checks;
 mod rule;
 mod sequence;
+mod setters;
 mod timing_checks;
 mod words;
 pub mod yaml;
 
 pub use self::{
     backoff::{Backoff, Factor, InvalidFactor},
-    duration::{InvalidWait, Wait},
+    duration::{InvalidWait, Wait, unit_hint},
     finding::{Finding, Level},
     job_checks::{JobSignature, JobTypes, OtherTypes},
-    lint::{Linted, LintedSequence, lint},
+    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted},
     nearest::{did_you_mean, nearest},
     request_list::{ListedArg, ListedRequest},
     rule::Rule,
@@ -68,7 +69,7 @@ impl Default for Specs {
 }
 
 impl Specs {
-    /// Reads spec files, given as path and text. The error lists all findings by file and place, including
+    /// Reads spec files that were accepted before, given as path and text. The error lists all findings by file and place, including
     /// warnings.
     pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Self, Vec<Finding>>
     where
@@ -76,7 +77,7 @@ impl Specs {
         T: AsRef<str>,
     {
         let files = files.into_iter().map(|(path, text)| (path, Ok(text)));
-        lint(files, &JobTypes::default()).into_specs()
+        lint_accepted(files).into_specs()
     }
 
     fn new(sequences: BTreeMap<Arc<str>, Sequence>, warnings: Vec<Finding>) -> Self {

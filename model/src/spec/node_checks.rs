@@ -7,6 +7,7 @@ use super::{
     Position, Rule, call_checks,
     checks::set_name,
     decode::items,
+    duration::unit_hint,
     each_checks,
     finding::SequenceFindings,
     grammar::{Category, Node, Sequence},
@@ -70,7 +71,7 @@ fn check_nonconditional(node: &Node, at: Position, findings: &mut SequenceFindin
     if let Some(condition) = &node.condition {
         findings.error(Rule::N21, condition.at, "field 'if' is for conditionals only");
     }
-    if let Some(branches) = &node.branches {
+    if let Some(branches) = node.branches.as_ref().filter(|branches| !branches.value.0.is_empty()) {
         findings.error(Rule::N22, branches.at, "field 'eq' is for conditionals only");
     }
     if node.kind.as_ref().is_none_or(|kind| kind.value.is_empty()) {
@@ -150,7 +151,8 @@ fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
 fn check_retry(node: &Node, findings: &mut SequenceFindings<'_>) {
     let Some(wait) = node.retry_wait.as_ref().filter(|wait| !wait.value.is_empty()) else { return };
     if timing_checks::wait(wait).is_none() {
-        let message = invalid("retryWait", &wait.value, "a duration such as 500ms, 3s or 1h30m");
+        let message = invalid("retryWait", &wait.value, "a duration such as 500ms, 3s or 1h30m")
+            + unit_hint(&wait.value);
         findings.error(Rule::N13, wait.at, message);
     }
     if node.retry.as_ref().is_none_or(|retry| retry.value == 0) {

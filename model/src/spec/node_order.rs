@@ -1,6 +1,6 @@
 //! `G4`: orders nodes so that each comes after those it depends on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Position, Rule,
@@ -19,50 +19,57 @@ pub(super) fn order_nodes<'a>(
     body: &'a Sequence,
     findings: &mut SequenceFindings<'a>,
 ) -> Option<Vec<NamedNode<'a>>> {
-    let names: BTreeSet<&str> = nodes(body).map(|(name, _)| name.value.as_str()).collect();
+    let names: BTreeMap<&str, usize> = nodes(body).map(|(name, _)| name.value.as_str()).zip(0..).collect();
     for (name, node) in nodes(body) {
         findings.at_node(&name.value);
-        for (dep, at) in deps(node).filter(|(dep, _)| !names.contains(dep)) {
-            let others = names.iter().copied().filter(|other| *other != name.value);
+        for (dep, at) in deps(node).filter(|(dep, _)| !names.contains_key(dep)) {
+            let others = names.keys().copied().filter(|other| *other != name.value);
             let message = invalid("deps", dep, "the name of a node of this sequence");
             findings.error(Rule::G4, at, message + &did_you_mean(dep, others));
         }
     }
     findings.at_sequence();
-    let mut left: Vec<_> = nodes(body).collect();
-    let mut placed = BTreeSet::new();
-    let mut order = Vec::with_capacity(left.len());
-    // Unknown names were reported, and are ignored here.
-    let is_unplaced = |dep: &str, placed: &BTreeSet<&str>| names.contains(dep) && !placed.contains(dep);
-    while !left.is_empty() {
-        let is_ready = |(_, node): &NamedNode<'_>| deps(node).all(|(dep, _)| !is_unplaced(dep, &placed));
-        let Some(next) = left.iter().position(is_ready) else {
-            report_cycle(left, findings);
-            return None;
-        };
-        let (name, node) = left.remove(next);
-        placed.insert(name.value.as_str());
-        order.push((name, node));
+    // Kahn's algorithm. Unknown names were reported, and are ignored here.
+    let nodes: Vec<_> = nodes(body).collect();
+    let known =
+        |(_, node): &NamedNode<'_>| deps(node).filter_map(|(dep, _)| names.get(dep).copied()).collect();
+    let before: Vec<Vec<usize>> = nodes.iter().map(known).collect();
+    let mut after = vec![Vec::new(); nodes.len()];
+    for (place, deps) in before.iter().enumerate() {
+        deps.iter().for_each(|dep| after[*dep].push(place));
     }
-    findings.is_clean().then_some(order)
+    let order = sorted(&before, &after);
+    if order.len() == nodes.len() {
+        return findings.is_clean().then(|| order.into_iter().map(|place| nodes[place]).collect());
+    }
+    // Nodes in a cycle or between two cycles can be sorted from neither end.
+    let outside: BTreeSet<usize> = order.into_iter().chain(sorted(&after, &before)).collect();
+    let cycle: Vec<&Text> =
+        (0..nodes.len()).filter(|place| !outside.contains(place)).map(|place| nodes[place].0).collect();
+    let names: Vec<&str> = cycle.iter().map(|name| name.value.as_str()).collect();
+    findings.error(
+        Rule::G4,
+        cycle[0].at,
+        format!("cyclical dependencies found amongst: [{}]", names.join(" ")),
+    );
+    None
 }
 
-/// Reports the nodes in a cycle or between two cycles, at the place of the first. Nodes that only come after
-/// a cycle are left out: no other node waits for them.
-fn report_cycle(mut left: Vec<NamedNode<'_>>, findings: &mut SequenceFindings<'_>) {
-    loop {
-        let awaited: BTreeSet<&str> =
-            left.iter().flat_map(|(_, node)| deps(node)).map(|(dep, _)| dep).collect();
-        let before = left.len();
-        left.retain(|(name, _)| awaited.contains(name.value.as_str()));
-        if left.len() == before {
-            break;
+/// The positions of the nodes that no cycle precedes, each after those `before` it, otherwise ascending.
+fn sorted(before: &[Vec<usize>], after: &[Vec<usize>]) -> Vec<usize> {
+    let mut awaited: Vec<usize> = before.iter().map(Vec::len).collect();
+    let mut ready: BTreeSet<usize> = (0..before.len()).filter(|place| awaited[*place] == 0).collect();
+    let mut order = Vec::new();
+    while let Some(place) = ready.pop_first() {
+        order.push(place);
+        for next in &after[place] {
+            awaited[*next] -= 1;
+            if awaited[*next] == 0 {
+                ready.insert(*next);
+            }
         }
     }
-    let Some((first, _)) = left.first() else { return };
-    let at = first.at;
-    let names: Vec<&str> = left.iter().map(|(name, _)| name.value.as_str()).collect();
-    findings.error(Rule::G4, at, format!("cyclical dependencies found amongst: [{}]", names.join(" ")));
+    order
 }
 
 /// The nodes of a sequence that are not empty.

@@ -9,7 +9,7 @@ use super::{
     grammar::Sequence,
     yaml::{self, Read, Tree, Value},
 };
-use crate::text_file::Malformed;
+use crate::text_file::{Malformed, yaml::alias_bytes};
 
 /// The content of all files.
 #[derive(Debug, Default)]
@@ -66,9 +66,11 @@ fn may_define(lost: Option<&str>, name: &str) -> bool {
 }
 
 /// Reads all files in Spin Cycle's order, folder by folder. If two sequences have the same name, the first is
-/// kept. A file that could not be read comes with the reason.
+/// kept. A file that could not be read comes with the reason. A file is refused if its aliases and those of
+/// earlier files expand to more than `alias_bytes_max`.
 pub(super) fn parse<P, T>(
     files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
+    alias_bytes_max: Option<usize>,
     findings: &mut Findings,
 ) -> Parsed
 where
@@ -78,7 +80,22 @@ where
     let mut files: Vec<_> = files.into_iter().collect();
     files.sort_by(|(a, _), (b, _)| a.as_ref().split('/').cmp(b.as_ref().split('/')));
     let mut parsed = Parsed::default();
+    let mut expanded = 0_usize;
     for (path, text) in files {
+        let text = text.and_then(|text| {
+            let Some(max) = alias_bytes_max else { return Ok(text) };
+            let with_file = expanded.saturating_add(alias_bytes(text.as_ref()));
+            if with_file > max {
+                let reason = format!(
+                    "with this file, the YAML aliases of all specs expand to more than {} MiB; call a sequence \
+                     instead of repeating large values",
+                    max >> 20
+                );
+                return Err(Malformed { at: None, reason });
+            }
+            expanded = with_file;
+            Ok(text)
+        });
         let mut file = FileFindings { findings, file: Arc::from(path.as_ref()) };
         match text {
             Ok(text) => parse_file(text.as_ref(), &mut parsed, &mut file),
@@ -115,7 +132,7 @@ impl FileFindings<'_> {
 }
 
 fn parse_file(text: &str, parsed: &mut Parsed, findings: &mut FileFindings<'_>) {
-    let Read { tree, repeated, misread } = match yaml::read(text) {
+    let Read { tree, source, repeated, misread } = match yaml::read(text) {
         Ok(read) => read,
         Err(malformed) => {
             findings.error(malformed.at, malformed.reason);
@@ -123,7 +140,7 @@ fn parse_file(text: &str, parsed: &mut Parsed, findings: &mut FileFindings<'_>) 
             return;
         }
     };
-    let mut reader = Reader::new(text);
+    let mut reader = Reader::new(&source);
     for (name, tree) in sequences(&tree, &mut reader) {
         let (at, name) = (name.at, Arc::<str>::from(name.value.as_str()));
         if let Some(first) = parsed.sequences.get(&name) {

@@ -6,7 +6,7 @@ use std::fmt;
 macro_rules! rules {
     ($( $(#[$meta:meta])* $rule:ident = $name:literal, )*) => {
         /// The rule of a finding. `S1` to `S12`, `N1` to `N28` and `G1` to `G7` have the numbers of Spin
-        /// Cycle's linter; `G9`, `C1` to `C9` and `J1` to `J3` are Capstan's own. Two of Spin Cycle's rules
+        /// Cycle's linter; `G9`, `C1` to `C10` and `J1` to `J3` are Capstan's own. Two of Spin Cycle's rules
         /// are missing: `N4` covers `G3`, and `G8` holds by construction. `docs/spec-lint.md` lists the rules
         /// for users.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,6 +142,8 @@ rules! {
     C8 = "C8",
     /// An ACL entry grants known operations; a warning.
     C9 = "C9",
+    /// `each` does not expand a default, which is a string; a warning.
+    C10 = "C10",
     /// The type of a job is known.
     J1 = "J1",
     /// A job gets the args that its type needs.

@@ -1,6 +1,11 @@
 //! A checked sequence, from which requests are built.
 
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    num::NonZeroU32,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +28,14 @@ pub struct Sequence {
     pub nodes: Vec<Node>,
 }
 
+impl Sequence {
+    /// The nodes on which a node depends directly or through others, by position, descending.
+    pub fn ancestors(&self, node: &Node) -> impl Iterator<Item = usize> {
+        let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
+        iter::from_fn(move || left.pop_last().inspect(|place| left.extend(&self.nodes[*place].deps)))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arg {
     /// Unique in the sequence.
@@ -33,6 +46,8 @@ pub struct Arg {
     pub kind: ArgKind,
     /// Its value if it is not given, as literal text; optional and static args have one.
     pub default: Option<Arc<str>>,
+    /// Whether an `each` expands its value, in this sequence or in one that it calls.
+    pub is_list: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,8 +92,10 @@ pub struct Node {
     /// The nodes on which it directly depends, by their positions in the sequence. All are smaller than its
     /// own.
     pub deps: Vec<usize>,
-    /// The nodes on which it depends directly or through others, by position, ascending.
-    pub ancestors: Vec<usize>,
+    /// The nodes that directly depend on it, by position, ascending.
+    pub dependents: Vec<usize>,
+    /// For each arg that it uses and an ancestor sets: the position of the last such ancestor.
+    pub setters: BTreeMap<Arc<str>, usize>,
     pub retry: u32,
     /// The wait between two tries.
     pub retry_wait: Option<Wait>,

@@ -6,6 +6,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use granit_parser::{Event, Parser, ScalarStyle};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, SeqAccess, Visitor},
@@ -50,8 +51,10 @@ pub enum Value {
 
 /// The result of reading a text.
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct Read<'a> {
     pub(super) tree: Tree,
+    /// The text that has the literals of the tree.
+    pub(super) source: Cow<'a, str>,
     /// A duplicate key that only the parser saw.
     pub(super) repeated: Option<Repeated>,
     /// Values that the tree lacks, or has in another place than a reader of the text would expect.
@@ -65,25 +68,61 @@ pub(super) struct Repeated {
     pub(super) key: String,
 }
 
-/// Reads a text. The parser treats keys as duplicates if they are the same number in different notations. The
-/// tree has only the last of them, so [`Read::repeated`] reports the first repetition.
-pub(super) fn read(text: &str) -> Result<Read, Malformed> {
+/// Reads a text. Keys are strings, as in Spin Cycle, so `8` and `010` differ.
+pub(super) fn read(text: &str) -> Result<Read<'_>, Malformed> {
     let (document, second) = match yaml::only_document(text) {
         Ok(document) => (document, None),
         // The parser ignores a second document after `...` if it is not YAML, and stored specs may have one.
         Err(second) => (Cow::Borrowed(text), Some(second)),
     };
-    let (tree, repeated) = parse(&document).map_err(|error| match (&error, second.clone()) {
+    let explain = |error: Error| match (&error, second.clone()) {
         (Error::MultipleDocuments { .. }, Some(second)) => second,
         _ => yaml::explain(&document, &error),
-    })?;
-    Ok(Read { tree, repeated, misread: second.into_iter().chain(yaml::false_indent(&document)).collect() })
+    };
+    let (mut tree, mut repeated) = parse(&document).map_err(explain)?;
+    let masked = repeated.is_some().then(|| mask_numeric_keys(&document));
+    if let Some(masked) = &masked {
+        (tree, repeated) = parse(masked).map_err(explain)?;
+    }
+    let misread = second.into_iter().chain(yaml::false_indent(&document)).collect();
+    Ok(Read { tree, source: masked.map_or(document, Cow::Owned), repeated, misread })
+}
+
+/// Stand for the digits 0 to 9. Unicode reserves these noncharacters for the internal use of programs.
+const MASKS: [char; 10] = [
+    '\u{fdd0}', '\u{fdd1}', '\u{fdd2}', '\u{fdd3}', '\u{fdd4}', '\u{fdd5}', '\u{fdd6}', '\u{fdd7}',
+    '\u{fdd8}', '\u{fdd9}',
+];
+
+/// The parser keeps only one of the keys that are the same number. This hides their digits from it. Quotes
+/// would do that too, but move the columns of findings.
+fn mask_numeric_keys(document: &str) -> String {
+    let (mut masked, mut copied) = (String::new(), 0);
+    for (event, span) in Parser::new_from_str(document).map_while(Result::ok) {
+        if let (Event::Scalar(key, ScalarStyle::Plain, 0, None), Some(bytes)) = (event, span.byte_range())
+            && key.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit())
+            && document[bytes.end..].trim_start_matches(' ').starts_with(':')
+        {
+            masked.push_str(&document[copied..bytes.start]);
+            copied = bytes.end;
+            masked.extend(
+                document[bytes].chars().map(|c| c.to_digit(10).map_or(c, |digit| MASKS[digit as usize])),
+            );
+        }
+    }
+    masked + &document[copied..]
+}
+
+fn unmask(key: &str) -> String {
+    let digit = |c| ('0'..='9').zip(MASKS).find(|(_, mask)| *mask == c).map_or(c, |(digit, _)| digit);
+    key.chars().map(|c| if c.is_ascii() { c } else { digit(c) }).collect()
 }
 
 fn parse(document: &str) -> Result<(Tree, Option<Repeated>), Error> {
     // Numbers as yaml.v2 reads them: 010 is eight.
     let strict = serde_saphyr::options! {
         with_snippet: false,
+        budget: yaml::budget(),
         legacy_octal_numbers: true,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
     };
@@ -92,10 +131,13 @@ fn parse(document: &str) -> Result<(Tree, Option<Repeated>), Error> {
         Err(error) => error,
     };
     let Error::DuplicateMappingKey { key, .. } = &error else { return Err(error) };
-    let repeated =
-        Repeated { at: error.location().map(Position::from), key: key.clone().unwrap_or_default() };
+    let repeated = Repeated {
+        at: error.location().map(Position::from),
+        key: unmask(key.as_deref().unwrap_or_default()),
+    };
     let lenient = serde_saphyr::options! {
         with_snippet: false,
+        budget: yaml::budget(),
         legacy_octal_numbers: true,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         duplicate_keys: DuplicateKeyPolicy::LastWins,
@@ -225,8 +267,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut entries = Vec::new();
-        while let Some(key) = map.next_key()? {
-            entries.push((key, map.next_value()?));
+        while let Some(key) = map.next_key::<Text>()? {
+            entries.push((Marked { value: unmask(&key.value), at: key.at }, map.next_value()?));
         }
         Ok(Value::Mapping(entries))
     }

@@ -1,18 +1,68 @@
 //! YAML as editors save it: one document, indented with spaces.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use granit_parser::{Event, Parser, ScalarStyle};
 use serde::de::DeserializeOwned;
-use serde_saphyr::{Error, UserMessageFormatter};
+use serde_saphyr::{Budget, Error, UserMessageFormatter, budget::BudgetBreach};
 
 use super::{Malformed, Position};
+
+/// The deepest nesting of lists and mappings in a YAML file.
+pub const DEPTH_MAX: usize = 64;
+/// The most keys and values of a YAML file, with its aliases expanded.
+pub const VALUES_MAX: usize = 250_000;
+/// The size that [`alias_bytes`] counts for each key and value, beside its text.
+const VALUE_BYTES: usize = 32;
+
+/// The parser's limits for one file. They bound what aliases expand to, so their number needs no limit.
+pub fn budget() -> Option<Budget> {
+    serde_saphyr::budget! {
+        max_depth: DEPTH_MAX,
+        max_nodes: VALUES_MAX,
+        max_aliases: usize::MAX,
+        max_merge_keys: usize::MAX,
+        enforce_alias_anchor_ratio: false,
+    }
+}
+
+/// The bytes that the aliases of a text expand to, up to its first syntax error. Does not expand them.
+pub fn alias_bytes(text: &str) -> usize {
+    let mut anchored = BTreeMap::new();
+    // The anchor of each open list or mapping, and the size of the text before it.
+    let mut open = Vec::new();
+    let (mut size, mut of_aliases) = (0_usize, 0_usize);
+    for (event, _) in Parser::new_from_str(text.trim_start_matches('\u{feff}')).map_while(Result::ok) {
+        let bytes = match event {
+            Event::Scalar(value, _, anchor, _) => {
+                anchored.insert(anchor, VALUE_BYTES + value.len());
+                VALUE_BYTES + value.len()
+            }
+            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+                open.push((anchor, size));
+                VALUE_BYTES
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                anchored.extend(open.pop().map(|(anchor, before)| (anchor, size - before)));
+                0
+            }
+            Event::Alias(anchor) => {
+                let bytes = anchored.get(&anchor).copied().unwrap_or_default();
+                of_aliases = of_aliases.saturating_add(bytes);
+                bytes
+            }
+            _ => 0,
+        };
+        size = size.saturating_add(bytes);
+    }
+    of_aliases
+}
 
 /// Reads the one document of a YAML text. Fails if the text is not YAML or does not fit `T`, if a second
 /// document follows, or if a line is indented with characters that YAML treats as text.
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, Malformed> {
     let document = only_document(text)?;
-    let options = serde_saphyr::options! { with_snippet: false };
+    let options = serde_saphyr::options! { with_snippet: false, budget: budget() };
     let value = serde_saphyr::from_str_with_options(&document, options);
     let value = value.map_err(|error| explain(&document, &error))?;
     false_indent(&document).map_or(Ok(value), Err)
@@ -96,7 +146,13 @@ pub fn explain(document: &str, error: &Error) -> Malformed {
         Error::DuplicateMappingKey { key: Some(key), .. } => {
             format!("key '{}' is given twice", key.escape_debug())
         }
-        Error::Budget { .. } => "the document is too large or too deep".to_owned(),
+        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
+            format!("lists and mappings are nested more than {DEPTH_MAX} levels deep")
+        }
+        Error::Budget { breach: BudgetBreach::Nodes { .. }, .. } => {
+            format!("the file has more than {VALUES_MAX} keys and values, with its aliases expanded")
+        }
+        Error::Budget { .. } => "the file is too large, with its aliases expanded".to_owned(),
         _ if reason.starts_with("tabs disallowed") => {
             let at = at.map(|at| first_tab(document, at));
             return Malformed {
@@ -219,8 +275,6 @@ impl From<serde_saphyr::Location> for Position {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     fn refused(text: &str) -> String {
@@ -302,5 +356,21 @@ mod tests {
         assert!(fence.ends_with("remove the lines with ```"), "{fence}");
         let separator = refused("a:\u{a0}1\nb: 2\n");
         assert_eq!(separator, "line 1, column 3: a no-break space (U+00A0) stands in the place of a space");
+    }
+
+    #[test]
+    fn an_anchor_may_be_used_often() {
+        let text = format!("- &a {{b: 1}}\n{}", "- *a\n- {<<: *a}\n".repeat(11_000));
+        assert_eq!(read::<Vec<BTreeMap<String, u8>>>(&text).map(|list| list.len()), Ok(22_001));
+    }
+
+    #[test]
+    fn aliases_count_with_all_that_they_expand_to() {
+        assert_eq!(alias_bytes("a: &a xyz\nb: [1, 2]"), 0);
+        assert_eq!(alias_bytes("a: &a xyz\nb: &b [*a, *a]\nc: *b"), 4 * (VALUE_BYTES + 3) + VALUE_BYTES);
+        let doubled = (1..100).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+        let text = format!("a0: &a0 x\n{}", doubled.collect::<String>());
+        assert_eq!(alias_bytes(&text), usize::MAX);
+        assert!(read::<serde_json::Value>(&text).is_err());
     }
 }

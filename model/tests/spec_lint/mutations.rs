@@ -221,7 +221,7 @@ fn node_field(lines: &[Line], at: usize, change: &mut Change<'_>) {
             }
             if fields.get("category") != Some(&"conditional") {
                 change("an if", N21, at + 1, &[(at, &[line.text.clone(), format!("{pad}if: x")])]);
-                change("an eq", N22, at + 1, &[(at, &[line.text.clone(), format!("{pad}eq: {{}}")])]);
+                change("an eq", N22, at + 1, &[(at, &[line.text.clone(), format!("{pad}eq: {{v: noop}}")])]);
             } else {
                 change("a type", N20, at + 1, &[(at, &[line.text.clone(), format!("{pad}type: x")])]);
             }

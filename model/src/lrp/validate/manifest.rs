@@ -23,7 +23,7 @@ use crate::{
         rollout::{OnFailure, Order, Rules, duration},
         version::Health,
     },
-    spec::Wait,
+    spec::{Wait, unit_hint},
 };
 
 /// The root file system of an LRP whose manifest has no `rootfs`.
@@ -227,7 +227,7 @@ impl Faults {
         let millis = wait.and_then(|wait| u64::try_from(wait.duration().as_millis()).ok());
         let millis = millis.filter(|millis| legal.contains(millis));
         let form = format!("a duration from {} to {}", duration(*legal.start()), duration(*legal.end()));
-        self.must(millis.is_some(), member, &form, shown(text));
+        self.must(millis.is_some(), member, &form, shown(text) + unit_hint(text));
         millis
     }
 }
@@ -391,6 +391,13 @@ mod tests {
             "update.within must be longer than update.healthy_for (20m) but is 10m",
         ];
         assert_eq!(found, expected.join(", "));
+    }
+
+    #[test]
+    fn a_duration_in_days_is_refused_for_its_unit() {
+        let rules = UpdateRules { within: Some("1d".to_owned()), ..UpdateRules::default() };
+        let found = faults(|manifest| manifest.own.update = Some(rules));
+        assert!(found.ends_with("but is \"1d\"; the largest unit is h, so write a day as 24h"), "{found}");
     }
 
     #[test]

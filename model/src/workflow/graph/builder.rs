@@ -1,7 +1,7 @@
 //! Builds one request, step by step.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
@@ -365,8 +365,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             _ => node.deps.iter().map(ends_of).collect(),
         };
         let sequence = specs.callee(&call.name).expect("loaded specs call only sequences that exist");
-        let dependents = sequence.nodes.iter().enumerate().filter(|(_, node)| node.deps.contains(&at.node));
-        for (next, _) in dependents {
+        for &next in &node.dependents {
             let progress = &mut call.nodes[next];
             progress.deps_left -= 1;
             if progress.deps_left == 0 {
@@ -387,13 +386,11 @@ impl<D: FnMut() -> JobId> Builder<D> {
     /// Links the last nodes of a sequence to its end. Returns the final args of the sequence.
     fn end_call(&mut self, at: usize, sequence: &Sequence) -> JsonMap {
         let call = &mut self.calls.list[at];
-        let followed: BTreeSet<usize> =
-            sequence.nodes.iter().flat_map(|node| node.deps.iter().copied()).collect();
         let mut args = std::mem::take(&mut call.args);
         let mut lasts = Vec::new();
         for (place, node) in call.nodes.iter_mut().enumerate() {
             args.append(&mut node.exports);
-            if !followed.contains(&place) {
+            if sequence.nodes[place].dependents.is_empty() {
                 lasts.push(node.span.expect("all nodes are built").last);
             }
         }

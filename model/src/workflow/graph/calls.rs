@@ -109,8 +109,10 @@ impl Calls {
     /// The value of a sequence's arg, as a node sees it.
     pub(super) fn arg_of(&self, at: NodeAt, node: &Node, arg: &str) -> Option<&JsonText> {
         let call = &self.list[at.call];
-        let set_before =
-            node.ancestors.iter().rev().find_map(|ancestor| call.nodes[*ancestor].exports.get(arg));
+        let exported = |place: usize| call.nodes[place].exports.get(arg);
+        // A node with empty lists sets nothing, so an earlier ancestor counts.
+        let earlier = || self.specs.callee(&call.name)?.ancestors(node).find_map(exported);
+        let set_before = node.setters.get(arg).and_then(|setter| exported(*setter).or_else(earlier));
         set_before.or_else(|| call.args.get(arg))
     }
 
