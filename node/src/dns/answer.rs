@@ -18,7 +18,7 @@ use super::{
 /// The longest UDP answer without EDNS.
 const UDP_LEAST: u16 = 512;
 /// The longest UDP answer with EDNS. Longer ones need many packets, and one lost packet loses the answer.
-const UDP_MAX: u16 = 4096;
+pub(super) const UDP_MAX: u16 = 4096;
 /// The bytes of the EDNS record, which has no options.
 const EDNS_BYTES: u16 = 11;
 /// A reference to the name of the question. It comes right after the 12 bytes of the header.
@@ -36,14 +36,15 @@ pub fn answer(table: Option<&Table>, message: &[u8], transport: Transport) -> Op
     let asked = match query::read(message) {
         Ok(asked) => asked,
         Err(Odd::Ignored) => return None,
-        Err(Odd::Refused(refusal)) => return Some(refusal.to_vec()),
+        Err(Odd::Refused(refusal)) => return Some(refusal),
     };
     let mut answer = Message::response(asked.id, OpCode::Query);
     answer.metadata.recursion_desired = asked.wants_recursion;
     answer.add_query(asked.question.clone());
-    if asked.edns.is_some() {
+    answer.metadata.checking_disabled = asked.checking_disabled;
+    if let Some(asked) = asked.edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(UDP_MAX);
+        edns.set_max_payload(UDP_MAX).set_dnssec_ok(asked.dnssec_ok);
         answer.set_edns(edns);
     }
     if asked.edns.as_ref().is_some_and(|edns| edns.version > 0) {

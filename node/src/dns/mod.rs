@@ -21,8 +21,8 @@ use capstan_model::lrp::endpoints::Table;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
-    sync::Semaphore,
-    time::{sleep, timeout},
+    task::JoinHandle,
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tracing::warn;
 
@@ -35,8 +35,11 @@ const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 865
 const UDP_TASKS: usize = 4;
 /// Much longer than any question.
 const UDP_QUERY_MAX: usize = 4096;
-/// The most connections at a time; others wait. They are among the `OTHERS` of `server::descriptors`.
-const CONNECTIONS_MAX: usize = 32;
+// They are among the `OTHERS` of `server::descriptors`.
+/// The most TCP connections to the DNS server of a node; a further one replaces an old one.
+pub const CONNECTIONS_MAX: usize = 32;
+/// No connection is replaced before this age, so that each in a burst gets its response.
+const GRACE: Duration = Duration::from_millis(250);
 /// A connection ends after this time without a complete query, or if its client does not read the answer.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed call to the system. Usually the process has no free file descriptor then.
@@ -96,23 +99,45 @@ async fn serve_udp(socket: Arc<UdpSocket>, tables: Tables) {
     }
 }
 
+/// An open TCP connection.
+struct Connection {
+    client: IpAddr,
+    since: Instant,
+    task: JoinHandle<()>,
+}
+
 async fn serve_tcp(listener: TcpListener, tables: Tables) {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut open = Vec::new();
     loop {
-        let permit = Arc::clone(&connections).acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
-            Ok((mut stream, _)) => {
+            Ok((mut stream, client)) => {
+                make_room(&mut open).await;
                 let tables = tables.clone();
-                tokio::spawn(async move {
+                let task = tokio::spawn(async move {
                     while let Ok(Ok(())) = timeout(SILENCE_MAX, answer_next(&mut stream, &tables)).await {}
-                    drop(permit);
                 });
+                open.push(Connection { client: client.ip(), since: Instant::now(), task });
             }
             Err(error) => {
                 warn!("cannot accept a connection for DNS: {error}");
                 sleep(PAUSE).await;
             }
         }
+    }
+}
+
+/// At the limit, closes the oldest connection of the client that has the most (RFC 7766, 6.2.3).
+async fn make_room(open: &mut Vec<Connection>) {
+    open.retain(|connection| !connection.task.is_finished());
+    if open.len() < CONNECTIONS_MAX {
+        return;
+    }
+    let of_same_client = |at: &usize| open.iter().filter(|other| other.client == open[*at].client).count();
+    // Of equal elements, `max_by_key` returns the last.
+    let oldest = (0..open.len()).rev().max_by_key(of_same_client).unwrap_or_default();
+    let Connection { since, mut task, .. } = open.remove(oldest);
+    if timeout_at(since + GRACE, &mut task).await.is_err() {
+        task.abort();
     }
 }
 

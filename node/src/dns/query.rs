@@ -1,83 +1,126 @@
-//! Reads DNS queries.
+//! Reads DNS queries (RFC 1035), with EDNS (RFC 6891).
 //!
 //! The parser of `hickory_proto` gets only the question, because some records make it panic: for example, a
-//! signature that is cut short. Any caller can send those. Of the other records, only the size in EDNS
+//! signature that is cut short. Any caller can send those. Of the other records, only OPT
 //! affects the answer.
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 
+use super::answer::UDP_MAX;
+
 const HEADER: usize = 12;
+/// The record type of EDNS.
+const OPT: u16 = 41;
+/// The record type of signatures.
+const TSIG: u16 = 250;
 
 /// A query that the zone can answer.
 pub(super) struct Asked {
     pub(super) id: u16,
     pub(super) wants_recursion: bool,
+    pub(super) checking_disabled: bool,
     pub(super) question: Query,
     pub(super) edns: Option<Edns>,
 }
 
 /// The abilities of a caller, from EDNS, the extension of DNS.
+#[derive(Clone, Copy)]
 pub(super) struct Edns {
     pub(super) version: u8,
     /// The longest UDP answer that the caller accepts.
     pub(super) payload: u16,
+    /// The DO bit, which the response copies (RFC 3225).
+    pub(super) dnssec_ok: bool,
 }
 
 pub(super) enum Odd {
     /// The message is no query. An answer to it could begin an endless exchange with another server.
     Ignored,
-    /// The message gets this answer: a header with the reason.
-    Refused([u8; HEADER]),
+    /// The message gets this answer: a header with the reason, and an OPT record if it has one.
+    Refused(Vec<u8>),
+}
+
+/// The start of a record, without its data.
+struct RecordHead {
+    has_root_name: bool,
+    kind: u16,
+    /// The meaning of its class and TTL, if it is an OPT record.
+    edns: Edns,
 }
 
 pub(super) fn read(message: &[u8]) -> Result<Asked, Odd> {
     let header: &[u8; HEADER] = message.first_chunk().ok_or(Odd::Ignored)?;
-    let refused = |code| Odd::Refused(refusal(header, code));
-    let [_, _, flags, ..] = *header;
+    let [_, _, flags, more_flags, ..] = *header;
     let (is_answer, operation) = (flags & 0x80 != 0, flags & 0x78);
     if is_answer {
         return Err(Odd::Ignored);
     }
+    let number = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
+    let [id, questions, answers, authorities, additionals] = [0, 4, 6, 8, 10].map(number);
+    let end = (0..questions).try_fold(HEADER, |at, _| Some(end_of_name(message, at)? + 4));
+    let count = [answers, authorities, additionals].into_iter().map(usize::from).sum();
+    let records = end.and_then(|end| record_heads(message, end, count));
+    let extensions: Vec<&RecordHead> = records.iter().flatten().filter(|record| record.kind == OPT).collect();
+    let edns = extensions.first().map(|record| record.edns);
+    let refused = |code| Odd::Refused(refusal(header, code, edns));
     if operation != 0 {
         return Err(refused(ResponseCode::NotImp));
     }
-    let number = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
-    let [id, questions, answers, authorities, additionals] = [0, 4, 6, 8, 10].map(number);
-    let end = end_of_question(message).filter(|_| (questions, answers, authorities) == (1, 0, 0));
-    let end = end.ok_or_else(|| refused(ResponseCode::FormErr))?;
-    let edns = match &message[end..] {
-        _ if additionals == 0 => None,
-        // The root name, the type OPT, the payload, and a TTL with the version.
-        [0, 0, 41, high, low, _, version, _, _, _, _, ..] => {
-            Some(Edns { version: *version, payload: u16::from_be_bytes([*high, *low]) })
-        }
-        _ => return Err(refused(ResponseCode::FormErr)),
-    };
-    let mut alone = message[..end].to_vec();
+    // This server has no keys, so it cannot sign its response.
+    let is_legal = |record: &RecordHead| record.kind != TSIG && (record.kind != OPT || record.has_root_name);
+    let is_well_formed = (questions, answers, authorities) == (1, 0, 0)
+        && extensions.len() <= 1
+        && records.as_ref().is_some_and(|records| records.iter().all(is_legal));
+    let alone = end.filter(|_| is_well_formed).and_then(|end| message.get(..end));
+    let mut alone = alone.ok_or_else(|| refused(ResponseCode::FormErr))?.to_vec();
     alone[10..HEADER].fill(0);
     let parsed = Message::from_vec(&alone).ok().and_then(|mut message| message.queries.pop());
     let question = parsed.ok_or_else(|| refused(ResponseCode::FormErr))?;
-    Ok(Asked { id, wants_recursion: flags & 1 != 0, question, edns })
+    Ok(Asked {
+        id,
+        wants_recursion: flags & 1 != 0,
+        checking_disabled: more_flags & 0x10 != 0,
+        question,
+        edns,
+    })
 }
 
-/// `None` if the question is cut short, or refers to an earlier name. No name comes before the question.
-fn end_of_question(message: &[u8]) -> Option<usize> {
-    let mut at = HEADER;
+/// `None` if the name is cut short, or is the first one and refers to an earlier name.
+fn end_of_name(message: &[u8], start: usize) -> Option<usize> {
+    let mut at = start;
     loop {
         match *message.get(at)? {
-            0 => break,
+            0 => return Some(at + 1),
             label @ 1..=63 => at += 1 + usize::from(label),
+            0xc0.. if start > HEADER => return Some(at + 2),
             _ => return None,
         }
     }
-    // The end of the name, the type and the class.
-    let end = at + 5;
-    (end <= message.len()).then_some(end)
 }
 
-/// The answer to a query that cannot be read: its own header with the reason, and nothing else.
-fn refusal(header: &[u8; HEADER], code: ResponseCode) -> [u8; HEADER] {
+/// Reads `count` records from this offset on. `None` if one is cut short.
+fn record_heads(message: &[u8], mut at: usize, count: usize) -> Option<Vec<RecordHead>> {
+    let next = |_| {
+        let name_end = end_of_name(message, at)?;
+        let has_root_name = name_end == at + 1;
+        let fixed: &[u8; 10] = message.get(name_end..)?.first_chunk()?;
+        let number = |at: usize| u16::from_be_bytes([fixed[at], fixed[at + 1]]);
+        at = name_end + fixed.len() + usize::from(number(8));
+        let edns = Edns { version: fixed[5], payload: number(2), dnssec_ok: fixed[6] & 0x80 != 0 };
+        (at <= message.len()).then_some(RecordHead { has_root_name, kind: number(0), edns })
+    };
+    (0..count).map(next).collect()
+}
+
+/// The answer to a query that cannot be read: its own header with the reason, and no question.
+fn refusal(header: &[u8; HEADER], code: ResponseCode, edns: Option<Edns>) -> Vec<u8> {
     let [id_high, id_low, flags, ..] = *header;
     // An answer has the operation of its query, and its wish for recursion.
-    [id_high, id_low, 0x80 | (flags & 0x79), code.low(), 0, 0, 0, 0, 0, 0, 0, 0]
+    let mut refusal =
+        vec![id_high, id_low, 0x80 | (flags & 0x79), code.low(), 0, 0, 0, 0, 0, 0, 0, edns.is_some().into()];
+    if let Some(edns) = edns {
+        let ([_, kind], [high, low]) = (OPT.to_be_bytes(), UDP_MAX.to_be_bytes());
+        refusal.extend([0, 0, kind, high, low, 0, 0, u8::from(edns.dnssec_ok) << 7, 0, 0, 0]);
+    }
+    refusal
 }

@@ -172,6 +172,7 @@ fn resolvers_keep_a_negative_answer_briefly() {
         assert_eq!((authority.ttl, authority.record_type()), (2, RecordType::SOA));
     }
     assert_eq!(ask(&busy, "capstan.", RecordType::SOA).answers.len(), 1);
+    assert_eq!(shown(&ask(&busy, "capstan.", RecordType::NS).answers), ["capstan. capstan."]);
 }
 
 #[test]
@@ -183,6 +184,7 @@ fn only_this_zone_gets_answers_and_only_once_it_is_known() {
     for (table, query, code) in [
         (Some(&table), &query("example.com.", RecordType::A), ResponseCode::Refused),
         (Some(&table), &query(".", RecordType::NS), ResponseCode::Refused),
+        (Some(&table), &query("capstan.", RecordType::AXFR), ResponseCode::Refused),
         (Some(&table), &chaos, ResponseCode::Refused),
         (None, &query("example.com.", RecordType::A), ResponseCode::Refused),
         (None, &ours, ResponseCode::ServFail),
@@ -333,4 +335,52 @@ fn a_configured_address_must_be_free() {
     let taken = bound();
     let address = taken.udp.local_addr().unwrap();
     assert!(DnsServer::bind(address).is_err());
+}
+
+#[test]
+fn responses_follow_the_rules_of_edns() {
+    const QUESTION: &[u8] = b"\x03web\x07capstan\0\0\x01\0\x01";
+    const PLAIN: &[u8] = b"\0\0\x29\x10\0\0\0\0\0\0\0";
+    const DNSSEC_OK: &[u8] = b"\0\0\x29\x10\0\0\0\x80\0\0\0";
+    const ADDRESS: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04\0\0\0\0";
+    const NAMED: &[u8] = b"\x01a\0\0\x29\x10\0\0\0\0\0\0\0";
+    let table = table(TWO);
+    let cases: [(u8, &[&[u8]], ResponseCode, bool); 7] = [
+        (0, &[PLAIN], ResponseCode::NoError, false),
+        (0, &[DNSSEC_OK], ResponseCode::NoError, true),
+        (0, &[ADDRESS, DNSSEC_OK], ResponseCode::NoError, true),
+        (0, &[PLAIN, ADDRESS], ResponseCode::NoError, false),
+        (0, &[PLAIN, PLAIN], ResponseCode::FormErr, false),
+        (0, &[NAMED], ResponseCode::FormErr, false),
+        (4, &[DNSSEC_OK], ResponseCode::NotImp, true),
+    ];
+    for (operation, records, code, dnssec_ok) in cases {
+        let header = [0, 7, operation << 3, 0, 0, 1, 0, 0, 0, 0, 0, records.len() as u8];
+        let query = [&header, QUESTION, &records.concat()].concat();
+        let response = Message::from_vec(&answer(Some(&table), &query, Transport::Udp).unwrap()).unwrap();
+        let seen = (response.metadata.response_code, response.edns.unwrap().flags().dnssec_ok);
+        assert_eq!(seen, (code, dnssec_ok), "{records:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_further_connection_replaces_the_oldest_of_the_client_with_the_most() {
+    let connection = |client: u8| Connection {
+        client: IpAddr::from([10, 0, 0, client]),
+        since: Instant::now() - GRACE,
+        task: tokio::spawn(std::future::pending()),
+    };
+    let mut open = vec![connection(1)];
+    open.extend((2..CONNECTIONS_MAX).map(|_| connection(2)));
+    make_room(&mut open).await;
+    assert_eq!(open.len(), CONNECTIONS_MAX - 1);
+    open.push(connection(2));
+    let mut expected: Vec<_> = open.iter().map(|connection| connection.task.id()).collect();
+    expected.remove(1);
+    let replaced = open[1].task.abort_handle();
+    make_room(&mut open).await;
+    assert_eq!(open.iter().map(|connection| connection.task.id()).collect::<Vec<_>>(), expected);
+    while !replaced.is_finished() {
+        tokio::task::yield_now().await;
+    }
 }

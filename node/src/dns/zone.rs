@@ -2,6 +2,7 @@
 //!
 //! | name | records |
 //! |---|---|
+//! | `capstan` | SOA and NS |
 //! | `web.capstan` | A and AAAA: the cells with healthy instances |
 //! | `_http._tcp.web.capstan` | SRV: the first port of each healthy instance |
 //! | `_8080._tcp.web.capstan` | SRV: the port for 8080 of each healthy instance |
@@ -14,7 +15,7 @@ use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{
         DNSClass, Name, RData, Record, RecordType,
-        rdata::{A, AAAA, SOA, SRV},
+        rdata::{A, AAAA, NS, SOA, SRV},
     },
 };
 
@@ -34,7 +35,8 @@ pub(super) fn look_up(table: Option<&Table>, question: &Query, answer: &mut Mess
     let in_lower_case = |label: &[u8]| String::from_utf8_lossy(label).to_ascii_lowercase();
     let labels: Vec<String> = question.name().iter().map(in_lower_case).collect();
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
-    let ([name @ .., ZONE], DNSClass::IN) = (&*labels, question.query_class()) else {
+    let is_transfer = matches!(question.query_type(), RecordType::AXFR | RecordType::IXFR);
+    let ([name @ .., ZONE], DNSClass::IN, false) = (&*labels, question.query_class(), is_transfer) else {
         answer.metadata.response_code = ResponseCode::Refused;
         return;
     };
@@ -67,7 +69,8 @@ pub(super) fn look_up(table: Option<&Table>, question: &Query, answer: &mut Mess
 /// The data under a name, which is without the zone. `None` if there is no such name.
 fn data(table: &Table, name: &[&str]) -> Option<Vec<RData>> {
     match name {
-        [] => Some(vec![authority(table)]),
+        // As in RFC 6303, the zone is the name of its own server.
+        [] => Some(vec![authority(table), RData::NS(NS(full_name("")))]),
         // An LRP with such a name must not get the calls for a cell.
         [name] => match address_in(name) {
             Some(address) => Some(vec![data_of(address)]),
