@@ -1,14 +1,15 @@
 //! The streams of a node: their largest number, and the conditions that end them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 
-use capstan_model::auth::{Author, Operation};
+use capstan_model::auth::{Author, Credential, Operation, token::TokenId};
 use capstan_raft_store::handle::{ClusterHandle, View};
 use metrics::Gauge;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     answer::StreamError, auth::permission, call::Head, error::InputError, metrics::Metric, ports::NodeHealth,
@@ -24,11 +25,16 @@ pub(crate) const METRICS: &[Metric] = &[OPEN];
 /// The time without events after which a stream sends a heartbeat. Less than half of the time after which a
 /// silent connection is closed.
 pub const HEARTBEAT_AFTER: Duration = Duration::from_secs(10);
-/// The most streams. They take less than half of the connections, so calls always find one.
-const STREAMS_MAX: usize = 4_096;
+// They take less than half of the connections, so calls always find one.
+/// The most streams and long polls of a node.
+pub const STREAMS_MAX: usize = 4_096;
+/// The most streams and long polls of a node that any caller may open; the rest is a reserve.
+pub const SHARED_STREAMS_MAX: usize = 3_584;
+/// A caller with this many streams, or long polls, gets none from the reserve.
+pub const RESERVED_STREAMS_MAX: usize = 16;
 
 pub(crate) struct Streams {
-    places: Arc<Semaphore>,
+    places: Places,
     stopping: watch::Sender<bool>,
     heartbeat_after: Duration,
     open: Gauge,
@@ -45,7 +51,56 @@ pub(crate) struct Open {
     /// The caller must be allowed this operation for as long as the stream is open.
     operation: Operation,
     _counted: Counted,
-    _place: OwnedSemaphorePermit,
+    _place: Place,
+}
+
+/// The holder of streams. All callers without a token are one, so their long polls count apart from their
+/// other streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    token: Option<TokenId>,
+    polls: bool,
+}
+
+/// The numbers of open streams.
+#[derive(Clone, Default)]
+struct Places(Arc<Mutex<Taken>>);
+
+#[derive(Default)]
+struct Taken {
+    all: usize,
+    by_holder: BTreeMap<Holder, usize>,
+}
+
+/// Takes a place until it is dropped.
+struct Place(Places, Holder);
+
+impl Places {
+    fn take(&self, holder: Holder) -> Result<Place, InputError> {
+        let mut taken = self.lock();
+        let own = taken.by_holder.get(&holder).copied().unwrap_or_default();
+        let streams_max = if own < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
+        if taken.all >= streams_max {
+            return Err(InputError::TooManyStreams { streams_max });
+        }
+        taken.all += 1;
+        taken.by_holder.insert(holder, own + 1);
+        Ok(Place(self.clone(), holder))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        self.0.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut taken = self.0.lock();
+        taken.all -= 1;
+        if let Some(own @ 2..) = taken.by_holder.remove(&self.1) {
+            taken.by_holder.insert(self.1, own - 1);
+        }
+    }
 }
 
 /// Counts a stream until it is dropped.
@@ -68,8 +123,7 @@ impl Streams {
     pub(crate) fn new(heartbeat_after: Duration) -> Self {
         let open = OPEN.as_gauge(&[]);
         open.set(0);
-        let places = Arc::new(Semaphore::new(STREAMS_MAX));
-        Self { places, stopping: watch::Sender::new(false), heartbeat_after, open }
+        Self { places: Places::default(), stopping: watch::Sender::new(false), heartbeat_after, open }
     }
 
     /// Ends all streams, also later ones.
@@ -85,12 +139,13 @@ impl Streams {
         health: &Arc<dyn NodeHealth>,
         head: &Head<'_>,
     ) -> Result<Open, InputError> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| InputError::TooManyStreams { streams_max: STREAMS_MAX })?;
+        let author = head.by.map_or_else(Author::anonymous, |by| by.author(None));
+        let token = if let Credential::Token(id) = author.credential { Some(id) } else { None };
+        let place =
+            self.places.take(Holder { token, polls: head.path.starts_with("/cluster/v1/endpoints") })?;
         let (cluster, health) = (cluster.clone(), Arc::clone(health));
         let heartbeat_after = self.heartbeat_after;
         let counted = Counted::new(&self.open);
-        let author = head.by.map_or_else(Author::anonymous, |by| by.author(None));
         Ok(Open {
             cluster,
             health,
@@ -181,5 +236,27 @@ fn refusal(broken: StreamError) -> InputError {
         StreamError::NotAcknowledged => InputError::NotAcknowledged,
         StreamError::Denied(denied) => denied.into(),
         _ => InputError::Draining,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_caller_takes_the_places_of_the_others() {
+        let places = Places::default();
+        let fill = |token: u8, polls| {
+            let holder = Holder { token: Some(TokenId([token; 8])), polls };
+            std::iter::from_fn(|| places.take(holder).ok()).collect::<Vec<_>>()
+        };
+        let greedy = fill(0, true);
+        assert_eq!(greedy.len(), SHARED_STREAMS_MAX);
+        let others: Vec<_> = (0..32).map(|token| fill(token, false)).collect();
+        assert!(others.iter().all(|held| held.len() == RESERVED_STREAMS_MAX));
+        assert!(fill(99, false).is_empty(), "the node is full");
+        drop((greedy, others));
+        let taken = places.lock();
+        assert_eq!((taken.all, taken.by_holder.len()), (0, 0));
     }
 }

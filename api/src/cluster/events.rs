@@ -26,20 +26,25 @@ use super::{event_filter::EventFilter, past_events};
 use crate::{
     answer::Answer,
     call::Head,
-    error::ApiError,
+    error::{ApiError, InputError},
     events::{self, Frame},
+    query,
     receptor::{self, shapes::cell_id},
     service::Inner,
     times::utc,
 };
 
-/// Streams events, or lists past ones for a caller that accepts JSON.
+/// Streams events, or lists past ones.
 pub(crate) async fn get(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
-    if wants_page(head.headers) { past_events::list(api, head).await } else { stream(api, head).await }
+    if wants_page(head.headers, head.query)? {
+        past_events::list(api, head).await
+    } else {
+        stream(api, head).await
+    }
 }
 
-/// Whether the header `Accept` names JSON, and no event stream.
-fn wants_page(headers: &HeaderMap) -> bool {
+/// The header `Accept` decides. If it names neither form, as with `*/*`, the parameters of a page do.
+fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let types = accepted.flat_map(|value| value.split(',')).map(|range| {
         let (media_type, _) = range.split_once(';').unwrap_or((range, ""));
@@ -47,7 +52,15 @@ fn wants_page(headers: &HeaderMap) -> bool {
     });
     let types: Vec<String> = types.collect();
     let has = |name: &str| types.iter().any(|media_type| media_type == name);
-    has("application/json") && !has("text/event-stream")
+    let is_given = |name: &&str| query::first(query, name).is_some_and(|value| !value.is_empty());
+    let of_page = ["limit", "before", "at", "after", "since"].into_iter().find(is_given);
+    match (has("application/json"), has("text/event-stream"), of_page) {
+        (false, true, Some(name @ ("limit" | "before" | "at"))) => Err(InputError::Query {
+            reason: format!("parameter {name} is only for past events: send Accept: application/json"),
+        }),
+        (false, true, _) | (true, true, None) | (false, false, None) => Ok(false),
+        _ => Ok(true),
+    }
 }
 
 async fn stream(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
@@ -219,7 +232,22 @@ mod tests {
         for (accepted, expected) in cases {
             let accept = |value: &&str| (ACCEPT, HeaderValue::from_str(value).unwrap());
             let headers = HeaderMap::from_iter(accepted.iter().map(accept));
-            assert_eq!(wants_page(&headers), expected, "{accepted:?}");
+            assert_eq!(wants_page(&headers, "").unwrap(), expected, "{accepted:?}");
+        }
+    }
+
+    #[test]
+    fn a_call_with_a_limit_never_gets_a_stream() {
+        let cases = [
+            ("*/*", "limit=5", Some(true)),
+            ("*/*", "since=2026-11-20T14:00:00Z", Some(true)),
+            ("*/*", "kind=node&limit=", Some(false)),
+            ("text/event-stream, application/json", "before=7-1", Some(true)),
+            ("text/event-stream", "limit=5", None),
+        ];
+        for (accepted, query, expected) in cases {
+            let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accepted))]);
+            assert_eq!(wants_page(&headers, query).ok(), expected, "{accepted} {query}");
         }
     }
 }

@@ -6,6 +6,9 @@ use serde_json::{Map, Value, json};
 
 use super::shown;
 
+/// The longest name that `?format=traefik` lists, in bytes.
+pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
+
 /// The configuration that Traefik's provider `http` reads: a service for each name. It has the first port of
 /// each instance.
 pub(super) fn traefik(table: &Table, lists: &[(&str, &List)]) -> Value {
@@ -15,9 +18,17 @@ pub(super) fn traefik(table: &Table, lists: &[(&str, &List)]) -> Value {
         let servers: Vec<Value> = url.collect();
         ((*name).to_owned(), json!({ "loadBalancer": { "servers": servers } }))
     };
-    let services: Map<String, Value> = lists.iter().map(service).collect();
+    let services: Map<String, Value> =
+        lists.iter().filter(|(name, _)| is_yaml_key(name)).map(service).collect();
     // Traefik refuses a section without members.
     if services.is_empty() { json!({}) } else { json!({ "http": { "services": services } }) }
+}
+
+/// Traefik reads the JSON as YAML, and rejects all of it for one key that has a line break or an unprintable
+/// character, or more than 1,024 characters with its escapes.
+fn is_yaml_key(name: &str) -> bool {
+    let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}');
+    name.len() <= TRAEFIK_NAME_BYTES_MAX && !name.contains(is_odd)
 }
 
 /// The targets that Prometheus reads with `http_sd_configs`: every port of every instance, with labels for
@@ -49,4 +60,19 @@ pub(crate) fn any_format<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema
         { "type": "object", "description": "With `format=traefik`" },
         { "type": "array", "items": { "type": "object" }, "description": "With `format=prometheus`" },
     ] })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_traefik_cannot_read_are_left_out() {
+        for name in ["web", "a.b@c d", "ä😀", &"\"".repeat(500)] {
+            assert!(is_yaml_key(name), "{name}");
+        }
+        for name in ["a\u{7f}", "a\u{85}", "a\u{2028}", "a\u{ffff}", &"\"".repeat(512)] {
+            assert!(!is_yaml_key(name), "{name}");
+        }
+    }
 }

@@ -18,9 +18,9 @@ use capstan_model::{
 use http::StatusCode;
 use tokio::time::sleep;
 
-pub use self::follow::Tables;
 use self::wanted::{Format, Wanted};
 pub(crate) use self::{follow::Kept, formats::any_format};
+pub use self::{follow::Tables, formats::TRAEFIK_NAME_BYTES_MAX};
 use crate::{
     answer::{self, Answer, StreamError, at_index},
     busy,
