@@ -118,11 +118,11 @@ async fn refuse(mut program: TcpStream, error: &CallError) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{node, ok, run};
+    use crate::testing::{Reply, node, ok, run};
 
-    /// The answer to a call through a proxy to `node`, and the problems that the proxy reports.
-    async fn call_through(node: &str) -> (String, Vec<String>) {
-        let client = Client::new(vec![node.to_owned()]).unwrap();
+    /// The answer to a call through a proxy to `nodes`, and the problems that the proxy reports.
+    async fn call_through(nodes: &[&str]) -> (String, Vec<String>) {
+        let client = Client::new(nodes.iter().map(|node| (*node).to_owned()).collect()).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut problems = Vec::new();
@@ -145,15 +145,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_reaches_a_node_and_its_answer_the_program() {
-        let (answer, problems) = call_through(&node(vec![ok("GET /health", "fine")]).await).await;
+        let (answer, problems) = call_through(&[&node(vec![ok("GET /health", "fine")]).await]).await;
         assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\nfine"), "{answer}");
         assert!(problems.is_empty(), "{problems:?}");
     }
 
     #[tokio::test]
+    async fn a_node_that_is_not_ready_gets_calls_only_if_no_other_is() {
+        let node = async |status, name: &str| {
+            node(vec![Reply { status, ..ok("GET /ready", "") }, ok("GET /health", name)]).await
+        };
+        let (drained, ready) = (node("503 Unavailable", "drained").await, node("200 OK", "ready").await);
+        assert!(call_through(&[&drained, &ready]).await.0.ends_with("ready"));
+        assert!(call_through(&[&drained, &drained]).await.0.ends_with("drained"));
+    }
+
+    #[tokio::test]
     async fn without_a_node_the_program_gets_503() {
         let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let (answer, _) = call_through(&unused.to_string()).await;
+        let (answer, _) = call_through(&[&unused.to_string()]).await;
         assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("Retry-After: 1\r\n"), "{answer}");
         assert!(answer.contains("no node could be reached: "), "{answer}");
     }

@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures::future::{self, ready};
-use http::{HeaderValue, Method, Version, header::CONNECTION};
+use http::{HeaderValue, Method, StatusCode, Version, header::CONNECTION};
 use http_body_util::Either;
 use hyper::{
     Request,
@@ -165,7 +165,8 @@ where
         let activity = &activity;
         async move {
             let mut answer = answering.await;
-            if activity.has_long_rest() {
+            // After a 503 the client reconnects, so that a proxy or load balancer can choose another node.
+            if activity.has_long_rest() || answer.status() == StatusCode::SERVICE_UNAVAILABLE {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(answer.map(|body| match body.size_hint().exact() {

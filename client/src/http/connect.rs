@@ -1,6 +1,6 @@
 //! Connections for programs that speak HTTP themselves.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use reqwest::Url;
 use rustls::pki_types::ServerName;
@@ -18,18 +18,22 @@ use super::{
     tls,
 };
 
+/// A node that takes longer to answer `GET /ready` counts as not ready.
+const READY_WAIT: Duration = Duration::from_secs(1);
+
 /// An open connection to a node, with TLS if its address has HTTPS.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 impl Client {
-    /// Connects to the first node that accepts, beginning with the one that answered last. The caller sends
-    /// HTTP/1.1 over it.
+    /// Connects to the first node that is ready, beginning with the one that answered last. If none is ready,
+    /// connects to the first that accepts. The caller sends HTTP/1.1 over it.
     ///
     /// # Errors
     /// [`CallError::Unreachable`].
     pub async fn connect(&self) -> Result<Box<dyn Connection>, CallError> {
+        self.prefer_ready().await;
         let mut tried = Vec::new();
         for node in self.nodes.in_order() {
             let connected = timeout(self.options.attempt_timeout, self.connect_to(node.url)).await;
@@ -45,6 +49,22 @@ impl Client {
             }
         }
         Err(CallError::Unreachable { tried })
+    }
+
+    async fn prefer_ready(&self) {
+        let nodes: Vec<_> = self.nodes.in_order().collect();
+        if nodes.len() == 1 {
+            return;
+        }
+        for node in nodes {
+            let asked = self.http.get(format!("{}ready", node.url)).timeout(READY_WAIT).send().await;
+            // Reading the body keeps the connection for the next check.
+            if let Ok(response) = asked.and_then(reqwest::Response::error_for_status)
+                && response.bytes().await.is_ok()
+            {
+                return self.nodes.prefer(node);
+            }
+        }
     }
 
     async fn connect_to(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
