@@ -225,11 +225,13 @@ impl CallOptions {
         });
         let from_file = from_file.transpose()?;
         let Some(token) = given.or(from_file.as_deref()) else {
-            let token = self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE));
+            // Jobs, tasks and instances never become admin without asking; `--token-file` still works.
+            let is_work = std::env::var_os("CAPSTAN_NODE_DIR").is_some();
+            let token = if is_work { None } else { self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE)) };
             let authenticated = token.and_then(|token| client.clone().with_token(token.trim()).ok());
             return Ok(authenticated.unwrap_or(client));
         };
-        client.with_token(token.trim()).map_err(|error| {
+        client.with_token(bare_token(token)).map_err(|error| {
             Failure::new(Exit::Usage, error.to_string(), "give the token as capstan token create printed it")
         })
     }
@@ -240,6 +242,12 @@ impl CallOptions {
         let is_own_cluster = self.nodes().iter().all(|node| is_on_this_machine(node));
         if is_own_cluster && !client.is_exposed() { read_token(file).ok() } else { None }
     }
+}
+
+/// A token without the name and the quotes that it has in an environment file: `CAPSTAN_TOKEN="ID.SECRET"`.
+fn bare_token(text: &str) -> &str {
+    let value = text.rsplit_once('=').map_or(text, |(_, value)| value).trim().trim_matches(['"', '\'']);
+    value.strip_prefix("Bearer ").unwrap_or(value)
 }
 
 /// Reads a token from a file in any encoding.
@@ -282,6 +290,15 @@ HXSyFQ==
 
     fn options(line: &[&str]) -> CallOptions {
         Line::parse_from(["capstan"].iter().chain(line)).options
+    }
+
+    #[test]
+    fn a_token_may_have_the_quotes_and_the_name_of_an_environment_file() {
+        for text in
+            ["a.b\r\n", "\"a.b\"\n", "CAPSTAN_TOKEN=a.b", "export CAPSTAN_TOKEN='a.b'\n", "Bearer a.b"]
+        {
+            assert_eq!(bare_token(text), "a.b", "{text:?}");
+        }
     }
 
     #[test]

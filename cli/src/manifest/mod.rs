@@ -12,6 +12,7 @@ use std::{fs, io::Read, path::Path};
 
 use capstan_client::{cluster::LrpManifest, receptor::DesiredLrpCreate};
 use capstan_model::{
+    lrp::guid::Guid,
     spec::yaml::{Tree, Value},
     text_file::{self, Malformed, Position, yaml},
 };
@@ -33,9 +34,13 @@ pub(crate) struct Manifest {
 /// Reads a manifest from a file; `-` is standard input.
 ///
 /// # Errors
-/// The file cannot be read, or has other members than `T`. The cluster checks the rules of LRPs and tasks.
+/// The file cannot be read, has other members than `T`, or has an illegal guid. The cluster checks the other
+/// rules of LRPs and tasks.
 pub(crate) fn read<T: DeserializeOwned>(file: &Path, console: &mut Console) -> Result<T, Failure> {
-    Manifest::open(file, console)?.read()
+    let manifest = Manifest::open(file, console)?;
+    let read = manifest.read()?;
+    manifest.check_guid()?;
+    Ok(read)
 }
 
 /// Reads the manifest of an LRP from a text. The `modification_tag` of an LRP from the API is ignored.
@@ -92,6 +97,21 @@ impl Manifest {
     /// Names the first member that is unknown or has the wrong type.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         value::read(&self.tree, &self.text).map_err(|error| wrong(&self.name, &error))
+    }
+
+    /// Diego's API refuses an illegal guid with only the name of its field.
+    fn check_guid(&self) -> Result<(), Failure> {
+        let Value::Mapping(fields) = &self.tree.value else { return Ok(()) };
+        for (name, value) in
+            fields.iter().filter(|(name, _)| matches!(&*name.value, "process_guid" | "task_guid"))
+        {
+            if let Some(Err(error)) = value.literal(&self.text).map(str::parse::<Guid>) {
+                let reason = format!("{} is {}, but {error}", name.value, value.describe(&self.text));
+                let message = format!("{}: {}", self.name, Malformed { at: Some(value.at), reason });
+                return Err(Failure::new(Exit::Refused, message, "choose another guid"));
+            }
+        }
+        Ok(())
     }
 
     /// Reads the manifest of an LRP with versions.
@@ -277,5 +297,11 @@ mod tests {
             let is_right = error.starts_with(&format!("standard input: {place}")) && error.contains(reason);
             assert!(is_right, "{text:?}: {error}");
         }
+    }
+
+    #[test]
+    fn an_illegal_guid_is_refused_with_the_legal_characters() {
+        let message = given::<TaskCreate>(b"task_guid: my.app").unwrap_err();
+        assert!(message.contains("line 1, column 12") && message.ends_with("A-Z a-z 0-9 _ -"), "{message}");
     }
 }
