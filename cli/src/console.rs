@@ -3,6 +3,7 @@
 use std::{
     fmt::Display,
     io::{self, IsTerminal, Read, Write},
+    os::fd::AsFd,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -10,6 +11,7 @@ use anstream::{AutoStream, ColorChoice, stream::RawStream};
 use capstan_client::spin_cycle::{State, UtcTime};
 use owo_colors::{OwoColorize, Style};
 use serde::Serialize;
+use tokio::{io::Interest, net::unix::pipe::Sender};
 
 use crate::{keys::Keys, text::escape};
 
@@ -63,26 +65,29 @@ impl Console {
         }
     }
 
-    /// Writes one line of the result.
+    /// Writes one line of the result. On a terminal, it escapes all control characters but colours.
     pub(crate) fn line(&mut self, line: impl Display) -> io::Result<()> {
-        writeln!(self.out, "{line}")
+        write_line(&mut self.out, self.terminal.out, line)
     }
 
     /// Writes the result as JSON.
     pub(crate) fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
-        let text = serde_json::to_string_pretty(value)?;
-        let text = if self.terminal.out { escape::json(&text) } else { text };
-        writeln!(self.out, "{text}")
+        self.line(serde_json::to_string_pretty(value)?)
+    }
+
+    /// Writes the result as it is.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        ignore_closed_pipe(self.out.write_all(bytes))
     }
 
     /// Writes a line that is not part of the result, to standard error.
     pub(crate) fn note(&mut self, line: &str) -> io::Result<()> {
-        self.out.flush()?;
-        writeln!(self.err, "{line}")
+        self.flush()?;
+        write_line(&mut self.err, self.terminal.err, line)
     }
 
     pub(crate) fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+        ignore_closed_pipe(self.out.flush())
     }
 
     /// Colours a text for standard output. It does not escape the text, so escape texts of callers and jobs
@@ -95,6 +100,34 @@ impl Console {
     pub(crate) fn painted_for_error(&self, shade: Shade, text: &str) -> String {
         paint(self.terminal.err_colour, shade, text)
     }
+}
+
+fn write_line(stream: &mut dyn Write, is_terminal: bool, line: impl Display) -> io::Result<()> {
+    ignore_closed_pipe(if is_terminal {
+        writeln!(stream, "{}", escape::output(&line.to_string()))
+    } else {
+        writeln!(stream, "{line}")
+    })
+}
+
+/// A command continues after its reader has left, as with `| head`, so that its exit code has its outcome.
+fn ignore_closed_pipe(written: io::Result<()>) -> io::Result<()> {
+    written.or_else(|error| if error.kind() == io::ErrorKind::BrokenPipe { Ok(()) } else { Err(error) })
+}
+
+/// Returns when the reader of a pipe or socket has closed it. Never returns for a file.
+pub(crate) async fn closed(stream: impl AsFd) {
+    // The checked constructor would make the stream non-blocking, for other processes too.
+    if let Ok(stream) = stream.as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked) {
+        while let Ok(ready) = stream.ready(Interest::WRITABLE).await {
+            if ready.is_write_closed() {
+                return;
+            }
+            // Clears the readiness, so that the loop waits for the next event.
+            let _ = stream.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 pub(crate) fn shade_of(state: State) -> Shade {
@@ -127,4 +160,46 @@ fn takes_colour(stream: &impl RawStream) -> bool {
 fn wall_clock() -> UtcTime {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UtcTime::from_unix_nanos(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::failure::{Exit, Failure, conclude};
+
+    #[test]
+    fn a_closed_pipe_does_not_change_the_exit_code() {
+        for outcome in [Exit::Done, Exit::Refused] {
+            let [out, err] = [(); 2].map(|()| Box::new(io::pipe().unwrap().1));
+            let mut console = Console { out, err, ..Console::of_process() };
+            let mut command = || {
+                console.line("a result")?;
+                console.bytes(b"more")?;
+                console.note("progress")?;
+                Err(Failure::Shown(outcome))
+            };
+            assert_eq!(conclude(command(), &mut console), outcome);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_leaves_is_noticed_without_a_write() {
+        async fn check(reader: impl Sized, writer: impl AsFd) {
+            let mut closed = Box::pin(closed(writer));
+            assert_eq!((&mut closed).now_or_never(), None);
+            tokio::task::yield_now().await;
+            assert_eq!((&mut closed).now_or_never(), None);
+            drop(reader);
+            closed.await;
+        }
+        let (reader, writer) = io::pipe().unwrap();
+        check(reader, writer).await;
+        let (reader, writer) = UnixStream::pair().unwrap();
+        check(reader, writer).await;
+        assert_eq!(closed(tempfile::tempfile().unwrap()).now_or_never(), None);
+    }
 }

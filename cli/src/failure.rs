@@ -123,8 +123,6 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
         Ok(()) => return Exit::Done,
         Err(Failure::Shown(exit)) => return exit,
         Err(Failure::Message(message)) => message,
-        // The reader of the output needs no more of it, as after `| head`.
-        Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Exit::Done,
         Err(Failure::Io(error)) => Message {
             exit: Exit::Refused,
             text: error.to_string(),

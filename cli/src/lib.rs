@@ -49,7 +49,7 @@ mod token;
 mod ui;
 mod variable;
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 pub use failure::EXIT_CODES;
 pub use options::CallOptions;
@@ -120,6 +120,18 @@ pub enum Command {
     Proxy(CalledAlone<proxy::Proxy>),
 }
 
+impl Command {
+    /// Whether the command only copies output that may not end. It ends when its reader leaves.
+    fn is_stream(&self) -> bool {
+        use {lrp::LrpCommand as Lrp, request::RequestCommand as Request};
+        match self {
+            Self::Lrp(called) => matches!(called.command, Lrp::Logs(_) | Lrp::Events(_)),
+            Self::Request(called) => matches!(called.command, Request::Log(_) | Request::Export(_)),
+            _ => false,
+        }
+    }
+}
+
 /// A subcommand with the options of every client command.
 #[derive(Debug, clap::Args)]
 pub struct Called<C: clap::Subcommand> {
@@ -141,7 +153,16 @@ pub struct CalledAlone<C: clap::Args> {
 /// Runs one client command on the process's own standard streams.
 pub async fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
     let mut console = Console::of_process();
-    let result = execute(command, tools, &mut console).await;
+    let is_stream = command.is_stream();
+    let reader_left = async {
+        // A command that fails at its start has time to say so, even if its reader has left already.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        console::closed(std::io::stdout()).await;
+    };
+    let result = tokio::select! {
+        result = execute(command, tools, &mut console) => result,
+        () = reader_left, if is_stream => Ok(()),
+    };
     failure::conclude(result, &mut console).into()
 }
 

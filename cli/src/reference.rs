@@ -62,9 +62,7 @@ pub(crate) fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     match command {
-        ReferenceCommand::Completion { shell } => {
-            Ok(console.out.write_all(&completion(*shell, definitions)?)?)
-        }
+        ReferenceCommand::Completion { shell } => Ok(console.bytes(&completion(*shell, definitions)?)?),
         ReferenceCommand::Man { directory } => write_pages(definitions, directory).map_err(|error| {
             let message = format!("cannot write man pages to {}: {error}", directory.display());
             Failure::new(Exit::Usage, message, "name a directory that you may write to")

@@ -7,7 +7,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use capstan_client::{
-    input::search::{Search, quoted},
+    input::search::{Search, search_word},
     spin_cycle::UtcTime,
 };
 use capstan_model::{
@@ -88,7 +88,9 @@ fn text(query: &str) -> String {
     let words = query::parameters(query).filter_map(|(name, value)| match &*name {
         _ if value.trim().is_empty() => None,
         "find" => Some(value.trim().to_owned()),
-        "type" | "state" | "user" | "arg" | "since" | "until" => Some(format!("{name}:{}", quoted(&value))),
+        "type" | "state" | "user" | "arg" | "since" | "until" => {
+            Some(format!("{name}:{}", search_word(&value)))
+        }
         _ => None,
     });
     words.collect::<Vec<_>>().join(" ")

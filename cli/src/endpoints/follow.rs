@@ -12,7 +12,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::file::replace;
+use super::{CHOOSE_PORT, Endpoints, file::replace, wrong_port};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -34,15 +34,16 @@ const RUN_MAX: Duration = Duration::from_secs(60);
 /// the file. If the command fails, it runs again later.
 ///
 /// # Errors
-/// The file cannot be written, or the nodes refuse the calls. Without an answer, the file stays as it is.
+/// The file cannot be written, the nodes refuse the calls, or the first list lacks the port. Without an
+/// answer, the file stays as it is.
 pub(super) async fn follow(
     client: &Client,
-    name: &str,
+    wanted: &Endpoints,
     path: &Path,
-    command: Option<&str>,
     text: impl Fn(Vec<Endpoint>) -> Result<String, Failure>,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    let (name, command) = (&*wanted.name, wanted.run.as_deref());
     let mut known: Option<EndpointList> = None;
     // An earlier run may have ended between a change of the file and its command.
     let (mut is_cut_off, mut must_run) = (false, true);
@@ -68,6 +69,12 @@ pub(super) async fn follow(
             }
         };
         is_cut_off = false;
+        match (wrong_port(wanted, &list), &known) {
+            (Some(problem), None) => return Err(Failure::new(Exit::NotFound, problem, CHOOSE_PORT)),
+            // An update has removed the port, and a revert may bring it back.
+            (Some(problem), Some(known)) if *known != list => console.note(&escape::line(&problem))?,
+            _ => {}
+        }
         let count = list.endpoints.len();
         let has_changed = replace(path, &text(list.endpoints.clone())?).map_err(|error| {
             let next = "choose another file, or run the command as a user who may replace this one";

@@ -8,7 +8,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-use std::{io::Write, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use capstan_client::{
     EndpointQuery,
@@ -54,14 +54,17 @@ pub(crate) async fn run(
     let template = wanted.template.as_deref().map(Template::read).transpose()?;
     let text = |endpoints| text(wanted, template.as_ref(), endpoints);
     if let Some(path) = &wanted.write {
-        return follow(&client, &wanted.name, path, wanted.run.as_deref(), text, console).await;
+        return follow(&client, wanted, path, text, console).await;
     }
     let list = client.endpoints(&wanted.name, EndpointQuery::default()).await?;
     if let Some(age) = list.stale_for {
         console.note(&format!("note: the node last heard from a leader {age} s ago"))?;
     }
+    if let Some(problem) = wrong_port(wanted, &list) {
+        return Err(Failure::new(Exit::NotFound, problem, CHOOSE_PORT));
+    }
     if template.is_some() {
-        write!(console.out, "{}", text(list.endpoints)?)?;
+        console.bytes(text(list.endpoints)?.as_bytes())?;
     } else if wanted.one {
         let endpoint = any(first_ports(list.endpoints, wanted.port)).ok_or_else(|| {
             let next = "capstan lrp ls shows the state of all LRPs";
@@ -75,6 +78,16 @@ pub(crate) async fn run(
         show(list, wanted.port, options.output, console)?;
     }
     Ok(())
+}
+
+const CHOOSE_PORT: &str = "give one of these ports to --port, or leave it out";
+
+/// The problem, if there are healthy instances and none has the wanted port.
+fn wrong_port(wanted: &Endpoints, list: &EndpointList) -> Option<String> {
+    let ports: BTreeSet<u16> = list.endpoints.iter().map(|endpoint| endpoint.container_port).collect();
+    let port = wanted.port.filter(|port| !ports.is_empty() && !ports.contains(port))?;
+    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+    Some(format!("the healthy instances of {} have no port {port}, only {}", wanted.name, ports.join(", ")))
 }
 
 fn show(

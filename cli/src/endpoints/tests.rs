@@ -132,3 +132,18 @@ async fn a_file_is_empty_once_no_lrp_has_the_name() {
     let refused = run(&node(vec![gone]).await, &["endpoints", "web", "--write", "/nowhere/web"]).await;
     assert_eq!(refused.exit, Exit::NotFound);
 }
+
+#[tokio::test]
+async fn a_port_that_no_instance_has_is_an_error_that_names_their_ports() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("web.conf");
+    let node = node(vec![list(5, &[1, 2])]).await;
+    for form in
+        [&[][..], &["--one"], &["-o", "json"], &["--template", "nginx"], &["--write", file.to_str().unwrap()]]
+    {
+        let ran = run(&node, &[&["endpoints", "web", "--port", "80"], form].concat()).await;
+        assert_eq!((&*ran.out, ran.exit), ("", Exit::NotFound), "{form:?}");
+        assert!(ran.err.contains("have no port 80, only 8080, 9090\n"), "{}", ran.err);
+    }
+    assert!(!file.exists());
+}

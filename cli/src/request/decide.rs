@@ -10,7 +10,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
-    text::escape,
+    text::{escape, quoted},
 };
 
 #[derive(Debug, clap::Args)]
@@ -60,8 +60,11 @@ fn choose<'a>(request: &'a RequestDetail, named: Option<&str>) -> Result<&'a Awa
         (None, _) => format!("several jobs of {id} wait for approval"),
         (Some(named), _) => format!("several jobs of {id} with the name {named} wait for approval"),
     };
-    let waiting: Vec<String> =
-        request.awaiting.iter().map(|awaited| format!("{} ({})", awaited.job_id, awaited.name)).collect();
+    let waiting: Vec<String> = request
+        .awaiting
+        .iter()
+        .map(|awaited| format!("{} ({})", awaited.job_id, quoted(&awaited.name)))
+        .collect();
     let next = if waiting.is_empty() {
         format!("capstan request show {id} shows its jobs")
     } else {

@@ -7,8 +7,8 @@ use capstan_client::{
 
 use crate::text::{escape, time::when, version::short};
 
-/// One line for each fact.
-pub(super) fn lines(request: &RequestDetail, now: UtcTime) -> Vec<String> {
+/// One line for each fact. `kept` counts the jobs that a retry has kept.
+pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<String> {
     let mut lines = Vec::new();
     let mut fact = |name: &str, value: String| lines.push(format!("{name:<10}{value}"));
     if let Some(specs) = &request.specs {
@@ -26,7 +26,6 @@ pub(super) fn lines(request: &RequestDetail, now: UtcTime) -> Vec<String> {
         fact("paused", format!("{}since {}", by(&pause.by), when(pause.since, now)));
     }
     if let Some(retry_of) = &request.retry_of {
-        let kept = request.jobs.iter().filter(|job| job.kept && job.kind != "noop").count();
         fact("retry of", format!("{retry_of}, {kept} jobs kept"));
     }
     for retry in &request.retried_by {

@@ -1,7 +1,5 @@
 //! `capstan request export`: requests with their jobs, one JSON object a line.
 
-use std::io::Write;
-
 use capstan_client::{CallError, ReadOptions, spin_cycle::RequestFilter};
 use serde::Deserialize;
 
@@ -28,8 +26,7 @@ pub(super) async fn run(export: Export, options: &CallOptions, console: &mut Con
     loop {
         match lines.next().await {
             Ok(Some(line)) => {
-                console.out.write_all(&line)?;
-                console.out.write_all(b"\n")?;
+                console.line(String::from_utf8_lossy(&line))?;
                 (last, count) = (Some(line), count + 1);
             }
             Ok(None) => break,

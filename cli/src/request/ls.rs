@@ -5,7 +5,7 @@ use capstan_client::{
     spin_cycle::{Request, RequestFilter, UtcTime},
 };
 
-use super::filters::Filters;
+use super::{filters::Filters, outline};
 use crate::{
     console::{Console, Shade, shade_of},
     failure::Failure,
@@ -52,7 +52,10 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         Output::Table if requests.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no requests"))?;
         }
-        Output::Table => console.line(table(&requests, now).draw(console))?,
+        Output::Table => {
+            outline::recount_all(&client, requests.iter_mut().collect()).await?;
+            console.line(table(&requests, now).draw(console))?;
+        }
     }
     if let Some(next) = next {
         let note = format!("for older requests add --after {next}");

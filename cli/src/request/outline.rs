@@ -1,13 +1,14 @@
 //! The steps of a request as the author of its specs wrote them, as a table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     Client, ReadOptions,
-    cluster::{JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason},
-    spin_cycle::{JobChain, JobStatus, State, UtcTime},
+    cluster::{JobTry, JobWait, OutlineItem, OutlineKind, RequestDetail, RequestOutline, WaitReason},
+    spin_cycle::{JobChain, JobStatus, Request, State, UtcTime},
     words::plain,
 };
+use futures::future::try_join_all;
 
 use crate::{
     console::{Shade, shade_of},
@@ -22,6 +23,8 @@ use crate::{
 const OPEN_JOBS_MAX: u32 = 30;
 /// The most elements of a list in the table. Those with problems have priority.
 const ELEMENTS_MAX: usize = 12;
+/// The outlines that a list of requests reads at a time.
+const READS_AT_ONCE: usize = 8;
 
 /// The number of jobs by state.
 type Counts = BTreeMap<String, u32>;
@@ -46,15 +49,50 @@ struct Rows<'a> {
 
 /// Reads the outline of a request. `None` if the version of the node has no outlines.
 pub(super) async fn read(client: &Client, id: &str) -> Result<Option<Outline>, Failure> {
-    let steps = match client.request_outline(id, ReadOptions::default()).await {
-        Ok(steps) => steps,
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
+    let Some(steps) = steps(client, id).await? else { return Ok(None) };
     let has_failed = steps.counts.contains_key(State::Fail.name());
     let tries = if has_failed { client.request_tries(id, ReadOptions::default()).await? } else { Vec::new() };
     // They are in the order of their start, so the newest one of each job stays.
     Ok(Some(Outline { steps, failed: tries.into_iter().map(|tried| (tried.job.clone(), tried)).collect() }))
+}
+
+async fn steps(client: &Client, id: &str) -> Result<Option<RequestOutline>, Failure> {
+    match client.request_outline(id, ReadOptions::default()).await {
+        Ok(steps) => Ok(Some(steps)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Replaces Spin Cycle's counts of jobs, which include the noops around sequences and lists, by those of the
+/// outline.
+pub(super) async fn recount(client: &Client, request: &mut Request) -> Result<(), Failure> {
+    if let Some(RequestOutline { counts, .. }) = steps(client, &request.id).await? {
+        request.finished_jobs = of_state(&counts, State::Complete).into();
+        request.total_jobs = total(&counts).into();
+    }
+    Ok(())
+}
+
+/// As [`recount`], for the requests of a table.
+pub(super) async fn recount_all(client: &Client, requests: Vec<&mut Request>) -> Result<(), Failure> {
+    let mut requests = requests.into_iter().peekable();
+    while requests.peek().is_some() {
+        try_join_all(requests.by_ref().take(READS_AT_ONCE).map(|request| recount(client, request))).await?;
+    }
+    Ok(())
+}
+
+/// The number of jobs that a retry has kept, and of all its jobs. Only those of the outline count.
+pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usize, u32), Failure> {
+    let kept: BTreeSet<&str> = retry.jobs.iter().filter(|job| job.kept).map(|job| &*job.id).collect();
+    let Some(steps) = steps(client, &retry.id).await? else { return Ok((kept.len(), retry.total_jobs)) };
+    let (mut count, mut left) = (0, Vec::from_iter(&steps.items));
+    while let Some(item) = left.pop() {
+        count += usize::from(item.kind == OutlineKind::Job && kept.contains(&*item.id));
+        left.extend(&item.items);
+    }
+    Ok((count, total(&steps.counts)))
 }
 
 impl Outline {

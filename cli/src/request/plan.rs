@@ -1,5 +1,7 @@
 //! Prints the plan of a request, for dry runs and previews.
 
+use std::collections::BTreeMap;
+
 use capstan_client::{
     cluster::{PlannedJob, RequestPlan},
     words::plain,
@@ -20,16 +22,17 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     if options.output == Output::Json {
         return Ok(console.json(plan)?);
     }
-    let types: Vec<String> =
-        plan.types.iter().map(|(kind, count)| format!("{count} {}", escape::line(kind))).collect();
-    let run = plan.total_jobs - plan.kept_jobs;
-    let kept = if plan.retry_of.is_some() { format!("{} kept, ", plan.kept_jobs) } else { String::new() };
-    console.line(format!(
-        "{}: {} jobs, {kept}{run} to run: {}",
+    let jobs: Vec<&PlannedJob> = plan.jobs.iter().filter(|job| !job.added).collect();
+    let mut types = BTreeMap::<&str, usize>::new();
+    jobs.iter().filter(|job| !job.kept).for_each(|job| *types.entry(&job.kind).or_default() += 1);
+    let (all, run) = (jobs.len(), types.values().sum::<usize>());
+    let types: Vec<String> = types.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    let kept = if plan.retry_of.is_some() { format!("{} kept, ", all - run) } else { String::new() };
+    console.line(escape::line(&format!(
+        "{}: {all} jobs, {kept}{run} to run: {}",
         plan.kind,
-        plan.total_jobs,
         types.join(", ")
-    ))?;
+    )))?;
     for arg in &plan.args {
         console.line(format!("  {}={}", escape::line(&arg.name), escape::line(&plain(&arg.value))))?;
     }

@@ -2,7 +2,10 @@
 
 use std::io::Write;
 
-use capstan_client::spin_cycle::{ArgKind, RequestListEntry};
+use capstan_client::{
+    input::search::start_command,
+    spin_cycle::{ArgKind, RequestListEntry},
+};
 use serde_json::{Map, Value};
 
 use super::answer::{self, Answer};
@@ -10,7 +13,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     keys,
-    text::escape,
+    text::{escape, quoted},
 };
 
 /// Asks for each missing required arg until the answer is not empty. Does nothing unless standard input and
@@ -34,7 +37,7 @@ pub(super) fn complete(
             writeln!(console.err, "# {}", escape::line(&arg.desc))?;
         }
         let value = loop {
-            write!(console.err, "{}=", arg.name)?;
+            write!(console.err, "{}=", escape::line(&arg.name))?;
             console.err.flush()?;
             let shown: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
             let answer = answer::read(&mut console.input, shown)?;
@@ -68,7 +71,7 @@ fn not_entered(request: &str, arg: &str) -> Failure {
     Failure::new(
         Exit::Usage,
         format!("{request} needs {arg}, and nothing was entered"),
-        format!("capstan request start {request} {arg}=..."),
+        start_command(request, [format!("{arg}=...")]),
     )
 }
 
@@ -76,6 +79,6 @@ fn refused(request: &str, arg: &str, reason: &str) -> Failure {
     Failure::new(
         Exit::Usage,
         format!("cannot use the text entered for {arg}: {reason}"),
-        format!("capstan request start {request} {arg}=..., or {arg}=\"$(cat FILE)\""),
+        format!("{}, or {}=\"$(cat FILE)\"", start_command(request, [format!("{arg}=...")]), quoted(arg)),
     )
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{about_request, plan, wait};
+use super::{about_request, outline, plan, wait};
 use crate::{
     console::Console,
     failure::Failure,
@@ -33,8 +33,10 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         return plan::print(&plan, options, console);
     }
     let request = client.retry_request(&retry.id, args).await.map_err(about_request)?;
-    let kept = request.jobs.iter().filter(|job| job.kept).count();
-    let summary = format!("{} retries {}: {kept} of {} jobs kept", request.id, retry.id, request.total_jobs);
+    // The retry has started, so its id must be shown even if no node answers now.
+    let counts = outline::kept(&client, &request).await;
+    let counts = counts.map(|(kept, all)| format!(": {kept} of {all} jobs kept")).unwrap_or_default();
+    let summary = format!("{} retries {}{counts}", request.id, retry.id);
     if retry.wait {
         console.note(&summary)?;
         return wait::until_ended(&client, &request.id, options, console).await;

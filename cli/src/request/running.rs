@@ -7,6 +7,7 @@ use capstan_client::{
     spin_cycle::{JobStatus, Request, UtcTime},
 };
 
+use super::outline;
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -28,13 +29,15 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let status = options.client()?.running(running.id.as_deref(), ReadOptions::default()).await?;
+    let client = options.client()?;
+    let mut status = client.running(running.id.as_deref(), ReadOptions::default()).await?;
     match options.output {
         Output::Json => console.json(&status)?,
         Output::Table if status.jobs.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no running jobs"))?;
         }
         Output::Table => {
+            outline::recount_all(&client, status.requests.values_mut().collect()).await?;
             let now = (console.now)();
             console.line(table(&status.jobs, &status.requests, now).draw(console))?;
         }

@@ -57,7 +57,8 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         None => (capstan.finished_jobs, capstan.total_jobs),
     };
     console.line(facts(&request, progress, now, console))?;
-    for line in detail::lines(&capstan, now) {
+    let kept = if capstan.retry_of.is_some() { outline::kept(&client, &capstan).await?.0 } else { 0 };
+    for line in detail::lines(&capstan, kept, now) {
         console.line(line)?;
     }
     if !request.args.is_empty() {

@@ -2,13 +2,16 @@
 
 use std::fmt::Write as _;
 
-use capstan_client::spin_cycle::{ArgKind, RequestArg, RequestListEntry};
+use capstan_client::{
+    input::search::start_command,
+    spin_cycle::{ArgKind, RequestArg, RequestListEntry},
+};
 use capstan_model::spec::did_you_mean;
 use serde_json::{Map, Value};
 
 use crate::{
     failure::{Exit, Failure},
-    text::escape,
+    text::{escape, quoted},
 };
 
 /// Compares a new request with those that the cluster offers. The server ignores unknown args, so it would
@@ -48,7 +51,7 @@ fn unknown_request(name: &str, offered: &[RequestListEntry]) -> Failure {
         );
     }
     let message = format!("there is no request {name}{}", did_you_mean(name, names()));
-    let all = names().collect::<Vec<_>>().join(", ");
+    let all = names().map(quoted).collect::<Vec<_>>().join(", ");
     Failure::new(Exit::NotFound, message, format!("start one of: {all}"))
 }
 
@@ -77,8 +80,7 @@ fn meaning(arg: &RequestArg) -> String {
 
 fn usage(entry: &RequestListEntry) -> String {
     let required = entry.args.iter().filter(|arg| arg.kind == ArgKind::Required);
-    let args: String = required.map(|arg| format!(" {}=...", arg.name)).collect();
-    format!("capstan request start {}{args}", entry.name)
+    start_command(&entry.name, required.map(|arg| format!("{}=...", arg.name)))
 }
 
 #[cfg(test)]

@@ -444,3 +444,47 @@ async fn an_export_that_breaks_off_suggests_how_to_continue() {
     let next = "next: repeat it with --after 7-b for the rest; all lines so far are complete\n";
     assert!(ran.err.ends_with(next), "{}", ran.err);
 }
+
+#[tokio::test]
+async fn all_commands_count_the_jobs_of_the_outline() {
+    let mut retry = super::tests_control::detail(ID, "RUNNING");
+    let kept =
+        |id| json!({"id": id, "name": "n", "type": "noop", "state": "COMPLETE", "try": 0, "kept": true});
+    // The second job begins a group.
+    retry["jobs"] = json!([kept("dddd"), kept("hhhh")]);
+    let replies = vec![
+        ok(RUNNING, running(1)),
+        ok(RUNNING, r#"{"jobs":[],"requests":{}}"#),
+        ok(GET, request(3, 3)),
+        ok("GET /api/v1/requests?", format!("[{}]", request(3, 3))),
+        ok("/retry ", retry.to_string()),
+        ok(OUTLINE, outline()),
+    ];
+    for (line, expected) in [
+        (&["request", "ls"][..], "41 of 46"),
+        (&["request", "running", ID], "41 of 46"),
+        (&["request", "wait", ID], "COMPLETE, 41 of 46 jobs"),
+        (&["request", "retry", ID], ": 1 of 46 jobs kept"),
+    ] {
+        let ran = run(&node(replies.clone()).await, line).await;
+        assert!(ran.out.contains(expected) && !ran.err.contains("of 3 jobs"), "{ran:?}");
+    }
+}
+
+#[tokio::test]
+async fn names_in_specs_are_quoted_in_the_next_step() {
+    let node = node(vec![ok(LIST, list().replace("\"ms\"", "\"$(x)\"").replace("sleeper", "a;b"))]).await;
+    let ran = run(&node, &["request", "start", "a;b"]).await;
+    assert!(ran.err.ends_with("next: capstan request start 'a;b' '$(x)=...'\n"), "{}", ran.err);
+    let ran = run(&node, &["request", "start", "other"]).await;
+    assert!(ran.err.ends_with("next: start one of: 'a;b'\n"), "{}", ran.err);
+}
+
+#[tokio::test]
+async fn an_export_is_escaped_only_on_a_terminal() {
+    let line = "{\"a\":\"\u{9b}\u{202e}\"}\n";
+    let node = node(vec![ok("export", line)]).await;
+    assert_eq!(run(&node, &["request", "export"]).await.out, line);
+    let shown = run_on(Terminal { out: true, ..Terminal::default() }, &node, &["request", "export"]).await;
+    assert_eq!(shown.out, "{\"a\":\"\\u009b\\u202e\"}\n");
+}

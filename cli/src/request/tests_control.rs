@@ -109,7 +109,8 @@ waiting   ask-ops for approval: ok? (since 2026-11-20 14:16:51 UTC (9 s ago))
 async fn a_preview_shows_the_jobs_to_keep_and_to_run() {
     let job = |name: &str, kind: &str, kept: bool| {
         json!({"id": "aaaa", "name": name, "type": kind, "args": {"cmd": "true"}, "sequence_id": "aaaa", "after": [],
-            "retry": 2, "retry_wait": "1s", "retry_backoff": null, "retry_wait_max": null, "timeout": "5m", "kept": kept})
+            "retry": 2, "retry_wait": "1s", "retry_backoff": null, "retry_wait_max": null, "timeout": "5m", "kept": kept,
+            "added": kind == "noop"})
     };
     let plan = json!({"type": "release", "args": [], "timeout": null, "retry_of": ID, "total_jobs": 3, "kept_jobs": 1,
         "types": {"noop": 1, "shell-command": 1},
@@ -119,7 +120,7 @@ async fn a_preview_shows_the_jobs_to_keep_and_to_run() {
     let node = node(vec![sent]).await;
     let ran = run(&node, &["request", "retry", ID, "--arg", "n=2", "--preview"]).await;
     let expected = "\
-release: 3 jobs, 1 kept, 2 to run: 1 noop, 1 shell-command
+release: 2 jobs, 1 kept, 1 to run: 1 shell-command
 
 NAME   TYPE           ACTION  TRIES  TIMEOUT  ARGS
 build  shell-command  keep        3  5m       cmd=true
@@ -141,8 +142,12 @@ async fn retry_prints_the_number_of_kept_jobs() {
 
 #[tokio::test]
 async fn a_dry_run_prints_a_plan_and_starts_nothing() {
+    let job = |added: bool| {
+        json!({"id": "aaaa", "name": "n", "type": "noop", "args": {}, "sequence_id": "aaaa", "after": [], "retry": 0,
+            "kept": false, "added": added})
+    };
     let plan = json!({"type": "release", "args": [], "timeout": "2h", "retry_of": null, "total_jobs": 4, "kept_jobs": 0,
-        "types": {"noop": 4}, "jobs": []});
+        "types": {"noop": 4}, "jobs": [job(true), job(false), job(false), job(true)]});
     let list = json!([{"Name": "release", "Args": []}]).to_string();
     let node = node(vec![
         ok("GET /api/v1/request-list", list),
@@ -150,6 +155,6 @@ async fn a_dry_run_prints_a_plan_and_starts_nothing() {
     ])
     .await;
     let ran = run(&node, &["request", "start", "release", "--dry-run"]).await;
-    assert!(ran.out.starts_with("release: 4 jobs, 4 to run: 4 noop\n"), "{}{}", ran.out, ran.err);
+    assert!(ran.out.starts_with("release: 2 jobs, 2 to run: 2 noop\n"), "{}{}", ran.out, ran.err);
     assert_eq!(ran.exit, Exit::Done);
 }

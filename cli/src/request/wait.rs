@@ -9,7 +9,7 @@ use capstan_client::{
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
-use super::about_request;
+use super::{about_request, outline};
 use crate::{
     console::{Console, shade_of},
     failure::{Exit, Failure},
@@ -57,6 +57,8 @@ pub(super) async fn until_ended(
         request.job_chain = None;
         console.json(&request)?;
     } else {
+        // The outcome is known, so the exit code must not depend on this call.
+        let _ = outline::recount(client, &mut request).await;
         console.line(summary(&request, console))?;
         if !complete {
             let log = client.request_log(id, ReadOptions::default()).await?;
@@ -79,8 +81,9 @@ async fn follow(
 ) -> Result<Request, Failure> {
     let mut pause = LOOK_AGAIN_MIN;
     let mut seen = false;
+    let mut counted = None;
     loop {
-        match look(client, id).await {
+        match look(client, id, &mut counted).await {
             Ok(seen_now) if seen_now.request.state.is_final() => return Ok(seen_now.request),
             Ok(seen_now) => {
                 seen = true;
@@ -102,13 +105,25 @@ struct Seen {
 }
 
 /// Reads the request without its chain while it runs: the chain may have ten thousand jobs.
-async fn look(client: &Client, id: &str) -> Result<Seen, Failure> {
+/// `counted` has the complete jobs of the chain at the last poll, and the counts of the outline for them.
+async fn look(client: &Client, id: &str, counted: &mut Option<(u64, (u64, u64))>) -> Result<Seen, Failure> {
     let mut running = client.running(Some(id), ReadOptions::default()).await?;
-    if let Some(request) = running.requests.remove(id) {
+    if let Some(mut request) = running.requests.remove(id) {
+        let of_chain = request.finished_jobs;
+        match *counted {
+            Some((before, counts)) if before == of_chain => {
+                (request.finished_jobs, request.total_jobs) = counts;
+            }
+            _ => outline::recount(client, &mut request).await?,
+        }
+        *counted = Some((of_chain, (request.finished_jobs, request.total_jobs)));
         let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
         return Ok(Seen { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
     }
-    let request = client.request(id, ReadOptions::default()).await.map_err(about_request)?;
+    let mut request = client.request(id, ReadOptions::default()).await.map_err(about_request)?;
+    if !request.state.is_final() {
+        outline::recount(client, &mut request).await?;
+    }
     Ok(Seen { request, waits_for: None })
 }
 

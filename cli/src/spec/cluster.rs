@@ -125,7 +125,7 @@ pub(super) fn ask(question: &str, consent: Consent, console: &mut Console) -> Re
         let message = "cannot ask for confirmation without a terminal";
         return Err(Failure::new(Exit::Usage, message, "add --yes"));
     }
-    console.out.flush()?;
+    console.flush()?;
     write!(console.err, "{question} [y/N] ")?;
     console.err.flush()?;
     let mut answer = String::new();

@@ -11,6 +11,7 @@ use crate::{
     failure::{Exit, Failure},
     options::{CallOptions, Output},
     ports::{SpecFile, SpecTools},
+    text::quoted_path,
 };
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +48,7 @@ pub(super) async fn run(
                 Err(reason) => Err(Failure::new(
                     Exit::Refused,
                     format!("{path}: {reason}"),
-                    format!("capstan spec lint {}", directory.display()),
+                    format!("capstan spec lint {}", quoted_path(directory)),
                 )),
             };
             read.into_iter().map(text).collect::<Result<_, _>>()?

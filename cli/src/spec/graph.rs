@@ -19,7 +19,7 @@ use crate::{
     options::Output,
     ports::{JobFactory, SpecTools},
     text::{
-        arg,
+        arg, quoted_path,
         table::{Cell, Table},
     },
 };
@@ -57,7 +57,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let specs = load(&graph.specs, tools)?;
     if !specs.warnings().is_empty() {
-        let directory = graph.specs.display();
+        let directory = quoted_path(&graph.specs);
         console.note(&format!("the specs have warnings: see capstan spec lint {directory}"))?;
     }
     let jobs = tools.job_types(graph.jobs.as_deref()).await.map_err(no_plugins)?;
@@ -88,7 +88,10 @@ fn next_step(refusal: &BuildError, graph: &Graph) -> String {
             "name the directory with the job plugins with --jobs DIR".to_owned()
         }
         _ => {
-            format!("give its args with --arg NAME=TEXT, or see capstan spec lint {}", graph.specs.display())
+            format!(
+                "give its args with --arg NAME=TEXT, or see capstan spec lint {}",
+                quoted_path(&graph.specs)
+            )
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     failure::{Exit, Failure},
     options::Output,
     ports::{SpecFiles, SpecTools},
-    text::escape,
+    text::{escape, quoted_path},
 };
 
 #[derive(Debug, clap::Args)]
@@ -80,7 +80,7 @@ impl Lint {
             return Err(Failure::new(
                 Exit::Refused,
                 format!("no file defines the sequence {unknown}{near}"),
-                format!("capstan spec lint {}", self.directory.display()),
+                format!("capstan spec lint {}", quoted_path(&self.directory)),
             ));
         }
         Ok((!self.sequences.is_empty()).then(|| self.sequences.iter().map(|name| (**name).into()).collect()))
@@ -127,7 +127,7 @@ impl<'a> Verdict<'a> {
             let elsewhere = count(self.hidden, "finding", "findings");
             return format!(
                 "{counted}; not valid: {elsewhere} in other sequences\nnext: capstan spec lint {}",
-                options.directory.display()
+                quoted_path(&options.directory)
             );
         }
         match (self.is_ok, self.warnings) {

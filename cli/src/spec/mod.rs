@@ -20,7 +20,7 @@ use crate::{
     failure::{Exit, Failure},
     options::CallOptions,
     ports::SpecTools,
-    text::escape,
+    text::{escape, quoted_path},
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -70,7 +70,7 @@ fn load(directory: &Path, tools: &dyn SpecTools) -> Result<Specs, Failure> {
         Failure::new(
             Exit::Refused,
             format!("the specs have errors{first}"),
-            format!("capstan spec lint {}", directory.display()),
+            format!("capstan spec lint {}", quoted_path(directory)),
         )
     })
 }

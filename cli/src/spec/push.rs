@@ -15,6 +15,7 @@ use crate::{
     failure::{Exit, Failure},
     options::{CallOptions, Output},
     ports::{SpecFiles, SpecTools},
+    text::quoted_path,
 };
 
 #[derive(Debug, clap::Args)]
@@ -52,7 +53,7 @@ pub(super) async fn run(
         return Err(Failure::new(
             Exit::Refused,
             "the specs have errors; nothing was pushed",
-            format!("capstan spec lint {}", push.directory.display()),
+            format!("capstan spec lint {}", quoted_path(&push.directory)),
         ));
     }
     let files: Files = read.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();

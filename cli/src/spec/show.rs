@@ -1,7 +1,7 @@
 //! `capstan spec show`.
 
 use capstan_client::cluster::{SpecText, SpecsContent};
-use capstan_model::spec::{JobTypes, did_you_mean, lint};
+use capstan_model::spec::{did_you_mean, lint_accepted};
 
 use super::cluster;
 use crate::{
@@ -36,7 +36,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         Output::Table => {
             // Files and programs get the text unchanged.
             let text = if console.terminal.out { escape::lines(&file.text) } else { file.text.clone() };
-            console.out.write_all(text.as_bytes())?;
+            console.bytes(text.as_bytes())?;
         }
     }
     Ok(())
@@ -48,7 +48,7 @@ fn find<'a>(content: &'a SpecsContent, name: &str) -> Result<&'a SpecText, Failu
         return Ok(file);
     }
     let texts = content.files.iter().map(|file| (&file.path, Ok(&file.text)));
-    let sequences = lint(texts, &JobTypes::default()).sequences;
+    let sequences = lint_accepted(texts).sequences;
     let found = sequences.iter().find(|sequence| &*sequence.name == name);
     found.and_then(|sequence| file(&sequence.file)).ok_or_else(|| {
         let paths = content.files.iter().map(|file| file.path.as_str());

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use capstan_client::words::is_invisible;
+
 /// Escapes a text for one line of a terminal, line breaks and tabs too.
 pub(crate) fn line(text: &str) -> String {
     escaped(text, |c| !is_hostile(c) && !matches!(c, '\n' | '\t'))
@@ -12,15 +14,19 @@ pub(crate) fn lines(text: &str) -> String {
     escaped(text, |c| !is_hostile(c))
 }
 
-/// Escapes JSON for a terminal. Hostile characters occur only in its strings, where an escape means the same.
-pub(crate) fn json(text: &str) -> String {
+/// Escapes a line of output for a terminal, and keeps its colours. JSON means the same afterwards: hostile
+/// characters occur only in its strings.
+pub(crate) fn output(text: &str) -> String {
+    let is_colour = |rest: &str| {
+        let code = rest.strip_prefix("\x1b[");
+        code.is_some_and(|code| {
+            code.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').starts_with('m')
+        })
+    };
     let mut safe = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_hostile(c) {
-            let mut units = [0; 2];
-            for unit in c.encode_utf16(&mut units) {
-                let _ = write!(safe, "\\u{unit:04x}");
-            }
+    for (at, c) in text.char_indices() {
+        if is_hostile(c) && !is_colour(&text[at..]) {
+            let _ = write!(safe, "\\u{:04x}", u32::from(c));
         } else {
             safe.push(c);
         }
@@ -40,10 +46,8 @@ fn escaped(text: &str, harmless: impl Fn(char) -> bool) -> String {
     safe
 }
 
-/// Control characters, which move the cursor, and marks that change the direction of text.
 fn is_hostile(c: char) -> bool {
-    let reorders = matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    (c.is_control() && !matches!(c, '\n' | '\t')) || reorders
+    is_invisible(c) && !matches!(c, '\n' | '\t')
 }
 
 #[cfg(test)]
@@ -62,8 +66,13 @@ mod tests {
     #[test]
     fn escaped_json_means_the_same() {
         let text = serde_json::to_string("a\u{9b}\u{202e}\u{7f}b").unwrap();
-        let safe = json(&text);
+        let safe = output(&text);
         assert_eq!(safe, "\"a\\u009b\\u202e\\u007fb\"");
         assert_eq!(serde_json::from_str::<String>(&safe).unwrap(), "a\u{9b}\u{202e}\u{7f}b");
+    }
+
+    #[test]
+    fn output_keeps_only_its_colours() {
+        assert_eq!(output("\x1b[1;31ma\x1b[0m\n\x1b[2J\r"), "\x1b[1;31ma\x1b[0m\n\\u001b[2J\\u000d");
     }
 }

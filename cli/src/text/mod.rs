@@ -8,6 +8,12 @@ pub(crate) mod table;
 
 // The web UI and the findings of the doctor use the same words.
 pub(crate) use capstan_client::{
-    input::when,
+    input::{search::quoted, when},
     words::{self as time, version},
 };
+
+/// A path as one word of a command that users may paste.
+pub(crate) fn quoted_path(path: &std::path::Path) -> String {
+    let path = path.to_string_lossy();
+    quoted(&if path.starts_with('-') { format!("./{path}") } else { path.into_owned() })
+}

@@ -38,7 +38,7 @@ pub(super) async fn run(get: Get, options: &CallOptions, console: &mut Console) 
         (Output::Table, _) if console.terminal.out => {
             console.line(escape::lines(&String::from_utf8_lossy(&variable.value)))?;
         }
-        (Output::Table, _) => console.out.write_all(&variable.value)?,
+        (Output::Table, _) => console.bytes(&variable.value)?,
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
+    text::quoted,
 };
 
 #[derive(Debug, clap::Args)]
@@ -36,7 +37,7 @@ pub(super) async fn run(put: Put, options: &CallOptions, console: &mut Console) 
         let refused = error.status() == Some(412);
         let failure = Failure::from(error);
         if refused {
-            failure.suggesting(format!("capstan variable get {} -o json", put.name))
+            failure.suggesting(format!("capstan variable get {} -o json", quoted(&put.name)))
         } else {
             failure
         }

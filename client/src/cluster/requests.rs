@@ -175,6 +175,9 @@ pub struct PlannedJob {
     pub timeout: Option<String>,
     /// Whether the job would be complete from the start.
     pub kept: bool,
+    /// Whether it is a noop that Capstan adds around a sequence or a list; omitted for jobs of the spec.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub added: bool,
 }
 
 /// The body of `POST /cluster/v1/requests/{id}/retry`. It may be empty.

@@ -4,7 +4,10 @@
 use serde_json::Value;
 
 use super::{arg, when};
-use crate::spin_cycle::{RequestFilter, State, UtcTime};
+use crate::{
+    spin_cycle::{RequestFilter, State, UtcTime},
+    words::is_invisible,
+};
 
 /// The length of a request's id.
 const ID_CHARS: usize = 20;
@@ -40,16 +43,40 @@ impl Search {
 pub fn options(text: &str) -> String {
     let words = words(text).unwrap_or_default();
     let filters = words.iter().filter_map(|word| word.split_once(':'));
-    filters.map(|(name, value)| format!(" --{name}={}", quoted(value))).collect()
+    filters.map(|(name, value)| format!(" --{}={}", quoted(name), quoted(value))).collect()
 }
 
-/// The text as one word, for a search and for a shell.
-pub fn quoted(text: &str) -> String {
+/// The command that starts a request with these args, each `NAME=TEXT` or `NAME:=JSON`.
+pub fn start_command(request: &str, args: impl IntoIterator<Item = String>) -> String {
+    let words: Vec<String> = [request.to_owned()].into_iter().chain(args).collect();
+    // A name in a spec must not become an option, such as `--addr=`.
+    let end_of_options = if words.iter().any(|word| word.starts_with('-')) { " --" } else { "" };
+    let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();
+    format!("capstan request start{end_of_options} {}", words.join(" "))
+}
+
+/// The text as one word of a search.
+pub fn search_word(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "._-=:,/@%+".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
+    // zsh expands a leading `=`.
+    if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) {
         return text.to_owned();
     }
     format!("'{}'", text.replace('\'', r#"'"'"'"#))
+}
+
+/// The text as one word for a shell. Every command that users may paste quotes their strings with this.
+pub fn quoted(text: &str) -> String {
+    if !text.contains(is_invisible) {
+        return search_word(text);
+    }
+    // A terminal acts on pasted control characters even within quotes. A shell without `$'…'` still reads
+    // this as one word, because it has no inner quote.
+    let escaped = text.chars().map(|c| match c.to_string() {
+        plain if !is_invisible(c) && !matches!(c, '\'' | '\\') => plain,
+        special => special.bytes().map(|byte| format!("\\{byte:03o}")).collect(),
+    });
+    format!("$'{}'", escaped.collect::<String>())
 }
 
 /// Reads a state in any case.
@@ -80,7 +107,7 @@ fn id(word: &str) -> Result<Search, String> {
     if digits.len() <= ID_CHARS && digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'v')) {
         return Ok(Search::Id(digits));
     }
-    Err(format!("{word} does not begin an id; for requests of a type, use type:{}", quoted(word)))
+    Err(format!("{word} does not begin an id; for requests of a type, use type:{}", search_word(word)))
 }
 
 /// Adds the filter that a word names.
@@ -210,9 +237,27 @@ mod tests {
     #[test]
     fn a_quoted_text_is_one_word() {
         for text in ["plain-1.2", "", "a b", "it's", "'", "\"'\"", "$(x)", "a\nb", "</a><script>", "ä~"] {
-            assert_eq!(words(&quoted(text)), Ok(vec![text.to_owned()]), "{text}");
+            assert_eq!(words(&search_word(text)), Ok(vec![text.to_owned()]), "{text}");
         }
-        assert_eq!(quoted("$HOME"), "'$HOME'");
-        assert_eq!(quoted("it's"), r#"'it'"'"'s'"#);
+        assert_eq!(search_word("$HOME"), "'$HOME'");
+        assert_eq!(search_word("it's"), r#"'it'"'"'s'"#);
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_text_as_it_was() {
+        let texts = ["a", "", "=ls", "it's $(x) `y` \\ !z *", "~", "a\nb'\\", "\x1b[201~\x031", "ä\u{202e}"];
+        for text in texts {
+            let word = quoted(text);
+            assert!(!word.contains(is_invisible), "{word}");
+            let shell =
+                std::process::Command::new("bash").args(["-c", &format!("printf '[%s]' {word}")]).output();
+            assert_eq!(String::from_utf8(shell.unwrap().stdout).unwrap(), format!("[{text}]"));
+        }
+    }
+
+    #[test]
+    fn a_name_in_a_spec_does_not_become_an_option() {
+        assert_eq!(start_command("a b", ["c=d".to_owned()]), "capstan request start 'a b' c=d");
+        assert_eq!(start_command("a", ["--addr=x".to_owned()]), "capstan request start -- a --addr=x");
     }
 }

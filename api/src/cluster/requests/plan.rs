@@ -1,12 +1,13 @@
 //! Plans of requests, for dry runs and previews of retries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::cluster::{PlannedJob, RequestPlan};
 use capstan_model::workflow::{
     chain::{JobPlace, ValidChain},
     command::RequestArg,
     graph::Built,
+    outline::{Outline, StepKind},
     request_retry::{Finished, RequestRetry},
     terms::Terms,
 };
@@ -29,10 +30,15 @@ fn plan(kind: &str, args: &[RequestArg], chain: &ValidChain, terms: &Terms) -> R
             parents.entry(*next).or_default().push(spec.id.to_string());
         }
     }
+    let steps = Outline::of(chain).steps.into_iter();
+    let written: BTreeSet<JobPlace> =
+        steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
     let jobs: Vec<PlannedJob> = chain
         .in_order()
         .into_iter()
-        .map(|place| job(chain, terms, place, parents.remove(&place).unwrap_or_default()))
+        .map(|place| {
+            job(chain, terms, place, parents.remove(&place).unwrap_or_default(), !written.contains(&place))
+        })
         .collect();
     let mut types = BTreeMap::new();
     for job in jobs.iter().filter(|job| !job.kept) {
@@ -51,7 +57,7 @@ fn plan(kind: &str, args: &[RequestArg], chain: &ValidChain, terms: &Terms) -> R
     }
 }
 
-fn job(chain: &ValidChain, terms: &Terms, place: JobPlace, after: Vec<String>) -> PlannedJob {
+fn job(chain: &ValidChain, terms: &Terms, place: JobPlace, after: Vec<String>, added: bool) -> PlannedJob {
     let spec = chain.job(place);
     let of_job = terms.jobs.get(&place);
     let backoff = of_job.and_then(|terms| terms.backoff.as_ref());
@@ -68,5 +74,6 @@ fn job(chain: &ValidChain, terms: &Terms, place: JobPlace, after: Vec<String>) -
         retry_wait_max: backoff.and_then(|backoff| backoff.wait_max.as_ref()).map(ToString::to_string),
         timeout: terms.try_timeout(place).map(ToString::to_string),
         kept: terms.keeps(place),
+        added,
     }
 }

@@ -1,6 +1,6 @@
 //! The page of a request that the cluster does not have.
 
-use capstan_client::{input::search::quoted, spin_cycle::UtcTime};
+use capstan_client::{input::search::search_word, spin_cycle::UtcTime};
 use maud::html;
 
 use crate::{
@@ -27,7 +27,7 @@ pub struct Gone {
 /// Says why there is no request, and finds others.
 pub fn gone(gone: &Gone) -> Page {
     let Gone { id, created_at, kept_days, is_old, request_type } = gone;
-    let wanted = request_type.as_ref().map(|name| format!("type:{}", quoted(name))).unwrap_or_default();
+    let wanted = request_type.as_ref().map(|name| format!("type:{}", search_word(name))).unwrap_or_default();
     let content = html! {
         h1 { @if *is_old { "Request removed" } @else { "No such request" } }
         p { code { (id) } }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use capstan_client::{
     cluster::{OutlineItem, RequestOutline},
-    input::search::quoted,
+    input::search::start_command,
     spin_cycle::{ArgKind, RequestArg},
     words::plain,
 };
@@ -330,11 +330,10 @@ fn query(form: &Form) -> String {
 
 fn command_line(request_type: &str, args: &BTreeMap<&str, &Value>) -> String {
     let args = args.iter().map(|(name, value)| match value {
-        Value::String(text) => quoted(&format!("{name}={text}")),
-        other => quoted(&format!("{name}:={other}")),
+        Value::String(text) => format!("{name}={text}"),
+        other => format!("{name}:={other}"),
     });
-    let words: Vec<String> = [quoted(request_type)].into_iter().chain(args).collect();
-    format!("capstan request start {}", words.join(" "))
+    start_command(request_type, args)
 }
 
 #[cfg(test)]

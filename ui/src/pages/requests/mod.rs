@@ -12,7 +12,7 @@ mod startable;
 mod tests;
 
 use capstan_client::{
-    input::search::{options, quoted},
+    input::search::{options, quoted, search_word},
     spin_cycle::UtcTime,
 };
 use maud::{Markup, html};
@@ -188,7 +188,7 @@ fn has_no_filter(find: &str) -> bool {
 
 /// A link to the requests of this type, in case the reader typed the name of a type.
 fn of_type(find: &str) -> Markup {
-    html! { a href=(address(&format!("type:{}", quoted(find)))) { "Requests of type " (find) } }
+    html! { a href=(address(&format!("type:{}", search_word(find)))) { "Requests of type " (find) } }
 }
 
 fn bottom(shown: &Requests, list: &List) -> Markup {
@@ -199,9 +199,9 @@ fn bottom(shown: &Requests, list: &List) -> Markup {
     let same = match &list.after {
         // The command takes only a whole id.
         _ if has_no_filter(find) => {
-            format!("capstan request show {}", list.requests.first().map_or(find, id))
+            format!("capstan request show {}", quoted(list.requests.first().map_or(find, id)))
         }
-        Some(after) => format!("capstan request ls{} --after={after}", options(find)),
+        Some(after) => format!("capstan request ls{} --after={}", options(find), quoted(after)),
         None => format!("capstan request ls{}", options(find)),
     };
     html! {
