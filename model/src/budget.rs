@@ -144,9 +144,12 @@ impl Add for Usage {
 /// Estimates the memory of a decoded row. Its bytes below a space are not text, but the lengths, tags and
 /// small numbers of its fields. Replicas must agree on the result, so a change needs a new cluster version.
 fn weigh(key: &[u8], value: &[u8]) -> (Part, u64) {
-    let part = Table::of(key).map_or(Part::Other, Part::of);
+    let table = Table::of(key);
+    let part = table.map_or(Part::Other, Part::of);
+    // Each job of a chain also has a mutable part, which has no row until the job starts.
+    let field_bytes = if table == Some(Table::Chain) { 2 * FIELD_BYTES } else { FIELD_BYTES };
     let fields = if part == Part::Variables { 0 } else { value.iter().filter(|byte| **byte < b' ').count() };
-    (part, ROW_BYTES + (key.len() + value.len()) as u64 + FIELD_BYTES * fields as u64)
+    (part, ROW_BYTES + (key.len() + value.len()) as u64 + field_bytes * fields as u64)
 }
 
 /// The most bytes of State.

@@ -206,8 +206,15 @@ impl Table {
 
     /// The table of a key, or `None` if it has none.
     pub fn of(key: &[u8]) -> Option<Self> {
-        let first = *key.first()?;
-        Self::ALL.into_iter().find(|table| *table as u8 == first)
+        const BY_NUMBER: [Option<Table>; 256] = {
+            let (mut tables, mut at) = ([None; 256], 0);
+            while at < Table::ALL.len() {
+                tables[Table::ALL[at] as usize] = Some(Table::ALL[at]);
+                at += 1;
+            }
+            tables
+        };
+        BY_NUMBER[usize::from(*key.first()?)]
     }
 
     /// Whether its rows are State written out.

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
+mod golden_common;
 
 use std::{ops::Range, sync::Arc};
 
@@ -22,6 +23,7 @@ use capstan_model::{
     workflow::command::StopRequest,
 };
 use common::{Replica, command_id, entry, incarnation, joined, memory_rows::MemoryRows, sealed};
+use golden_common::{compare, hex};
 
 /// A cluster with one node, whose commands come a second apart.
 struct World {
@@ -523,14 +525,5 @@ fn stored_bytes_of_auth_are_as_shipped() {
     for (key, value) in world.replica.rows.iter().filter(|(key, _)| is_ours(key[0])) {
         lines.push(format!("row {} = {}", hex(key), hex(value)));
     }
-    let found = lines.join("\n") + "\n";
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/auth.txt");
-    if std::env::var_os("CAPSTAN_GOLDEN").is_some() {
-        std::fs::write(&path, &found).unwrap();
-    }
-    assert_eq!(found, std::fs::read_to_string(&path).unwrap(), "stored bytes have changed");
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    compare("auth.txt", &(lines.join("\n") + "\n"));
 }

@@ -7,6 +7,8 @@ mod common;
 mod golden_common;
 mod log_invariants;
 
+#[path = "members/budget.rs"]
+mod budget;
 #[path = "members/golden.rs"]
 mod golden;
 #[path = "members/joining.rs"]

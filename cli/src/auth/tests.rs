@@ -23,6 +23,7 @@ async fn show_prints_the_rules_and_the_caller() {
 REQUIRED     true
 STRICT       false
 ADMIN ROLES  admin
+MONITORING   not confined
 YOU          ann (token 00000000000000aa)
 YOUR ROLES   admin, dba
 ";

@@ -15,7 +15,7 @@ use capstan_model::{
     versions,
 };
 
-use crate::{World, authority, common::Replica, key, raise};
+use crate::{HOUR, World, authority, common::Replica, key, raise};
 
 #[test]
 fn the_raise_makes_members_of_the_nodes_that_have_shown_their_keys() {
@@ -68,4 +68,16 @@ fn nobody_loses_a_vote_by_the_raise() {
         let raft = RaftMembers { voters: vec![voters], learners: BTreeSet::new() };
         assert_eq!(plan(state, NodeId(1), &raft, &seen), Ok(None), "{count} voters");
     }
+}
+
+#[test]
+fn only_a_new_cluster_confines_monitoring_by_itself() {
+    let confines = |mut world: World, wait_secs| {
+        world.secs += wait_secs;
+        world.raise(raise(versions::BUDGETS));
+        world.replica.state.auth.policy().confine_monitoring
+    };
+    assert!(confines(World::first_version(), 0));
+    assert!(!confines(World::first_version(), HOUR), "a cluster of the first release");
+    assert!(!confines(World::new(), 0), "a cluster of a later release");
 }

@@ -124,3 +124,24 @@ fn a_denial_names_the_remedy() {
         "caller \"ann\" may not do this (auth:admin): it takes an admin role"
     );
 }
+
+#[test]
+fn confined_monitoring_has_only_what_an_acl_grants_it() {
+    use DeniedBecause::Confined;
+    let confining = AuthPolicy { confine_monitoring: true, ..policy(true, false) };
+    let cases: [(&AuthPolicy, &[&str], _); 5] = [
+        (&confining, &["metrics"], Err(Confined)),
+        (&confining, &["endpoints", "metrics"], Err(Confined)),
+        (&confining, &["deploy", "metrics"], Ok(())),
+        (&policy(true, false), &["metrics"], Ok(())),
+        (&AuthPolicy { required: false, ..confining.clone() }, &["metrics"], Ok(())),
+    ];
+    for (policy, roles, expected) in cases {
+        for operation in [Operation::ReadRequests, Operation::Start, Operation::Stop] {
+            assert_eq!(outcome(policy, roles, operation, Some(&Acl::default())), expected, "{roles:?}");
+        }
+        assert_eq!(outcome(policy, roles, Operation::Metrics, None), Ok(()));
+    }
+    let named = Acl(vec![AclEntry { role: "metrics".into(), admin: false, start: true, stop: false }]);
+    assert_eq!(outcome(&confining, &["metrics"], Operation::Start, Some(&named)), Ok(()));
+}
