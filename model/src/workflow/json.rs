@@ -16,6 +16,27 @@ use serde::{
 #[serde(try_from = "Arc<str>", into = "Arc<str>")]
 pub struct JsonText(Arc<str>);
 
+/// The deepest nesting of a JSON value from a user. Responses wrap such values in further levels, and common
+/// parsers stop at 128.
+pub const DEPTH_MAX: usize = 110;
+
+/// The deepest nesting of arrays and objects in a JSON text.
+pub fn depth(json: &str) -> usize {
+    let (mut depth, mut deepest, mut in_string, mut escaped) = (0_usize, 0, false, false);
+    for byte in json.bytes() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = in_string,
+            b'"' => in_string = !in_string,
+            b'[' | b'{' if !in_string => depth += 1,
+            b']' | b'}' if !in_string => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
+}
+
 /// Named values: a request's args, a job's args, or a job's data.
 pub type JsonMap = BTreeMap<Arc<str>, JsonText>;
 
@@ -201,6 +222,13 @@ pub fn size(map: &JsonMap) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn brackets_in_strings_are_no_levels() {
+        for (json, levels) in [("1", 0), (r#"[[], {"a": [1]}]"#, 3), (r#"["[[\"[", "\\", []]"#, 2)] {
+            assert_eq!(depth(json), levels, "{json}");
+        }
+    }
 
     fn parsed(text: &str) -> Result<JsonText, InvalidJson> {
         JsonText::try_from(Arc::from(text))

@@ -1,7 +1,13 @@
 //! Checks actions, in Diego's order.
 
 use super::{Faults, variable};
-use crate::lrp::action::{Action, EnvVar, Kind, List};
+use crate::{
+    lrp::action::{Action, EnvVar, Kind, List},
+    workflow::json,
+};
+
+/// The deepest nesting of actions. In JSON, an action in a list takes three levels.
+const DEPTH_MAX: usize = json::DEPTH_MAX / 3;
 
 /// A fault of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +31,9 @@ pub(super) enum What {
 
 /// The faults in Diego's words.
 pub(super) fn faults(action: &Action) -> Faults {
+    if is_deeper(action, DEPTH_MAX) {
+        return Faults::only(format!("actions may be nested at most {DEPTH_MAX} deep"));
+    }
     let mut faults = Faults::default();
     for fault in found("", action) {
         match fault.what {
@@ -35,6 +44,20 @@ pub(super) fn faults(action: &Action) -> Faults {
         }
     }
     faults
+}
+
+fn is_deeper(action: &Action, levels: usize) -> bool {
+    let Some(below) = levels.checked_sub(1) else { return true };
+    let is_too_deep = |inner: &Action| is_deeper(inner, below);
+    match action.kind() {
+        Some(Kind::Timeout(timeout)) => timeout.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::EmitProgress(progress)) => progress.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::Try(r#try)) => r#try.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list)) => {
+            list.actions.iter().flatten().any(is_too_deep)
+        }
+        Some(Kind::Download(_) | Kind::Upload(_) | Kind::Run(_)) | None => false,
+    }
 }
 
 /// The faults of the action at this place, inner ones first. If an action has several kinds, only the first

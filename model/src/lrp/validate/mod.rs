@@ -26,6 +26,7 @@ use super::{
     egress::EgressRule,
     guid::{Guid, ProcessGuid},
 };
+use crate::workflow::json;
 
 pub use self::manifest::{ValidManifest, manifest};
 pub(crate) use self::url::{has_scheme, is_request_uri};
@@ -165,6 +166,9 @@ impl Faults {
 
     fn routes(&mut self, routes: &Routes) {
         self.field_unless("routes", routes::are_legal(routes));
+        if routes.values().any(|value| json::depth(value.get()) > json::DEPTH_MAX) {
+            self.0.push(format!("routes may be nested at most {} deep", json::DEPTH_MAX));
+        }
     }
 
     fn egress_rule(&mut self, rule: &EgressRule) {

@@ -339,3 +339,21 @@ fn an_update_is_checked_like_what_it_changes() {
     };
     assert_eq!(update(&wrong).unwrap_err().to_string(), text(&["instances", "annotation", "routes"]));
 }
+
+#[test]
+fn what_a_parser_could_not_read_back_is_refused() {
+    let faults = |actions: usize, route: usize| {
+        let nest = |inner, _| with(|a| a.serial = Some(list(vec![Some(inner)])));
+        let route = RawValue::from_string("[".repeat(route) + &"]".repeat(route)).unwrap();
+        let mut lrp = DesiredLrpCreate { action: Some((1..actions).fold(run("p", "u"), nest)), ..valid() };
+        lrp.routes.insert("a".into(), route);
+        let in_a_page =
+            format!("{}{}{}", "[".repeat(12), serde_json::to_string(&lrp).unwrap(), "]".repeat(12));
+        desired(&lrp)
+            .map(|_| serde_json::from_str::<serde_json::Value>(&in_a_page).is_ok())
+            .map_err(|e| e.to_string())
+    };
+    assert_eq!(faults(36, 110), Ok(true));
+    assert_eq!(faults(37, 1), Err("Invalid field: action, actions may be nested at most 36 deep".to_owned()));
+    assert_eq!(faults(1, 111), Err("routes may be nested at most 110 deep".to_owned()));
+}

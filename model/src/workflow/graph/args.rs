@@ -7,7 +7,7 @@ use crate::{
     spec::{Arg, ArgKind, Sequence},
     workflow::{
         command::RequestArg,
-        json::{JsonMap, JsonText},
+        json::{self, JsonMap, JsonText},
     },
 };
 
@@ -23,6 +23,9 @@ pub(super) fn record_args(sequence: &Sequence, given: &JsonMap) -> Result<Vec<Re
         let value = match (arg.kind, value) {
             (ArgKind::Static, Some(_)) => return Err(BuildError::StaticArgGiven(arg.name.clone())),
             (ArgKind::Required, None) => return Err(BuildError::RequiredArgMissing(arg.name.clone())),
+            (_, Some(value)) if json::depth(value.as_str()) > json::DEPTH_MAX => {
+                return Err(BuildError::ArgTooDeep(arg.name.clone()));
+            }
             (ArgKind::Required | ArgKind::Optional, Some(value)) => value.clone(),
             (ArgKind::Optional | ArgKind::Static, None) => default.expect("such an arg has a default"),
         };

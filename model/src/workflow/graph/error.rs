@@ -22,6 +22,8 @@ pub enum BuildError {
     RequiredArgMissing(Arc<str>),
     #[error("static arg '{0}' cannot be given: the spec fixes its value")]
     StaticArgGiven(Arc<str>),
+    #[error("arg '{0}' is nested more than {max} levels deep", max = crate::workflow::json::DEPTH_MAX)]
+    ArgTooDeep(Arc<str>),
     /// An arg of a node is missing, because the nodes that should have set it did not.
     #[error("{path}cannot create job {job_type}: missing {arg} from job args")]
     ArgNotSet {
