@@ -127,6 +127,7 @@ const EXPECTED: &[&str] = &[
     "wiped directory refused under its node id",
     "a batch arrives at a former leader",
     "a repeated call gets its first answer",
+    "a full state refuses a command",
     "a repeated call gets an answer after an unknown outcome",
     "a call through two nodes at once is answered by both",
     "a client's command of unknown outcome is kept when others are refused",

@@ -16,6 +16,7 @@
 
 pub mod auth_load;
 pub mod backup_load;
+pub mod budget_load;
 mod calls;
 mod console;
 pub mod corpus;

@@ -37,6 +37,8 @@ pub enum Area {
     Session,
     /// Each call is executed once
     Idempotency,
+    /// The memory of the state
+    Budget,
     /// Reads
     Read,
     /// Conditions and revisions
@@ -152,6 +154,9 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("idempotency-not-stored", "Keys are remembered in memory only."),
         ("body-not-compared", "A used key with another body gets the first answer."),
         ("key-scope-without-path", "Equal keys of different paths count as one."),
+    ]),
+    (Area::Budget, &[
+        ("budget-ignored", "A full state accepts further variables."),
     ]),
     (Area::Read, &[
         ("read-index-skipped", "A node gets a read index without a quorum."),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    budget_load::BudgetLoad,
     events::TailLoad,
     faults::Planned,
     lrps::LrpLoad,
@@ -83,6 +84,9 @@ pub struct Plan {
     /// The load of the browsers that show pages.
     #[serde(default)]
     pub pages: PagesLoad,
+    /// The memory of the nodes, and the operator who fills it.
+    #[serde(default)]
+    pub budget: BudgetLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.

@@ -177,6 +177,7 @@ where
         nodes: plan.nodes,
         are_members_changing: plan.members.is_on(),
         versions: plan.versions.clone(),
+        budget: plan.budget,
         restarts: plan.restarts.clone(),
         latency: plan.latency,
         timing: plan.timing.clone(),

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use capstan_client::{
     IDEMPOTENCY_HEADER, INDEX_HEADER,
-    cluster::{VariableList, VariablePut},
+    cluster::{ErrorBody, VariableList, VariablePut},
 };
 use http::{Method, Request, Response, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
@@ -311,6 +311,10 @@ impl Client {
             }
             (StatusCode::PRECONDITION_FAILED, Call::Put { .. }) => Some(Outcome::Mismatch),
             (StatusCode::UNPROCESSABLE_ENTITY, Call::Put { .. }) => Some(Outcome::KeyReused),
+            (StatusCode::CONFLICT, Call::Put { .. }) => {
+                let error: Option<ErrorBody> = serde_json::from_slice(response.body()).ok();
+                error.filter(|error| error.code == "state_full").map(|_| Outcome::NotDone)
+            }
             (StatusCode::GATEWAY_TIMEOUT, _) => Some(Outcome::Unknown),
             (
                 StatusCode::SERVICE_UNAVAILABLE

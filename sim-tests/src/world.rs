@@ -37,6 +37,7 @@ pub(crate) use self::{
     node::NodeParts,
 };
 use crate::{
+    budget_load::BudgetLoad,
     disk::{Loss, SimDisk},
     guardian,
     instances::Instances,
@@ -301,6 +302,8 @@ pub struct Ground {
     pub are_members_changing: bool,
     /// The programs of the nodes.
     pub versions: VersionsLoad,
+    /// The memory of the nodes.
+    pub budget: BudgetLoad,
     /// The guardians that outlive their nodes.
     pub restarts: RestartLoad,
     pub latency: Latency,

@@ -277,6 +277,8 @@ fn is_not_executed(reply: &Reply) -> bool {
             | Rejection::SessionFull { .. }
             | Rejection::Undecodable { .. }
             | Rejection::TooMany { .. }
+            | Rejection::StateFull(_)
+            | Rejection::KeysTooFast
             | Rejection::TooLarge { .. }
             | Rejection::Bug { .. })
     )

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    budget_load::BudgetLoad,
     events::TailLoad,
     faults::{Moment, Swarm},
     lrps::{self, CellLoad, LrpLoad},
@@ -83,7 +84,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let restarts = restarts(seed ^ RESTARTS, moment);
     let rollouts = rollouts(seed, moment);
     let is_calm = rollouts.is_calm;
-    Plan {
+    let plan = Plan {
         seed,
         nodes: match moment {
             Moment::Growth => 1,
@@ -109,10 +110,24 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         restarts,
         backups,
         pages: PagesLoad::default(),
+        budget: BudgetLoad::default(),
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
         schedule: if is_calm { Vec::new() } else { moment.schedule(&swarm) },
+    };
+    let round = seed / EVERY / Moment::COMMON.len() as u64;
+    if moment == Moment::Snapshot && round % 3 == 2 { with_little_memory(plan) } else { plan }
+}
+
+/// Nodes count the size of their state again after each start and each snapshot. Only the clients of variables
+/// know the refusal of a full state, and few of them keep the idempotency keys within their share.
+fn with_little_memory(plan: Plan) -> Plan {
+    Plan {
+        budget: BudgetLoad { kib: Some(512) },
+        load: Load { clients: 1, think_max: Duration::from_millis(500), ..plan.load },
+        requests: RequestLoad { clients: 0, ..plan.requests },
+        ..plan
     }
 }
 

@@ -10,6 +10,7 @@ use super::{Heal, Plan};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    budget_load::BudgetLoad,
     events::TailLoad,
     faults::{self, Moment, Swarm},
     lrps::{CellLoad, LrpLoad, Mix},
@@ -111,6 +112,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         restarts: if is_changing { restarts } else { restarts.at_rest() },
         backups,
         pages: PagesLoad::draw(seed ^ PAGES),
+        budget: BudgetLoad::default(),
         specs_seed: rng.random(),
         lrps: lrps(&mut rng, nodes),
         rollouts: RolloutLoad::draw(seed ^ ROLLOUTS),

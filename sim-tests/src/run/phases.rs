@@ -11,6 +11,7 @@ use super::{doctor, rest};
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
+    budget_load,
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
@@ -155,6 +156,9 @@ impl Participants<'_> {
         if plan.members.is_on() {
             members_load::settle(world, self.elections()).await;
         }
+        if plan.budget.kib.is_some() {
+            budget_load::settle(world).await;
+        }
         browsing.browsers.stay(world.serving());
         workload.close();
         requests.close();
@@ -210,6 +214,9 @@ impl Participants<'_> {
         }
         if plan.versions.is_on() {
             operators.spawn_local(versions_load::operate(world.clone(), plan.versions.clone(), seed));
+        }
+        if plan.budget.kib.is_some() {
+            operators.spawn_local(budget_load::operate(world.clone(), seed));
         }
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;

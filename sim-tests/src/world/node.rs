@@ -147,7 +147,7 @@ impl NodeParts {
             // These are the values for clusters of one founder, and of several.
             plain_http: if self.ground.nodes == 1 { PlainHttp::Loopback } else { PlainHttp::Anywhere },
             backup_first: None,
-            state_bytes_max: u64::MAX,
+            state_bytes_max: self.ground.budget.bytes_of(self.node),
         };
         let directory = self.ground.specs.of(self.node).clone();
         let api = Api::new(ApiParts {

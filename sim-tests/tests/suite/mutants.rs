@@ -7,7 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_sim_tests::mutants::{self, hunt::violated};
+use capstan_sim_tests::{
+    mutants::{self, hunt::violated},
+    plan::Plan,
+};
 
 /// The crates with planted bugs, beside the simulator.
 const CRATES: [&str; 5] = ["model", "raft-store", "api", "node", "backup"];
@@ -102,4 +105,13 @@ fn drained_nodes_that_start_jobs_are_caught() {
 #[test]
 fn takeovers_under_the_old_epoch_are_caught() {
     assert_caught("epoch-kept", 3, 10);
+}
+
+#[test]
+fn a_state_that_outgrows_its_budget_is_caught() {
+    let seeds = (1..500).filter(|seed| Plan::from_seed(*seed).budget.kib.is_some()).take(2);
+    let mutant = mutants::find("budget-ignored").expect("it is in the table");
+    let verdicts: Vec<_> =
+        seeds.map(|seed| (violated(None, seed).is_some(), violated(Some(mutant), seed).is_some())).collect();
+    assert_eq!(verdicts, [(false, true); 2], "without and with the bug");
 }

@@ -16,6 +16,7 @@ use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 use capstan_sim_tests::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
+    budget_load::BudgetLoad,
     disk::{DiskSpeed, Loss},
     events::TailLoad,
     faults::{Blow, Failpoint, Fault, GuidedFault, Planned, Target},
@@ -62,6 +63,7 @@ pub(crate) fn quiet(seed: u64) -> Plan {
         rollouts: RolloutLoad::default(),
         backups: BackupLoad::default(),
         pages: PagesLoad::default(),
+        budget: BudgetLoad::default(),
         timing: Timing::default(),
         buggify: Buggify::Off,
         schedule: Vec::new(),
