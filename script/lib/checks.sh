@@ -93,8 +93,6 @@ check_docs() {
   cargo_here doc --workspace --no-deps --document-private-items --lib --bins --examples
 }
 
-# Without a browser or an old program, the tests that need one would pass without a run. So a browser is
-# always required. Only `--ci` requires the old program too, because building it takes minutes.
 check_tests() {
   run_tests daily
 }
@@ -103,31 +101,36 @@ check_slow() {
   run_tests slow
 }
 
-# Runs the tests of a profile in .config/nextest.toml. Without nextest, `daily` runs all tests.
+# Runs the tests of a profile in .config/nextest.toml. Without nextest, `daily` runs all tests. Only
+# `--ci` builds the binary of the first release, because that takes minutes.
 run_tests() {
   ensure_chromium
   have xz || install_packages "to unpack old data directories" xz-utils
-  export CAPSTAN_BROWSER_TESTS=required
+  have zsh fish || install_packages "to check the scripts for shell completion" zsh fish
+  have ip script || install_packages "to test in network namespaces" iproute2 bsdutils
+  have mkfs.ext4 || install_packages "to cut the power of a file system" e2fsprogs
   if [[ ${CAPSTAN_OLD_PROGRAM-} == required ]]; then
+    [[ $(git -C "$ROOT" rev-parse --is-shallow-repository) == false ]] || git -C "$ROOT" fetch --quiet --unshallow || true
     if git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" >/dev/null; then
       CAPSTAN_OLD_PROGRAM=$("$ROOT/script/old-program" "$FIRST_RELEASE")
       export CAPSTAN_OLD_PROGRAM
     else
       unset CAPSTAN_OLD_PROGRAM
-      echo "*** This clone lacks the history, so upgrades from the first release are NOT CHECKED. ***"
+      say "this clone lacks the commit of the first release, so upgrades cannot be tested"
     fi
   fi
   if have cargo-nextest; then
     cargo_here nextest run --workspace --profile "$1"
   elif [[ $1 == daily ]]; then
     cargo_here test --workspace --all-targets --no-fail-fast
+  else
+    die "only cargo-nextest can select the slow tests: install it, or run script/test tests, which runs them all"
   fi
 }
 
 # The part of `tests` that runs in Chromium.
 check_ui() {
   ensure_chromium
-  export CAPSTAN_BROWSER_TESTS=required
   local run=(test)
   have cargo-nextest && run=(nextest run)
   cargo_here "${run[@]}" --workspace --test ui --test browsers
@@ -195,7 +198,10 @@ check_dist() {
 run_checks() {
   local name status started failed=()
   output=$(mktemp)
-  trap 'rm -f "$output"' EXIT
+  # Tests that cannot run add a line: their name, a tab, and the reason.
+  SKIPPED_TESTS_FILE=$(mktemp)
+  export SKIPPED_TESTS_FILE
+  trap 'rm -f "$output" "$SKIPPED_TESTS_FILE"' EXIT
 
   for name in "$@"; do
     printf '\n==> %s\n' "$name"
@@ -216,6 +222,12 @@ run_checks() {
     fi
   done
 
+  if [[ -s $SKIPPED_TESTS_FILE ]]; then
+    printf '\n==> these tests cannot run on this machine\n'
+    sort --unique "$SKIPPED_TESTS_FILE"
+    [[ -z ${NO_SKIPS-} ]] || failed+=(skipped-tests)
+  fi
+
   printf '\n==> %s\n' "all checks took $(minutes "$SECONDS")"
   if ((${#failed[@]})); then
     printf 'tests: %s; checks that failed: %s\n' "$(count_tests "$output")" "${failed[*]}"
@@ -224,14 +236,17 @@ run_checks() {
   printf 'tests: %s; all %s checks passed\n' "$(count_tests "$output")" "$#"
 }
 
-# Adds up the summaries of cargo test and cargo nextest in file $1.
+# Adds up the summaries of cargo test and cargo nextest in file $1. They count a test that could not run as
+# passed.
 count_tests() {
+  local not_run
+  not_run=$(cut -f1 "$SKIPPED_TESTS_FILE" | sort --unique | wc -l)
   sed 's/\x1b\[[0-9;]*m//g' "$1" | grep -E '^test result:|^ *Summary \[' |
     grep -oE '[0-9]+ (passed|failed|timed out|skipped|ignored)' |
-    awk '$2 == "passed" { passed += $1 }
+    awk -v not_run="$not_run" '$2 == "passed" { passed += $1 }
          $2 == "failed" || $2 == "timed" { failed += $1 }
          $2 == "skipped" || $2 == "ignored" { skipped += $1 }
-         END { printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped }'
+         END { printf "%d passed, %d failed, %d skipped\n", passed - not_run, failed, skipped + not_run }'
 }
 
 minutes() {
