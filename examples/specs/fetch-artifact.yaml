@@ -36,7 +36,8 @@ sequences:
         deps: []
         retry: 3
         retryWait: 2s
-      # Writes the checksum to the log of the request.
+      # Writes the checksum to the log of the request. `to` cannot be an option: fetch-file accepts only an
+      # absolute path without whitespace.
       show:
         category: job
         type: shell-command

@@ -3,7 +3,8 @@
 #   capstan request start pack-logs dir=/var/log/app --wait
 #
 # shell-command runs a program without a shell. It looks up `cmd` in the PATH of the node, and splits `args`
-# at blanks. The programs are static args, so that a caller chooses only the directory.
+# at blanks. The programs are static args, so that a caller chooses only the directory. Each is a script that
+# accepts one absolute path: `find` itself would take `-exec` from the caller.
 sequences:
   pack-logs:
     request: true
@@ -13,9 +14,9 @@ sequences:
           desc: Directory of *.log files to pack; absolute, without blanks, on the node that runs the request
       static:
         - name: listCommand
-          default: find
+          default: list-logs
         - name: measureCommand
-          default: du
+          default: measure-logs
     nodes:
       # `list` and `measure` run side by side. They record the logs in the log of the request.
       list:

@@ -19,7 +19,7 @@ sequences:
         - name: question
           default: The build is ready. Release it?
         - name: command
-          default: echo
+          default: print-version
     nodes:
       build:
         category: job

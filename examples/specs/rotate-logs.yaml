@@ -40,7 +40,7 @@ sequences:
           desc: Directory to list
       static:
         - name: listCommand
-          default: du
+          default: measure-logs
     nodes:
       list:
         category: job

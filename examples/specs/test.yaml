@@ -1,5 +1,5 @@
 # The smallest request that shows order and parallelism: one job, and then a sequence of one job twice, side
-# by side. It has 15 jobs, because the request and each sequence begin and end with a noop.
+# by side. Its chain has 15 jobs, because the request and each sequence begin and end with a noop.
 #
 #   capstan request start test sleepTime=300 --wait
 sequences:

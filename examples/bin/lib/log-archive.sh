@@ -1,4 +1,4 @@
-# Sourced by pack-logs, check-logs and drop-packed-logs: checks their argument, and names their files.
+# Sourced by the scripts for logs: checks their argument, and names their files.
 # shellcheck shell=sh
 
 fail() {
