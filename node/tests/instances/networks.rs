@@ -10,7 +10,10 @@ use std::{
 };
 
 use capstan_model::lrp::{definition::Definition, version::Health};
-use capstan_node::instance::{network::Networks, observation::Observation};
+use capstan_node::instance::{
+    network::{GATEWAY, Networks},
+    observation::Observation,
+};
 use nix::{
     sys::signal::Signal,
     unistd::{Pid, geteuid},
@@ -47,7 +50,8 @@ fn program_of_an_instance() {
     let listener = TcpListener::bind((address, port)).unwrap();
     fs::write("up", format!("{}\n", std::process::id())).unwrap();
     loop {
-        let (mut caller, _) = listener.accept().unwrap();
+        let (mut caller, from) = listener.accept().unwrap();
+        fs::write("../../caller", from.ip().to_string()).unwrap();
         let mut asked = String::new();
         caller.read_to_string(&mut asked).unwrap();
         write!(caller, "{} {asked}", network_of("self")).unwrap();
@@ -111,6 +115,11 @@ fn ask(address: SocketAddr, question: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
+/// The address under which the instance saw its last caller.
+fn last_caller(machine: &Machine) -> String {
+    fs::read_to_string(machine.world.file("caller")).unwrap()
+}
+
 /// The processes and descriptors that hold a network.
 fn holders(network: &str) -> Vec<String> {
     let names = |path: &Path| -> Vec<_> {
@@ -146,6 +155,7 @@ async fn an_instance_is_reached_in_its_own_network() {
     for question in ["one", "two", ""] {
         assert_eq!(ask(address, question).unwrap(), format!("{network} {question}"));
     }
+    assert_eq!(last_caller(&machine), GATEWAY.to_string(), "servers trust 127.0.0.1");
 
     machine.stop.cancel();
     assert_eq!(machine.next().await, Observation::Stopped);
@@ -166,6 +176,7 @@ async fn an_instance_is_reached_on_whichever_address_it_listens() {
         machine.running().await;
         let network = network_of(&up(&machine).await.to_string());
         assert_eq!(ask(relay(&machine).1, "one").unwrap(), format!("{network} one"), "{address}");
+        assert_eq!(last_caller(&machine), GATEWAY.to_string(), "{address}");
     }
 }
 

@@ -13,10 +13,18 @@ use nix::{
 
 /// The index of the loopback, the same in every network.
 const LOOPBACK: u32 = 1;
+/// The routing table for replies to relayed callers. Any number from 1 to 252 would do.
+const REPLIES: u8 = 100;
+/// From linux/fib_rules.h: the action of a rule that names a table, and the attribute with its source.
+const FR_ACT_TO_TBL: u8 = 1;
+const FRA_SRC: u16 = 2;
 /// The length of a netlink header.
 const HEADER_BYTES: usize = 16;
 
 /// Raises the loopback of the calling thread's network, and adds `address` to 127.0.0.1 and ::1.
+///
+/// The relay connects from the address of its caller. So packets from these two IPv4 addresses to any other
+/// address go back to the loopback. A new connection has no source yet, and still finds no route.
 ///
 /// # Errors
 /// The kernel refuses; only root may.
@@ -24,7 +32,12 @@ pub(super) fn raise(address: Ipv4Addr) -> io::Result<()> {
     let link =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
     ask(&link, &message(libc::RTM_NEWLINK, 0, &up()))?;
-    ask(&link, &message(libc::RTM_NEWADDR, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &has(address)))
+    let create =
+        |kind, body: Vec<u8>| ask(&link, &message(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body));
+    create(libc::RTM_NEWADDR, has(address))?;
+    create(libc::RTM_NEWROUTE, all_is_local())?;
+    create(libc::RTM_NEWRULE, replies_from(address))?;
+    create(libc::RTM_NEWRULE, replies_from(Ipv4Addr::LOCALHOST))
 }
 
 /// Sends a message and waits for its acknowledgement.
@@ -60,10 +73,30 @@ fn up() -> Vec<u8> {
 
 /// "Loopback: has this address and no neighbours", an `ifaddrmsg` with two attributes.
 fn has(address: Ipv4Addr) -> Vec<u8> {
-    let family = u8::try_from(libc::AF_INET).expect("families are small");
-    let attribute = |kind: u16| [&8_u16.to_ne_bytes()[..], &kind.to_ne_bytes(), &address.octets()].concat();
-    let subject = [[family, 32, 0, libc::RT_SCOPE_UNIVERSE], LOOPBACK.to_ne_bytes()].concat();
-    [subject, attribute(libc::IFA_LOCAL), attribute(libc::IFA_ADDRESS)].concat()
+    let subject = [[family(), 32, 0, libc::RT_SCOPE_UNIVERSE], LOOPBACK.to_ne_bytes()].concat();
+    let octets = address.octets();
+    [subject, attribute(libc::IFA_LOCAL, octets), attribute(libc::IFA_ADDRESS, octets)].concat()
+}
+
+/// `ip route add local default dev lo table REPLIES`, an `rtmsg`.
+fn all_is_local() -> Vec<u8> {
+    let route =
+        [[family(), 0, 0, 0], [REPLIES, libc::RTPROT_BOOT, libc::RT_SCOPE_HOST, libc::RTN_LOCAL], [0; 4]];
+    [route.concat(), attribute(libc::RTA_OIF, LOOPBACK.to_ne_bytes())].concat()
+}
+
+/// `ip rule add from SOURCE lookup REPLIES`, a `fib_rule_hdr`.
+fn replies_from(source: Ipv4Addr) -> Vec<u8> {
+    let rule = [[family(), 0, 32, 0], [REPLIES, 0, 0, FR_ACT_TO_TBL], [0; 4]];
+    [rule.concat(), attribute(FRA_SRC, source.octets())].concat()
+}
+
+fn family() -> u8 {
+    u8::try_from(libc::AF_INET).expect("families are small")
+}
+
+fn attribute(kind: u16, value: [u8; 4]) -> Vec<u8> {
+    [&8_u16.to_ne_bytes()[..], &kind.to_ne_bytes(), &value].concat()
 }
 
 /// The number of the error in an `NLMSG_ERROR`, negative, or zero for an acknowledgement.

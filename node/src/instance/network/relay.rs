@@ -3,6 +3,8 @@
 //! Each instance with ports has a relay. It ends with the instance, and works even while the node hangs.
 //! First it listens in the network of the machine. Then it moves into that of the instance, where it makes
 //! all its connections. It writes a byte to a pipe when it is ready.
+//!
+//! It connects from the address of its caller (`IP_TRANSPARENT`), because many servers trust 127.0.0.1.
 
 use std::{
     convert::Infallible,
@@ -26,7 +28,7 @@ use nix::sys::{
 };
 use tokio::{io::copy_bidirectional_with_sizes, net, sync::Semaphore, time::sleep};
 
-use super::ADDRESS;
+use super::{ADDRESS, GATEWAY};
 use crate::instance::ports::PortMapping;
 
 /// The first argument of this program for a relay.
@@ -141,27 +143,28 @@ async fn serve(listeners: Vec<Relayed>, connections: usize) -> io::Result<Infall
     let permits = Arc::new(Semaphore::new(connections));
     let accepting = listeners.into_iter().map(|(listener, inside)| {
         let listener = net::TcpListener::from_std(listener)?;
-        Ok(Box::pin(accept_all(listener, inside, Arc::clone(&permits))))
+        Ok(Box::pin(accept_all(listener, inside, socket_of, Arc::clone(&permits))))
     });
     let (never, ..) = select_all(accepting.collect::<io::Result<Vec<_>>>()?).await;
     Ok(never)
 }
 
 /// Serves one listener. A caller beyond the bound waits until another one has left. Later callers wait in the
-/// queue of the kernel.
+/// queue of the kernel. `socket_of` makes the socket that stands for a caller inside.
 async fn accept_all(
     listener: net::TcpListener,
     inside: Arc<[SocketAddr]>,
+    socket_of: SocketOf,
     permits: Arc<Semaphore>,
 ) -> Infallible {
     loop {
         match listener.accept().await {
-            Ok((outside, _)) => {
+            Ok((outside, caller)) => {
                 let inside = Arc::clone(&inside);
                 let permit =
                     Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
                 tokio::spawn(async move {
-                    pass(outside, &inside).await;
+                    pass(outside, connect(&inside, caller.ip(), socket_of).await).await;
                     drop(permit);
                 });
             }
@@ -171,10 +174,37 @@ async fn accept_all(
     }
 }
 
+type SocketOf = fn(IpAddr) -> io::Result<net::TcpSocket>;
+
+/// A socket with the address under which the instance sees a caller.
+fn socket_of(caller: IpAddr) -> io::Result<net::TcpSocket> {
+    let socket = net::TcpSocket::new_v4()?;
+    setsockopt(&socket, sockopt::IpTransparent, &true)?;
+    socket.bind((seen_as(caller), 0).into())?;
+    Ok(socket)
+}
+
+fn seen_as(caller: IpAddr) -> Ipv4Addr {
+    match caller.to_canonical() {
+        IpAddr::V4(caller) if !caller.is_loopback() && caller != ADDRESS => caller,
+        _ => GATEWAY,
+    }
+}
+
+/// Connects to the first address at which a process listens.
+async fn connect(inside: &[SocketAddr], caller: IpAddr, socket_of: SocketOf) -> Option<net::TcpStream> {
+    for address in inside {
+        if let Ok(stream) = socket_of(caller).ok()?.connect(*address).await {
+            return Some(stream);
+        }
+    }
+    None
+}
+
 /// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
-async fn pass(mut outside: net::TcpStream, inside: &[SocketAddr]) {
+async fn pass(mut outside: net::TcpStream, inside: Option<net::TcpStream>) {
     watch(&outside);
-    let Ok(mut inside) = net::TcpStream::connect(inside).await else {
+    let Some(mut inside) = inside else {
         // Without a relay the caller would get the same: a reset, because no process listens.
         return reset(&outside);
     };
@@ -224,12 +254,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn no_caller_is_seen_as_the_instance_itself() {
+        let seen = |caller: &str| seen_as(caller.parse().unwrap());
+        assert_eq!(["10.0.0.7", "::ffff:10.0.0.7"].map(seen), [Ipv4Addr::new(10, 0, 0, 7); 2]);
+        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "2001:db8::7", "169.254.64.1"];
+        assert_eq!(others.map(seen), [GATEWAY; 6]);
+    }
+
     /// Starts a relay in the network of the test. Returns its address, and the listener that it connects to.
     async fn relayed(connections: usize) -> (SocketAddr, net::TcpListener) {
         let inside = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let outside = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let (address, target) = (outside.local_addr().unwrap(), inside.local_addr().unwrap());
-        tokio::spawn(accept_all(outside, [target].into(), Arc::new(Semaphore::new(connections))));
+        let plain: SocketOf = |_| net::TcpSocket::new_v4();
+        tokio::spawn(accept_all(outside, [target].into(), plain, Arc::new(Semaphore::new(connections))));
         (address, inside)
     }
 
