@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{HostDriver, downloads, ended, lost, process_of_cell, transfer};
 use crate::instance::{
-    driver::{Fetched, ProcessEnd, UploadError},
+    driver::{Fetched, Process, ProcessEnd, UploadError},
     steps::Scope,
 };
 
@@ -26,6 +26,7 @@ impl HostDriver {
         let part = downloads::part(folder, self.id, self.numbers.load(Ordering::Relaxed));
         let (archive_arg, part_arg) = (archive.to_string_lossy(), part.to_string_lossy());
         let args = [transfer::ARGUMENT, "fetch", &download.from, &archive_arg, &part_arg];
+        // It keeps the user of the node, so that no instance can write to the cache of the others.
         let (status, output) = self.run("/proc/self/exe", &args, None, scope).await?;
         if status != 0 {
             // Only the owner of the instance gets the reason, because it may have secrets of the URL.
@@ -84,6 +85,8 @@ impl HostDriver {
         scope: &Scope,
     ) -> Result<(i32, String), String> {
         let args = args.iter().map(ToString::to_string).collect();
+        let process =
+            Process { user: user.as_deref().unwrap_or_default().into(), ..process_of_cell(program) };
         let spec = self.spec(program, args, user, scope.step());
         let mut guard = KillIfCancelled { host: &self.cell.host, scope, process: Some(spec.process) };
         let end = self.cell.host.start(spec).await.map_err(|refused| refused.to_string())?.end;
@@ -93,7 +96,7 @@ impl HostDriver {
             never = scope.runs() => match never {},
         };
         guard.process = None;
-        match end.map_or_else(|_| lost(), |end| ended(end, &process_of_cell(program))) {
+        match end.map_or_else(|_| lost(), |end| ended(end, &process)) {
             ProcessEnd::Failed(reason) => Err(reason),
             ProcessEnd::Exited { status, held, .. } => {
                 Ok((status, String::from_utf8_lossy(&held).trim_end().to_owned()))

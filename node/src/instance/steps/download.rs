@@ -30,7 +30,11 @@ pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Sco
     tokio::select! {
         biased;
         unpacked = driver.unpack(fetched, download, &unpacking) => {
-            unpacked.map_err(|_| Failure::quotable("Copying into the container failed"))
+            unpacked.map_err(|reason| {
+                // Unlike the reason of a failed fetch, this one cannot contain the URL.
+                scope.say(driver, Stream::Stderr, &format!("Failed to unpack the download: {reason}\n"), "unpack");
+                Failure::quotable("Copying into the container failed")
+            })
         }
         () = scope.cancelled() => Err(Failure::cancelled()),
     }

@@ -285,6 +285,7 @@ async fn a_download_is_fetched_then_unpacked() {
     assert_eq!(lost.output(), ["out APP Downloading app...", "out APP Failed to download app"]);
     let damaged = fetched(Ok(1), Some("no archive"));
     assert_eq!(run(&damaged, &download("")).await, failed("Copying into the container failed"));
+    assert_eq!(damaged.output(), ["err APP Failed to unpack the download: no archive"]);
     let (ended, took) = cancelled_after(&fetched(Ok(1), None), &download(""), SEC).await;
     assert_eq!((ended, took), (failed("cancelled"), SEC));
 }
