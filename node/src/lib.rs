@@ -6,6 +6,7 @@
 //! | the work of a node, from the replicated state | [`actors`] |
 //! | jobs | [`jobs`]: their types; [`executor`]: their processes |
 //! | the process that outlives a node | [`guardian`] |
+//! | process 1 of a container | [`init`] |
 //! | instances and tasks | [`cell`]: those of this node; [`instance`]: a single one; [`callbacks`] |
 //! | other nodes | [`peer_net`]: connections; [`peer_calls`], [`peers_answered`]: calls and answers |
 //! | status and output of running work, on any node | [`live_status`], [`instance_output`], [`job_output`] |
@@ -30,6 +31,7 @@ pub mod dns;
 pub mod entropy;
 pub mod executor;
 pub mod guardian;
+pub mod init;
 pub mod instance;
 pub mod instance_output;
 pub mod instance_usage;

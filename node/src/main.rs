@@ -9,6 +9,7 @@ use capstan_node::{
     config::{Config, EXIT_CONFIG, ServerArgs, Start, environment},
     dev,
     guardian::{self, GuardianArgs},
+    init,
     instance::{host, network::relay},
     jobs, lost,
     recover::{self, RecoverArgs},
@@ -74,6 +75,9 @@ fn main() -> ExitCode {
         None => {}
     }
     match environment::parse::<Cli>().command {
+        Command::Server(_) | Command::Dev(_) if std::process::id() == 1 => {
+            init::run().unwrap_or_else(|error| report(&error, 1))
+        }
         Command::Server(args) => run_server(*args),
         Command::Guardian(args) => match guardian::run(&args) {
             Ok(exit_code) => exit_code,
