@@ -17,7 +17,10 @@ use crate::{
     clock::{self, BootTime},
     defaults::ProcessDefaults,
     drain::{Drain, Sink, unblocked},
-    keeper::{self, Ending, Report, Survivors, exec::Plan},
+    keeper::{
+        self, Ending, Report, Survivors,
+        exec::{Isolation, Plan},
+    },
     output::Stream,
     processes::has_ended,
     protocol::{Cut, End, EndReport, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep},
@@ -283,12 +286,14 @@ pub(crate) fn errno_of(error: &io::Error) -> i32 {
 }
 
 fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec) -> Plan {
+    let user = defaults.user_of_job(spec);
     Plan {
         parent: Pid::this().as_raw(),
         open_files: spec.limits.open_files.map_or(defaults.open_files, |most| (most, most)),
-        scratch: scratch::folder(&defaults.data, &spec.key).into(),
+        scratch: scratch::folder(defaults.jobs_in(), &spec.key).into(),
         directory: spec.directory.clone().unwrap_or_default().into(),
-        user: OsString::new(),
+        user: user.unwrap_or_default().into(),
+        isolation: if user.is_some() { Isolation::Job } else { Isolation::None },
         cgroup_procs: Vec::new(),
         program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
         environment: defaults.environment_of_job(incarnation, spec),

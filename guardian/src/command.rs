@@ -4,7 +4,7 @@
 //! * `capstan guardian`: a service ([`serve`]).
 //! * `capstan __guardian --serve DATA MILLISECONDS`: a service whose instances wait this long for the next
 //!   node, for tests.
-//! * `capstan __guardian --can-read` and `--resume`: see [`crate::service::upgrade`].
+//! * `capstan __guardian --can-read`, `--drops-capabilities` and `--resume`: see [`crate::service::upgrade`].
 
 use std::{
     ffi::{OsStr, OsString},
@@ -33,7 +33,7 @@ use crate::{
     notify::Supervisor,
     service::{
         NODE_WAIT, Service,
-        upgrade::{self, CAN_READ, RESUME},
+        upgrade::{self, CAN_READ, DROPS_CAPABILITIES, RESUME},
     },
     signals,
 };
@@ -50,6 +50,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
     exit_code(match words[..] {
         [word] if word == CAN_READ => upgrade::check_state(),
+        [word] if word == DROPS_CAPABILITIES => Ok(()),
         [word] if word == RESUME => resume(),
         [data] => guard(Path::new(data)),
         [word, data, wait] if word == "--serve" => match wait.to_str().and_then(|wait| wait.parse().ok()) {

@@ -7,12 +7,16 @@ use std::{
 };
 
 use capstan_model::ids::Incarnation;
-use nix::sys::resource::{Resource, getrlimit};
+use nix::{
+    sys::resource::{Resource, getrlimit},
+    unistd::{User, geteuid},
+};
 
 use crate::{
     environment::{self, DIRECTORY, HOME, INSTANCE, KEY},
     protocol::{StartSpec, instance::InstanceSpec, key::ProcessKey},
     scratch,
+    work::Work,
 };
 
 /// The same for all processes of one guardian. Their descriptions may replace these values.
@@ -25,6 +29,10 @@ pub(crate) struct ProcessDefaults {
     pub(crate) environment: Vec<(OsString, OsString)>,
     /// Soft and hard limit of open files.
     pub(crate) open_files: (u64, u64),
+    /// `None` unless the present node has asked to isolate its work.
+    pub(crate) work: Option<Work>,
+    /// Whether `HOME` in `environment` is the home of this process's user, which isolated work cannot use.
+    pub(crate) has_own_home: bool,
 }
 
 impl ProcessDefaults {
@@ -33,12 +41,31 @@ impl ProcessDefaults {
     /// # Errors
     /// The data directory is missing.
     pub(crate) fn of(data: &Path) -> io::Result<Self> {
+        let own_home = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
         Ok(Self {
+            work: None,
+            has_own_home: own_home == std::env::var_os(HOME).map(PathBuf::from),
             data: data.canonicalize()?,
             directory_mark: environment::directory_mark(data)?,
             environment: environment::passed_on_to_processes(data),
             open_files: getrlimit(Resource::RLIMIT_NOFILE)?,
         })
+    }
+
+    /// The directory that holds the scratch folders.
+    pub(crate) fn jobs_in(&self) -> &Path {
+        self.work.as_ref().map_or(&self.data, |work| &work.directory)
+    }
+
+    /// The user of a job's process; `None` is that of the guardian.
+    pub(crate) fn user_of_job(&self, spec: &StartSpec) -> Option<&str> {
+        self.work.as_ref().filter(|_| !spec.is_trusted).map(|work| &*work.user)
+    }
+
+    /// The same for an instance's process. Only root becomes the user that a manifest names.
+    pub(crate) fn user_of_instance<'a>(&'a self, spec: &'a InstanceSpec) -> Option<&'a str> {
+        let named = spec.user.as_deref()?;
+        if geteuid().is_root() { Some(named) } else { self.work.as_ref().map(|work| &*work.user) }
     }
 
     /// The environment of a job's process. If two variables have the same name, the later one counts.
@@ -48,17 +75,19 @@ impl ProcessDefaults {
         spec: &StartSpec,
     ) -> Vec<(OsString, OsString)> {
         let mut variables = self.environment.clone();
-        if !variables.iter().any(|(name, _)| name == HOME) {
-            variables.push((HOME.into(), scratch::folder(&self.data, &spec.key).into()));
+        let user = self.user_of_job(spec);
+        if !variables.iter().any(|(name, _)| name == HOME) || user.is_some() && self.has_own_home {
+            variables.push((HOME.into(), scratch::folder(self.jobs_in(), &spec.key).into()));
         }
+        variables.extend(user.map(|user| ("USER".into(), user.into())));
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));
         set(KEY, spec.key.to_string().into());
         set(DIRECTORY, self.directory_mark.clone());
         set("CAPSTAN_NODE_ID", incarnation.node.to_string().into());
         set("CAPSTAN_INCARNATION", incarnation.to_string().into());
-        set("CAPSTAN_RESULT", scratch::result_file(&self.data, &spec.key).into());
-        set("CAPSTAN_STATUS", scratch::status_file(&self.data, &spec.key).into());
+        set("CAPSTAN_RESULT", scratch::result_file(self.jobs_in(), &spec.key).into());
+        set("CAPSTAN_STATUS", scratch::status_file(self.jobs_in(), &spec.key).into());
         if let ProcessKey::Try(key) = &spec.key {
             set("CAPSTAN_REQUEST_ID", key.request.to_string().into());
             set("CAPSTAN_JOB_ID", key.job.to_string().into());
@@ -76,7 +105,7 @@ impl ProcessDefaults {
     ) -> Vec<(OsString, OsString)> {
         let mut variables = self.environment.clone();
         variables.push((HOME.into(), spec.folder.clone().into()));
-        variables.extend(spec.user.iter().map(|user| ("USER".into(), user.into())));
+        variables.extend(self.user_of_instance(spec).map(|user| ("USER".into(), user.into())));
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));
         set(INSTANCE, spec.process.instance.to_string().into());

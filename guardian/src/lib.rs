@@ -43,6 +43,7 @@
 //! | its jobs | [`register`], [`child`], [`captured`], [`timed`], [`drain`], [`defaults`] |
 //! | its instances | [`instances`], [`instance`], [`network`], [`recorder`], [`output`] |
 //! | the limits of its instances, and the resources in use | [`cgroup`], [`usage`] |
+//! | work as another user | [`work`], [`capabilities`] |
 //! | a guardian that outlives its nodes | [`service`] |
 //! | the process between it and a program | [`keeper`] |
 //! | the guardian and its keepers | [`signals`], [`processes`], [`memory_file`] |
@@ -51,6 +52,7 @@
 //! Of `capstan-model` this crate uses ids, times and other plain values. It knows neither the replicated
 //! state nor Raft.
 
+mod capabilities;
 pub mod captured;
 mod cgroup;
 mod child;
@@ -83,6 +85,7 @@ mod signals;
 mod socket;
 mod timed;
 mod usage;
+mod work;
 
 pub use self::{
     cleanup::{Cleanup, clean_up, kill_marked},

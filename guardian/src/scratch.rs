@@ -1,14 +1,26 @@
-//! The scratch folder of a registered process: `DATA/jobs/KEY`.
+//! The scratch folder of a registered process: `jobs/KEY` in the work directory, or in the data directory if
+//! work is not isolated.
 //!
 //! The new process makes it, its program writes there, and the node reads and removes it. So the guardian
 //! never waits for a disk.
 
 use std::{
-    fs, io,
+    ffi::OsString,
+    fs::{self, File, Permissions},
+    io,
+    os::{
+        fd::AsRawFd,
+        unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
 };
 
+use nix::fcntl::OFlag;
+
 use crate::protocol::key::ProcessKey;
+
+pub(crate) const RESULT: &str = "result";
+pub(crate) const STATUS: &str = "status";
 
 /// The folder of all scratch folders.
 pub fn root(data: &Path) -> PathBuf {
@@ -18,9 +30,54 @@ pub fn root(data: &Path) -> PathBuf {
 /// Removes all scratch folders. No job may run. Each incarnation numbers its calls from 1, so it would find
 /// the results of another one.
 pub(crate) fn remove_all(data: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(root(data)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+    remove_tree(&root(data))
+}
+
+/// Removes a directory that work has written to. It may be missing.
+///
+/// Unlike [`fs::remove_dir_all`], this needs neither stack nor a descriptor for each level, so no depth
+/// crashes the caller. It also removes read-only directories. It follows no symlink, even if other work
+/// replaces a directory meanwhile, because it names each file relative to an open directory.
+pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+    /// A directory on the way down, with the entries that are left in it.
+    struct Level {
+        name: OsString,
+        id: (u64, u64),
+        left: Vec<OsString>,
+    }
+    let id_of = |folder: &File| folder.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
+    let inside = |folder: &File| PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
+    let (above, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let mut here = match File::open(above) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened?,
+    };
+    let mut level = Level { name: OsString::new(), id: id_of(&here)?, left: vec![name.to_owned()] };
+    let mut levels_above = Vec::new();
+    loop {
+        if let Some(name) = level.left.pop() {
+            let entry = inside(&here).join(&name);
+            match fs::remove_file(&entry) {
+                Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => continue,
+            }
+            here = File::options().read(true).custom_flags(flags.bits()).open(entry)?;
+            // If this fails and was needed, the next removal reports it.
+            let _ = here.set_permissions(Permissions::from_mode(0o700));
+            let left = fs::read_dir(inside(&here))?.map(|entry| Ok(entry?.file_name()));
+            let below = Level { name, id: id_of(&here)?, left: left.collect::<io::Result<_>>()? };
+            levels_above.push(std::mem::replace(&mut level, below));
+        } else {
+            let Some(above) = levels_above.pop() else { return Ok(()) };
+            here = File::open(inside(&here).join(".."))?;
+            if id_of(&here)? != above.id {
+                return Err(io::Error::other("a directory was moved during its removal"));
+            }
+            fs::remove_dir(inside(&here).join(&level.name))?;
+            level = above;
+        }
     }
 }
 
@@ -30,10 +87,40 @@ pub fn folder(data: &Path, key: &ProcessKey) -> PathBuf {
 
 /// The file that `CAPSTAN_RESULT` names. A process may write one JSON object to it.
 pub fn result_file(data: &Path, key: &ProcessKey) -> PathBuf {
-    folder(data, key).join("result")
+    folder(data, key).join(RESULT)
 }
 
 /// The file that `CAPSTAN_STATUS` names. A process may append lines to it.
 pub fn status_file(data: &Path, key: &ProcessKey) -> PathBuf {
-    folder(data, key).join("status")
+    folder(data, key).join(STATUS)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::fs::symlink, thread};
+
+    use super::*;
+
+    #[test]
+    fn a_tree_of_any_depth_is_removed_without_following_symlinks() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().join(name);
+        fs::create_dir_all(at("keys")).unwrap();
+        fs::write(at("keys/token"), "secret").unwrap();
+        fs::create_dir_all(at("tree/read-only")).unwrap();
+        symlink(at("keys"), at("tree/read-only/link")).unwrap();
+        fs::set_permissions(at("tree/read-only"), Permissions::from_mode(0o500)).unwrap();
+        for _ in 0..2_000 {
+            fs::create_dir(at("above")).unwrap();
+            fs::rename(at("tree"), at("above/tree")).unwrap();
+            fs::rename(at("above"), at("tree")).unwrap();
+        }
+        symlink(at("keys"), at("link")).unwrap();
+        for path in ["tree", "link", "missing", "missing/below"].map(at) {
+            let small = thread::Builder::new().stack_size(64 * 1024);
+            small.spawn(move || remove_tree(&path)).unwrap().join().unwrap().unwrap();
+        }
+        assert_eq!(fs::read_dir(top.path()).unwrap().count(), 1);
+        assert!(at("keys/token").exists());
+    }
 }

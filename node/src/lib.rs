@@ -7,6 +7,7 @@
 //! | jobs | [`jobs`]: their types; [`executor`]: their processes |
 //! | the process that outlives a node | [`guardian`] |
 //! | process 1 of a container | [`init`] |
+//! | the move of work to a user of its own | [`isolate`] |
 //! | instances and tasks | [`cell`]: those of this node; [`instance`]: a single one; [`callbacks`] |
 //! | other nodes | [`peer_net`]: connections; [`peer_calls`], [`peers_answered`]: calls and answers |
 //! | status and output of running work, on any node | [`live_status`], [`instance_output`], [`job_output`] |
@@ -35,6 +36,7 @@ pub mod init;
 pub mod instance;
 pub mod instance_output;
 pub mod instance_usage;
+pub mod isolate;
 pub mod job_output;
 pub mod jobs;
 pub mod leave;

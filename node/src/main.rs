@@ -11,6 +11,7 @@ use capstan_node::{
     guardian::{self, GuardianArgs},
     init,
     instance::{host, network::relay},
+    isolate::{self, IsolateArgs},
     jobs, lost,
     recover::{self, RecoverArgs},
     server::{self, End, Supervision},
@@ -43,6 +44,8 @@ enum Command {
     Dev(dev::DevArgs),
     /// Make a new cluster of a stopped node, when the majority of its cluster is lost for good
     Recover(RecoverArgs),
+    /// Let an existing node run its jobs, tasks and instances as another user, who cannot read its keys
+    Isolate(IsolateArgs),
     #[command(flatten)]
     Client(Box<capstan_cli::Command>),
     #[command(flatten)]
@@ -91,6 +94,10 @@ fn main() -> ExitCode {
             }
         }
         Command::Recover(args) => match recover::run(&args) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => report(&error, 1),
+        },
+        Command::Isolate(args) => match isolate::run(&args) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => report(&error, 1),
         },

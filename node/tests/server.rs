@@ -105,6 +105,8 @@ fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, S
         .args(["server", "--node-id", &id.to_string(), "--voter", &format!("{id}={peer},{http}")])
         .arg("--data")
         .arg(data)
+        // No work directory is left beside the temporary one.
+        .env("CAPSTAN_WORK_ISOLATE", "false")
         .args(more);
     (command, http)
 }

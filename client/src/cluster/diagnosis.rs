@@ -40,6 +40,8 @@ pub struct Diagnosis {
     pub backups: Option<BackupStatus>,
     /// The alarms of the node, as the status has them, and what each is about.
     pub alarms: Vec<AlarmStatus>,
+    /// Whether jobs, tasks or instances of this node can read its keys and tokens.
+    pub work_is_admin: bool,
 }
 
 /// An alarm of a node.

@@ -1,6 +1,6 @@
 //! Orders about the processes of instances.
 
-use std::time::Duration;
+use std::{io, path::Path, time::Duration};
 
 use capstan_model::lrp::isolation::Unlimited;
 use tokio::sync::oneshot;
@@ -155,6 +155,14 @@ impl InstanceClient {
     /// Adds lines to an output, unless they were added before ([`OwnLines::once`]).
     pub fn say(&self, lines: OwnLines) {
         self.0.order(&ToGuardian::Say(lines));
+    }
+
+    /// As [`Client::remove`].
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn remove(&self, folder: &Path) -> io::Result<()> {
+        self.0.remove(folder)
     }
 
     pub fn is_gone(&self) -> bool {

@@ -15,8 +15,9 @@ pub mod start_failure;
 
 use std::{
     collections::BTreeMap,
-    io,
+    fs, io,
     os::unix,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
@@ -40,11 +41,12 @@ pub use self::{
 use crate::{
     clock::BootTime,
     protocol::{
-        OutputPiece, OutputPlace, QuestionId, Stage, StartAnswer, StartSpec, ToGuardian,
+        NotIsolated, OutputPiece, OutputPlace, QuestionId, Stage, StartAnswer, StartSpec, ToGuardian,
         frame::{self, FRAME_BYTES_MAX, FrameError},
         instance::{InstanceId, InstanceProcess, KeptInstance, Usage},
         key::ProcessKey,
     },
+    scratch,
 };
 
 /// Gives orders to a guardian. Clones share the connection.
@@ -81,6 +83,7 @@ enum Answer {
     Kept(Vec<KeptInstance>),
     Since(Duration),
     AllEnded,
+    Isolated(Result<PathBuf, NotIsolated>),
 }
 
 impl Client {
@@ -105,6 +108,39 @@ impl Client {
     /// Orders about instances.
     pub fn instances(&self) -> InstanceClient {
         InstanceClient::new(self.clone())
+    }
+
+    /// Lets all work run as `user`, and returns the work directory. Call it before [`Client::begin`].
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn isolate(
+        &self,
+        user: String,
+        directory: Option<PathBuf>,
+    ) -> Result<Result<PathBuf, NotIsolated>, GuardianGone> {
+        match self.ask(|id| ToGuardian::Isolate { id, user, directory }).await? {
+            Answer::Isolated(answer) => Ok(answer),
+            other => unreachable!("asked to isolate work, answered {other:?}"),
+        }
+    }
+
+    /// Removes the directory of a try or an instance, which may be missing. Blocks. If its files belong to
+    /// another user, this frees its name, and the guardian removes them in the background.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn remove(&self, folder: &Path) -> io::Result<()> {
+        match scratch::remove_tree(folder) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                let aside =
+                    folder.with_file_name(format!("ended-{}-{}", BootTime::now().0, self.next_question()));
+                fs::rename(folder, &aside)?;
+                self.order(&ToGuardian::Remove { folder: aside });
+                Ok(())
+            }
+            removed => removed,
+        }
     }
 
     /// Begins an incarnation. When this returns, nothing of an earlier one is alive. `keeps` spares the

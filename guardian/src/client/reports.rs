@@ -99,6 +99,7 @@ impl Reports {
             ToNode::Kept { id, instances } => self.answer(id, Answer::Kept(instances)),
             ToNode::Since { id, since } => self.answer(id, Answer::Since(since)),
             ToNode::AllEnded { id } => self.answer(id, Answer::AllEnded),
+            ToNode::Isolated { id, answer } => self.answer(id, Answer::Isolated(answer)),
             ToNode::ExecutedInInstance { process } => {
                 if let Some(watcher) = self.client.waiting().in_instances.get_mut(&process) {
                     watcher.note_executed();

@@ -9,6 +9,7 @@ use crate::{
     clock::BootTime,
     log::log_line,
     protocol::{StartAnswer, StartSpec, ToGuardian, ToNode, instance::InstanceSpec},
+    work::Work,
 };
 
 impl EventLoop {
@@ -85,6 +86,12 @@ impl EventLoop {
                 self.after_purge.push(AfterPurge::AllEnded { id });
                 self.start_purge(Spared::Nothing);
             }
+            ToGuardian::Isolate { id, user, directory } => {
+                let work = Work::prepare(&self.defaults.data, &user, directory.as_deref());
+                let answer = work.map(|work| self.defaults.work.insert(work).directory.clone());
+                self.send(&ToNode::Isolated { id, answer });
+            }
+            ToGuardian::Remove { folder } => Work::remove(self.defaults.work.as_ref(), folder),
             ToGuardian::StopInstance { id, instance, grace } => {
                 let kill_at = BootTime::now().after(grace);
                 if let Some(answer) = self.instances.stop(instance, id, kill_at) {

@@ -160,6 +160,7 @@ impl EventLoop {
                 AfterPurge::AllEnded { id } => self.send(&ToNode::AllEnded { id }),
                 AfterPurge::DropNode => {
                     self.link = None;
+                    self.defaults.work = None;
                     self.register = Register::default();
                     self.lease = Lease::default();
                 }

@@ -33,7 +33,10 @@ use crate::{
     cgroup::{Cgroup, Cgroups},
     clock::BootTime,
     defaults::ProcessDefaults,
-    keeper::{self, Survivors, exec::Plan},
+    keeper::{
+        self, Survivors,
+        exec::{Isolation, Plan},
+    },
     output::Stream,
     processes::{self, has_ended},
     protocol::{
@@ -408,7 +411,8 @@ impl Instance {
             open_files: spec.open_files.map_or(defaults.open_files, |most| (most, most)),
             scratch: spec.folder.clone().into(),
             directory: spec.directory.clone().unwrap_or_default().into(),
-            user: spec.user.clone().unwrap_or_default().into(),
+            user: defaults.user_of_instance(spec).unwrap_or_default().into(),
+            isolation: if defaults.work.is_some() { Isolation::Instance } else { Isolation::None },
             cgroup_procs: cgroup_procs.into_iter().map(OsString::from).collect(),
             program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
             environment: defaults.environment_of_instance(incarnation, spec),

@@ -6,11 +6,14 @@
 
 use std::{
     ffi::{CString, OsStr, OsString},
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder, File, Permissions},
     io::{self, PipeWriter, Write},
-    os::unix::{
-        fs::{DirBuilderExt, chown},
-        process::CommandExt,
+    os::{
+        fd::AsFd,
+        unix::{
+            fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown},
+            process::CommandExt,
+        },
     },
     path::Path,
     process::{self, Command},
@@ -18,18 +21,21 @@ use std::{
 
 use nix::{
     errno::Errno,
+    fcntl::OFlag,
     sys::{
         prctl,
         resource::{Resource, setrlimit},
         signal::{SigSet, Signal},
+        stat::{SFlag, fstat},
     },
-    unistd::{Pid, Uid, User, initgroups, setgid, setsid, setuid},
+    unistd::{Pid, Uid, User, geteuid, initgroups, setgid, setsid, setuid},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    network,
+    capabilities, network,
     protocol::{StartFailure, StartStep},
+    scratch,
 };
 
 /// The exit code of a process that could not execute its program. The failure itself is in the pipe.
@@ -51,12 +57,22 @@ pub(crate) struct Plan {
     pub(crate) directory: OsString,
     /// The user of the program; that of the guardian if empty.
     pub(crate) user: OsString,
+    pub(crate) isolation: Isolation,
     /// The files of control groups to which it writes `0`, to join them.
     pub(crate) cgroup_procs: Vec<OsString>,
     /// The program and its arguments.
     pub(crate) program: Vec<OsString>,
     /// The variables of the program. Later ones win.
     pub(crate) environment: Vec<(OsString, OsString)>,
+}
+
+/// Whether a program is isolated from its node ([`crate::work`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Isolation {
+    None,
+    Instance,
+    /// The node reads the status and the result in its scratch folder.
+    Job,
 }
 
 impl Plan {
@@ -129,11 +145,24 @@ fn prepare(plan: &Plan, network: Option<&File>) -> Result<(), StartFailure> {
     let (soft, hard) = plan.open_files;
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard).map_err(&setup)?;
     make_scratch(plan, user.as_ref()).map_err(|error| failed(StartStep::Scratch)(errno_of(&error)))?;
-    // Before the change of user: the new user may lack access to the folders above.
-    std::env::set_current_dir(Path::new(&plan.scratch).join(&plan.directory))
-        .map_err(|error| failed(StartStep::Directory)(errno_of(&error)))?;
+    let enter = |folder: &Path| {
+        std::env::set_current_dir(folder).map_err(|error| failed(StartStep::Directory)(errno_of(&error)))
+    };
+    let directory = Path::new(&plan.scratch).join(&plan.directory);
+    // Root enters before the change of user, who may lack access to the data directory above. Isolated work
+    // enters with its own rights, or it could start inside the data directory.
+    let is_early = plan.directory.is_empty() || plan.isolation == Isolation::None && geteuid().is_root();
+    if is_early {
+        enter(&directory)?;
+    }
     if let Some(user) = &user {
         become_user(user).map_err(failed(StartStep::User))?;
+    }
+    if !geteuid().is_root() {
+        capabilities::give_up().map_err(failed(StartStep::User))?;
+    }
+    if !is_early {
+        enter(&directory)?;
     }
     // After the change of user, which undoes it.
     prctl::set_pdeathsig(Signal::SIGKILL).map_err(&setup)?;
@@ -149,14 +178,37 @@ fn prepare(plan: &Plan, network: Option<&File>) -> Result<(), StartFailure> {
 /// Makes the scratch folder and gives it to the user.
 fn make_scratch(plan: &Plan, user: Option<&User>) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(&plan.scratch)?;
-    if let Some(user) = user.filter(|user| !user.uid.is_root()) {
-        chown(&plan.scratch, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+    let Some(user) = user.filter(|user| !user.uid.is_root()) else { return Ok(()) };
+    let owner = Some(user.uid.as_raw());
+    if plan.isolation != Isolation::Job {
+        return chown(&plan.scratch, owner, Some(user.gid.as_raw()));
+    }
+    // Both keep the group of the node, which reads the status while the job runs.
+    let status = File::create_new(Path::new(&plan.scratch).join(scratch::STATUS))?;
+    status.set_permissions(Permissions::from_mode(0o640))?;
+    fchown(&status, owner, None)?;
+    fs::set_permissions(&plan.scratch, Permissions::from_mode(0o750))?;
+    chown(&plan.scratch, owner, None)
+}
+
+/// Gives the scratch folder and the result of an isolated job to the node, whatever modes the job has set.
+pub(crate) fn hand_back(folder: &Path) -> io::Result<()> {
+    let (job, node) = (fs::metadata(folder)?.uid(), Some(geteuid().as_raw()));
+    chown(folder, node, None)?;
+    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    let result = File::options().read(true).custom_flags(flags.bits()).open(folder.join(scratch::RESULT))?;
+    let metadata = result.metadata()?;
+    // A hard link may lead to a file that the job wants to keep, or to one of another user.
+    if metadata.is_file() && metadata.uid() == job && metadata.nlink() == 1 {
+        fchown(&result, node, None)?;
+        result.set_permissions(Permissions::from_mode(0o600))?;
     }
     Ok(())
 }
 
 /// Finds a user by name or number; `None` if `name` is empty.
-fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
+pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
     if name.is_empty() {
         return Ok(None);
     }
@@ -170,6 +222,12 @@ fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
 }
 
 fn become_user(user: &User) -> Result<(), Errno> {
+    // Without this, a script cannot open its own pipes as /dev/stdout or /dev/stderr.
+    for stream in [io::stdin().as_fd(), io::stdout().as_fd(), io::stderr().as_fd()] {
+        if SFlag::from_bits_truncate(fstat(stream)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO {
+            nix::unistd::fchown(stream, Some(user.uid), None)?;
+        }
+    }
     let name = CString::new(user.name.as_str()).map_err(|_| Errno::EINVAL)?;
     initgroups(&name, user.gid)?;
     setgid(user.gid)?;

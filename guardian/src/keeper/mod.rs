@@ -22,6 +22,7 @@ use std::{
         fd::{AsFd, AsRawFd},
         unix::process::{CommandExt, ExitStatusExt},
     },
+    path::PathBuf,
     process::{Child, Command, ExitCode, ExitStatus},
 };
 
@@ -39,7 +40,7 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::exec::Plan;
+use self::exec::{Isolation, Plan};
 use crate::{
     defaults::ProcessDefaults,
     environment, memory_file,
@@ -171,6 +172,7 @@ fn keep(task: i32, report: i32, network: Option<i32>) -> io::Result<()> {
         }
     };
     release_streams();
+    let lent = main.lent.clone();
     let mut keeper = Keeper { main: Some(main), report, survivors, ends_all: false };
     while keeper.reap()? {
         keeper.wait(&signals)?;
@@ -179,6 +181,10 @@ fn keep(task: i32, report: i32, network: Option<i32>) -> io::Result<()> {
                 keeper.obey(signal);
             }
         }
+    }
+    if let Some(folder) = lent {
+        // Most jobs write no result. The node reports one that it cannot read.
+        let _ = exec::hand_back(&folder);
     }
     Ok(())
 }
@@ -224,6 +230,8 @@ struct Main {
     /// The bytes read from `failures`.
     written: Vec<u8>,
     got_sigterm: bool,
+    /// The scratch folder of an isolated job, which goes back to the node at the end.
+    lent: Option<PathBuf>,
 }
 
 impl Keeper {
@@ -311,7 +319,14 @@ impl Main {
         match fork_alone().map_err(exec::failed(StartStep::Spawn))? {
             ForkResult::Child => exec::become_program(&plan, network.as_ref(), failures_end),
             ForkResult::Parent { child } => {
-                Ok(Self { pid: child, failures: Some(failures), written: Vec::new(), got_sigterm: false })
+                let lent = (plan.isolation == Isolation::Job).then(|| plan.scratch.into());
+                Ok(Self {
+                    pid: child,
+                    failures: Some(failures),
+                    written: Vec::new(),
+                    got_sigterm: false,
+                    lent,
+                })
             }
         }
     }

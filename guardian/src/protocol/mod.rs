@@ -10,7 +10,7 @@ pub mod instance;
 pub mod key;
 pub mod process;
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use capstan_model::{ids::Incarnation, lrp::isolation::Unlimited};
 use serde::{Deserialize, Serialize};
@@ -79,6 +79,11 @@ pub enum ToGuardian {
     EndAll { id: QuestionId },
     /// As [`ToGuardian::EndInstance`], but sends SIGTERM first, and waits up to `grace` for the ends.
     StopInstance { id: QuestionId, instance: InstanceId, grace: Duration },
+    /// Runs all further processes of this node as another user, in the work directory. `None` is the default
+    /// directory. It comes before [`ToGuardian::Begin`], and [`ToNode::Isolated`] answers.
+    Isolate { id: QuestionId, user: String, directory: Option<PathBuf> },
+    /// Removes the directory of an isolated try or instance, whose files the node may not remove.
+    Remove { folder: PathBuf },
 }
 
 /// From the guardian. New variants go at the end. An `id` is that of the question.
@@ -143,6 +148,23 @@ pub enum ToNode {
     AllEnded {
         id: QuestionId,
     },
+    /// The work directory, canonical.
+    Isolated {
+        id: QuestionId,
+        answer: Result<PathBuf, NotIsolated>,
+    },
+}
+
+/// The reason that a guardian cannot run work as another user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum NotIsolated {
+    #[error(
+        "the guardian is not root and lacks the capabilities to switch users: start it as root, or restart it \
+         with the capstan-guardian.service of this version"
+    )]
+    NoCapabilities,
+    #[error("{0}: choose another work.user or work.directory")]
+    Failed(String),
 }
 
 /// The state of a registered process.

@@ -25,6 +25,9 @@ pub struct StartSpec {
     pub limits: Limits,
     /// The time after which the process gets SIGKILL.
     pub deadline: Option<Duration>,
+    /// Whether it keeps the user of the node while other work is isolated. Only for Capstan's own code that
+    /// holds a secret, which other processes of the work user could read.
+    pub is_trusted: bool,
 }
 
 impl StartSpec {
@@ -39,6 +42,7 @@ impl StartSpec {
             directory: None,
             limits: Limits::default(),
             deadline: None,
+            is_trusted: false,
         }
     }
 }

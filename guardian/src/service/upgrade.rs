@@ -22,12 +22,14 @@ use super::{
     handover::{Handed, Received},
     state::State,
 };
-use crate::memory_file;
+use crate::{capabilities, memory_file};
 
 /// The argument of `__guardian` with which the new program takes over.
 pub(crate) const RESUME: &str = "--resume";
 /// The argument of `__guardian` with which a program checks whether it could take over.
 pub(crate) const CAN_READ: &str = "--can-read";
+/// The argument of `__guardian` with which a program confirms that its keepers drop the capabilities.
+pub(crate) const DROPS_CAPABILITIES: &str = "--drops-capabilities";
 /// The time for an answer to [`CAN_READ`], in milliseconds. It takes a few.
 const ANSWER_MS: u16 = 10_000;
 
@@ -51,7 +53,11 @@ impl From<io::Error> for Failure {
 /// thread. The new program gets the pending signals, and the mask that blocks them.
 pub(crate) fn replace(program: &File, state: &State, files: &Handed<'_>) -> Result<Infallible, Failure> {
     let state = memory_file::with(&state.encode())?;
-    if !can_read(program, &state)? {
+    if capabilities::are_inherited() && !confirms(program, DROPS_CAPABILITIES, &state)? {
+        // After a downgrade, every job would inherit them. This is the only change that a failure leaves.
+        capabilities::give_up().map_err(io::Error::from)?;
+    }
+    if !confirms(program, CAN_READ, &state)? {
         return Err(Failure::Unreadable);
     }
     let mut last = Handed::default();
@@ -80,10 +86,10 @@ pub(crate) fn check_state() -> io::Result<()> {
     State::read(File::from(io::stdin().as_fd().try_clone_to_owned()?)).map(drop)
 }
 
-/// Asks another program whether it understands a state.
-fn can_read(program: &File, state: &File) -> io::Result<bool> {
+/// Asks another program a question, with the state as its standard input.
+fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
     let mut command = Command::new(path_of(program));
-    command.arg0("capstan").args(["__guardian", CAN_READ]).env_clear();
+    command.arg0("capstan").args(["__guardian", question]).env_clear();
     let mut child = command.stdin(state.try_clone()?).stdout(Stdio::piped()).spawn()?;
     // The system closes it when the process ends.
     let stdout = child.stdout.take().expect("stdout is piped");

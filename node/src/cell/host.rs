@@ -60,9 +60,9 @@ struct Place {
     last_number: Option<u32>,
 }
 
-/// Makes a cell of this machine. `data` is the absolute data directory of the node. `unlimited` lists the
-/// limits that the guardian cannot enforce, and `kept` the instances and tasks of earlier incarnations that
-/// it has kept. Removes the files of all others.
+/// Makes a cell of this machine. `data` is the absolute data directory of the node, and `work` its work
+/// directory if it has one. `unlimited` lists the limits that the guardian cannot enforce, and `kept` the
+/// instances and tasks of earlier incarnations that it has kept. Removes the files of all others.
 ///
 /// Call it on a thread of the runtime that may block.
 ///
@@ -72,14 +72,21 @@ pub fn tools(
     config: &CellSettings,
     address: &str,
     data: &Path,
+    work: Option<&Path>,
     host: InstanceClient,
     unlimited: Vec<Unlimited>,
     kept: Vec<KeptInstance>,
 ) -> io::Result<CellTools> {
-    let folders = Folders::of(data);
-    let kept = continuable(&host, kept)?;
-    folders.clean_up(OUTPUT_AGE_MAX, &kept)?;
-    let capacity = capacity::detect(config, data)?;
+    let in_data = Folders::of(data);
+    let folders = work.map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
+    let kept = continuable(&host, &folders, kept)?;
+    folders.clean_up(OUTPUT_AGE_MAX, &kept, |folder| host.remove(folder))?;
+    if work.is_some() {
+        // They are left from the time before the work was isolated.
+        host.remove(&in_data.instances)?;
+        host.remove(&in_data.downloads)?;
+    }
+    let capacity = capacity::detect(config, work.unwrap_or(data))?;
     let address = resolve(address)?;
     // Instances may listen on any address of the machine.
     let listened_on: IpAddr = match address {
@@ -106,11 +113,13 @@ pub fn tools(
     })
 }
 
-/// The kept instances and tasks that drivers can continue. Ends the others.
-fn continuable(host: &InstanceClient, kept: Vec<KeptInstance>) -> io::Result<Vec<Kept>> {
+/// The kept instances and tasks that drivers can continue. Ends the others, such as those that began in
+/// another directory before the work was isolated.
+fn continuable(host: &InstanceClient, folders: &Folders, kept: Vec<KeptInstance>) -> io::Result<Vec<Kept>> {
     let mut continuable = Vec::new();
+    let is_here = |kept: &Kept| kept.last_number == 0 || folders.instance(kept.id).exists();
     for kept in kept {
-        if let Some(kept) = Kept::read(&kept) {
+        if let Some(kept) = Kept::read(&kept).filter(is_here) {
             continuable.push(kept);
         } else {
             tracing::warn!(instance = %kept.id, "ending an instance that this node cannot continue");

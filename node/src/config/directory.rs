@@ -2,11 +2,13 @@
 //!
 //! An operator or a package writes [`FOUND_WANTED`] or [`JOIN_WANTED`], in place of `--found` and `--join`.
 //! These files are on the disk of the node. If that disk is not mounted, the node finds neither, so it founds
-//! and joins nothing. The node itself writes [`FOUNDING`], [`HOST`] and [`REMOVED`].
+//! and joins nothing. The node itself writes [`FOUNDING`], [`HOST`], [`REMOVED`] and
+//! [`WORK_USER`].
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Write},
+    os::unix::fs::PermissionsExt,
     path::Path,
 };
 
@@ -27,6 +29,8 @@ pub(crate) const FOUNDING: &str = "founding";
 const REMOVED: &str = "removed";
 /// The host that the node advertised last, for a machine with several addresses.
 const HOST: &str = "host";
+/// The user of the node's work. It exists once that work is isolated.
+const WORK_USER: &str = "work-user";
 
 /// The findings in a data directory.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -115,9 +119,24 @@ pub(crate) fn is_removed(data: &Path) -> bool {
 
 /// Notes the host that the node advertises, for its next start.
 pub(crate) fn keep_host(data: &Path, host: &str) -> io::Result<()> {
-    match fs::read_to_string(data.join(HOST)) {
-        Ok(kept) if kept.trim() == host => Ok(()),
-        _ => write(data, HOST, &format!("{host}\n")),
+    keep(data, HOST, host)
+}
+
+/// The user of the node's work; `None` if that work was never isolated.
+pub(crate) fn work_user(data: &Path) -> io::Result<Option<String>> {
+    text(&data.join(WORK_USER)).map_err(io::Error::other)
+}
+
+/// Notes that the node isolates its work from now on.
+pub(crate) fn note_work_user(data: &Path, user: &str) -> io::Result<()> {
+    keep(data, WORK_USER, user)
+}
+
+/// Writes a file of one line, unless it has that line already. So a full disk does not prevent a restart.
+fn keep(data: &Path, name: &str, line: &str) -> io::Result<()> {
+    match fs::read_to_string(data.join(name)) {
+        Ok(kept) if kept.trim() == line => Ok(()),
+        _ => write(data, name, &format!("{line}\n")),
     }
 }
 
@@ -132,8 +151,12 @@ pub(crate) fn remove(data: &Path, name: &str) -> io::Result<()> {
 
 /// Writes a file so that a crash leaves all of it or nothing.
 fn write(data: &Path, name: &str, text: &str) -> io::Result<()> {
-    let new = data.join(format!("{name}.new"));
-    let mut file = File::create(&new)?;
+    let new = format!("{name}.new");
+    // `capstan isolate` writes as root, in a directory where work may have left a symlink.
+    remove(data, &new)?;
+    let new = data.join(new);
+    let mut file = File::create_new(&new)?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, data.join(name))?;
@@ -192,6 +215,18 @@ mod tests {
         assert!(!is_removed(data.path()));
         note_removal(data.path()).unwrap();
         assert!(is_removed(data.path()));
+    }
+
+    #[test]
+    fn the_work_user_is_not_written_through_a_symlink() {
+        let data = tempfile::tempdir().unwrap();
+        let other = data.path().join("other");
+        fs::write(&other, "kept").unwrap();
+        std::os::unix::fs::symlink(&other, data.path().join("work-user.new")).unwrap();
+        assert_eq!(work_user(data.path()).unwrap(), None);
+        note_work_user(data.path(), "w").unwrap();
+        assert_eq!(work_user(data.path()).unwrap().as_deref(), Some("w"));
+        assert_eq!(fs::read_to_string(other).unwrap(), "kept");
     }
 
     #[test]

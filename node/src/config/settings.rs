@@ -37,6 +37,8 @@ pub struct Settings {
     #[command(flatten)]
     pub jobs: JobsSettings,
     #[command(flatten)]
+    pub work: WorkSettings,
+    #[command(flatten)]
     pub specs: SpecsSettings,
     #[command(flatten)]
     pub backup: BackupSettings,
@@ -58,7 +60,7 @@ pub struct NodeSettings {
     /// Id of this node among the voters [default: that of its data directory]
     #[arg(id = "node.id", long, value_name = "ID")]
     pub id: Option<u64>,
-    /// Directory for the Raft log, the state and the files of running jobs; required
+    /// Directory for the Raft log, the state and the keys; required
     #[arg(id = "node.data", long, visible_alias = "data", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Threads of the runtime [default: one for each core]
@@ -142,6 +144,20 @@ pub struct JobsSettings {
     #[arg(id = "jobs.token", long, hide_env_values = true, value_name = "TOKEN")]
     #[serde(skip_serializing)]
     pub token: Option<Secret>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[serde(deny_unknown_fields, default)]
+pub struct WorkSettings {
+    /// Run jobs, tasks and instances as another user [default: on a new node that can; after capstan isolate]
+    #[arg(id = "work.isolate", long, value_name = "BOOL")]
+    pub isolate: Option<bool>,
+    /// User of isolated work [default: capstan-work, or nobody if there is no such user]
+    #[arg(id = "work.user", long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Directory for the files of isolated work; one for each node [default: node.data with -work appended]
+    #[arg(id = "work.directory", long, value_name = "DIR")]
+    pub directory: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
@@ -417,7 +433,7 @@ macro_rules! unset_by_default {
 }
 unset_by_default! {
     NodeSettings HttpSettings ReceptorSettings PeerSettings JobsSettings SpecsSettings BackupSettings LogSettings
-    TelemetrySettings CellSettings EndpointsSettings TimingSettings
+    WorkSettings TelemetrySettings CellSettings EndpointsSettings TimingSettings
 }
 
 impl FromStr for VoterSettings {

@@ -74,6 +74,7 @@ impl Given {
             ("peer", "dial", Value::Table(Table::new())),
             ("peer", "members", Value::Array(Vec::new())),
             ("peer", "secret", Value::from(secret)),
+            ("work", "isolate", Value::from(false)),
             ("cell", "ports", Value::from(instance_ports(place.id))),
         ] {
             put(&mut table, section, key, decided);
@@ -161,6 +162,7 @@ mod tests {
                 (&Some(below.clone()), &Some(below.clone()))
             );
             secrets.insert(config.settings.peer.secret.expect("peers need one").reveal());
+            assert_eq!(config.settings.work.isolate, Some(false), "work keeps the user of the caller");
             let cell = config.settings.cell;
             assert_eq!(config.cell_address, Some(place.http.ip().to_string()));
             assert_eq!((cell.enabled, cell.allow_root), (true, geteuid().is_root()));

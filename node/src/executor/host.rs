@@ -6,11 +6,11 @@
 
 use std::{
     collections::BTreeMap,
-    io,
+    fs, io,
     path::{Path, PathBuf},
     process::{Child, ExitStatus},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -22,7 +22,7 @@ use capstan_guardian::{
     client::{Client, InstanceClient, Report, Reports},
     kill_marked,
     output::Stream,
-    protocol::{EndReport, Stage, StartAnswer},
+    protocol::{EndReport, NotIsolated, Stage, StartAnswer},
     scratch,
 };
 use capstan_model::ids::{Incarnation, NodeId};
@@ -54,6 +54,8 @@ pub struct HostExecutor {
 #[derive(Debug)]
 struct Shared {
     data: PathBuf,
+    /// The work directory, if work is isolated.
+    work: OnceLock<PathBuf>,
     client: Client,
     /// Whether the guardian is a service, which outlives this node.
     is_service: bool,
@@ -91,6 +93,7 @@ impl HostExecutor {
         let (client, reports) = Client::connect(socket)?;
         let shared = Arc::new(Shared {
             data,
+            work: OnceLock::new(),
             client,
             is_service: process.is_none(),
             has_hung_up: AtomicBool::new(false),
@@ -106,6 +109,24 @@ impl HostExecutor {
     pub fn traced(mut self, is_traced: bool) -> Self {
         self.is_traced = is_traced;
         self
+    }
+
+    /// Lets all work run as `user`, and returns the work directory. Call it once, before an incarnation begins.
+    ///
+    /// # Errors
+    /// The guardian is gone.
+    pub async fn isolate(
+        &self,
+        user: String,
+        directory: Option<PathBuf>,
+    ) -> Result<Result<&Path, NotIsolated>, GuardianGone> {
+        let answer = self.shared.client.isolate(user, directory).await?;
+        Ok(answer.map(|work| self.shared.work.get_or_init(|| work).as_path()))
+    }
+
+    /// `None` unless work is isolated.
+    pub fn work_directory(&self) -> Option<&Path> {
+        self.shared.work.get().map(PathBuf::as_path)
     }
 
     /// Runs the processes of instances.
@@ -192,7 +213,7 @@ impl Executor for HostExecutor {
     }
 
     fn status(&self, key: ProcessKey) -> BoxFuture<'static, Option<String>> {
-        let path = scratch::status_file(&self.shared.data, &key);
+        let path = scratch::status_file(self.shared.jobs_in(), &key);
         async move { spawn_blocking(move || result_file::last_status(&path).ok().flatten()).await.ok().flatten() }
             .boxed()
     }
@@ -247,6 +268,11 @@ impl Shared {
         self.client.begin(incarnation, keeps).await
     }
 
+    /// The directory that holds the scratch folders.
+    fn jobs_in(&self) -> &Path {
+        self.work.get().unwrap_or(&self.data)
+    }
+
     fn hang_up(&self) {
         // This must be set before the guardian can react.
         self.has_hung_up.store(true, Ordering::SeqCst);
@@ -297,9 +323,16 @@ impl Shared {
             known.started.clear();
             known.ended.clear();
         }
-        let folders = scratch::root(&self.data);
+        let (root, client) = (scratch::root(self.jobs_in()), self.client.clone());
+        let removed = spawn_blocking(move || {
+            // Listed first, because a removal may rename a folder.
+            let folders: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().collect();
+            for folder in folders {
+                remove_folder(&client, &folder.path());
+            }
+        });
         // Removing a folder does not panic.
-        let _ = spawn_blocking(move || remove_folder(&folders)).await;
+        let _ = removed.await;
     }
 
     async fn note_end(self: &Arc<Self>, key: ProcessKey, report: EndReport) {
@@ -329,7 +362,7 @@ impl Shared {
     }
 
     fn decide(&self, key: ProcessKey, report: EndReport) -> Outcome {
-        let result = result_file::read(&scratch::result_file(&self.data, &key));
+        let result = result_file::read(&scratch::result_file(self.jobs_in(), &key));
         let (node, origin) = {
             let known = self.known();
             (known.node, known.started.get(&key).cloned().unwrap_or_default())
@@ -341,8 +374,8 @@ impl Shared {
     /// Removes an ended process from the guardian's register and from the disk.
     fn discard(&self, key: ProcessKey) {
         self.client.forget(key);
-        let folder = scratch::folder(&self.data, &key);
-        spawn_blocking(move || remove_folder(&folder));
+        let (folder, client) = (scratch::folder(self.jobs_in(), &key), self.client.clone());
+        spawn_blocking(move || remove_folder(&client, &folder));
     }
 
     /// Kills the processes that the guardian left, and fails all calls.
@@ -416,11 +449,8 @@ impl Known {
     }
 }
 
-fn remove_folder(folder: &Path) {
-    match std::fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch folder");
-        }
-        _ => {}
+fn remove_folder(client: &Client, folder: &Path) {
+    if let Err(error) = client.remove(folder) {
+        tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch folder");
     }
 }

@@ -1,6 +1,6 @@
 //! Makes the node a cell, which hosts instances and tasks.
 
-use std::io;
+use std::{io, path::Path};
 
 use capstan_guardian::protocol::instance::KeptInstance;
 use capstan_model::lrp::{cell::Capacity, isolation::Unlimited};
@@ -29,8 +29,17 @@ pub(super) async fn make_cell(
     }
     let (settings, data, reached_at) =
         (config.settings.cell.clone(), config.data.clone(), address.to_owned());
+    let work = executor.work_directory().map(Path::to_owned);
     let made = tokio::task::spawn_blocking(move || {
-        cell::host::tools(&settings, &reached_at, &data.canonicalize()?, host, unlimited, kept)
+        cell::host::tools(
+            &settings,
+            &reached_at,
+            &data.canonicalize()?,
+            work.as_deref(),
+            host,
+            unlimited,
+            kept,
+        )
     });
     let cell = made
         .await
@@ -41,7 +50,7 @@ pub(super) async fn make_cell(
     let CellSettings { zone, netns, .. } = &config.settings.cell;
     info!(zone, address, memory_mb, disk_mb, containers, netns, kept = kept_count, "offering a cell");
     if !geteuid().is_root() {
-        info!("not started as root: all instances and tasks run as the user of this node");
+        info!("not started as root: all instances and tasks run as one user, whichever their manifests name");
     }
     Ok(cell)
 }

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, path::PathBuf};
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_guardian::ServiceError;
+use capstan_guardian::{ServiceError, protocol::NotIsolated};
 use capstan_model::{
     ids::{ClusterId, NodeId},
     members::Removed,
@@ -74,6 +74,10 @@ pub enum ServerError {
     Actors,
     #[error("cell.netns = true, but this node cannot make networks: {0}; run it as root, or set it to false")]
     Networks(#[source] io::Error),
+    #[error(
+        "cannot run work as another user: {0}\nnext: to let work read the keys of this node instead, set work.isolate = false"
+    )]
+    Work(#[source] NotIsolated),
     #[error("cannot {attempt}: {source}")]
     System { attempt: &'static str, source: io::Error },
 }
@@ -95,6 +99,7 @@ impl ServerError {
             | Self::Refused { .. }
             | Self::Specs(_)
             | Self::Jobs(_)
+            | Self::Work(_)
             | Self::Networks(_) => EXIT_CONFIG,
             Self::Store {
                 source:

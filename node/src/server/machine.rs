@@ -29,6 +29,7 @@ const LOOKS_MAX: usize = 360;
 pub(super) struct Machine {
     cluster: ClusterHandle,
     data: PathBuf,
+    work_is_admin: bool,
     seen: Mutex<Seen>,
 }
 
@@ -41,8 +42,8 @@ struct Seen {
 }
 
 impl Machine {
-    pub(super) fn new(cluster: ClusterHandle, data: PathBuf) -> Self {
-        Self { cluster, data, seen: Mutex::default() }
+    pub(super) fn new(cluster: ClusterHandle, data: PathBuf, work_is_admin: bool) -> Self {
+        Self { cluster, data, work_is_admin, seen: Mutex::default() }
     }
 
     /// Looks at the machine as long as the node runs.
@@ -70,7 +71,7 @@ impl Machine {
         let drained = drained
             .map(|(node, since)| DrainedNode { id: node.0, since: UtcTime::from_unix_nanos(since.0) })
             .collect();
-        Diagnosis { disk, drained, ..Diagnosis::default() }
+        Diagnosis { disk, drained, work_is_admin: self.work_is_admin, ..Diagnosis::default() }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

@@ -16,7 +16,7 @@
 //!   makes one of a backup.
 //! * `data` checks the data directory, `space` waits for disk space, and `storage` opens the store.
 //! * `listeners` binds the addresses, and `descriptors` divides the limit of open files. `actor_thread` runs
-//!   the actors. `cell` makes the node a cell.
+//!   the actors. `cell` makes the node a cell, and `work` gives its work another user.
 //! * `callers` serves the HTTP API. `health`, `machine`, `page` and `specs` have answers for it.
 //! * `admin_token` makes tokens for operators, and `jobs_surface` one for jobs. `own_token` has the part that
 //!   both share.
@@ -50,6 +50,7 @@ mod specs;
 mod stopping;
 mod storage;
 mod systemd;
+mod work;
 
 use std::process;
 

@@ -27,6 +27,7 @@ use super::{
     specs::OwnSpecs,
     stopping::{GuardianEnd, STOP_PATIENCE, guardian_end},
     storage::{self, data_directory, open_once_there_is_room, open_unless_stopped},
+    work,
 };
 use crate::{
     cell::CellTools,
@@ -113,6 +114,7 @@ impl Preparation {
         let executor = Arc::new(executor.traced(config.settings.telemetry.otlp.is_some()));
         // This must receive every event, because the guardian may die while the node starts.
         let guardian_end = guardian_end(executor.events());
+        work::isolate(&config, &executor).await?;
         let (job_types, surface) = job_types(&config, &doors, &executor)?;
 
         let Some(member) = member(&config, shares, &key, stop).await? else {

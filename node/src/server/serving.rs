@@ -31,6 +31,7 @@ use super::{
     specs,
     stopping::GuardianEnd,
     systemd::{Systemd, Vital},
+    work,
 };
 use crate::{
     actors::{Alarm, BackupFirst, Tools, liveness},
@@ -109,7 +110,8 @@ impl Prepared {
         vital.send_replace(Some(Vital { cluster: cluster.clone(), actors: pulse, data }));
 
         let certificate = own_certificate(config);
-        let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone()));
+        let work_is_admin = work::is_admin(config, &node.executor);
+        let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone(), work_is_admin));
         let health = Arc::new(Health::new(
             shown.specs.clone(),
             certificate.clone(),

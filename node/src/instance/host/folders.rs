@@ -2,8 +2,9 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -12,7 +13,7 @@ use capstan_guardian::{output, protocol::instance::InstanceId};
 
 use super::{downloads, kept::Kept, output_name};
 
-/// The folders of a cell. All paths are absolute, and on one file system.
+/// The folders of a cell. All paths are absolute.
 #[derive(Debug, Clone)]
 pub struct Folders {
     /// Has a folder for each instance. If instances run as other users, these must be able to reach it.
@@ -31,21 +32,36 @@ impl Folders {
         Self { instances: below("instances"), outputs: below("outputs"), downloads: below("downloads") }
     }
 
+    /// The same with the files of instances in a work directory. Their output stays with the node.
+    pub fn with_work_in(&self, work: &Path) -> Self {
+        Self {
+            instances: work.join("instances"),
+            outputs: self.outputs.clone(),
+            downloads: work.join("downloads"),
+        }
+    }
+
     /// The folder for the output of an index of an LRP, which may not exist. [`output::read_from`] reads it.
     pub fn output_of(&self, process_guid: &str, index: u32) -> PathBuf {
         self.outputs.join(output_name(process_guid, index))
     }
 
     /// Removes the files of all instances but the `kept` ones. No others may run. Cached archives stay, and
-    /// so does output with lines younger than `output_age_max`. Blocks.
+    /// so does output with lines younger than `output_age_max`. `remove` removes the folder of an instance.
+    /// Blocks.
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn clean_up(&self, output_age_max: Duration, kept: &[Kept]) -> io::Result<()> {
+    pub fn clean_up(
+        &self,
+        output_age_max: Duration,
+        kept: &[Kept],
+        remove: impl Fn(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
         let ids: BTreeSet<String> = kept.iter().map(|kept| kept.id.to_string()).collect();
         for folder in entries(&self.instances)? {
             if !folder.file_name().is_some_and(|name| ids.contains(&*name.to_string_lossy())) {
-                remove_folder(&folder)?;
+                remove(&folder)?;
             }
         }
         downloads::remove_uncached(&self.downloads, &ids)?;
@@ -56,16 +72,17 @@ impl Folders {
     }
 
     /// The folder of an instance.
-    pub(super) fn instance(&self, id: InstanceId) -> PathBuf {
+    pub(crate) fn instance(&self, id: InstanceId) -> PathBuf {
         self.instances.join(id.to_string())
     }
 
     /// Makes the folders that are missing.
     pub(super) fn make(&self) -> io::Result<()> {
-        use std::os::unix::fs::DirBuilderExt;
         for folder in [&self.instances, &self.outputs, &self.downloads] {
             // Other users can enter a folder by its name, but only the node can list them.
             fs::DirBuilder::new().recursive(true).mode(0o711).create(folder)?;
+            // The umask may have taken that right from them.
+            fs::set_permissions(folder, Permissions::from_mode(0o711))?;
         }
         Ok(())
     }
@@ -86,14 +103,6 @@ fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.path())).collect(),
-    }
-}
-
-/// Removes a folder, which may be missing.
-pub(super) fn remove_folder(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }
 
@@ -118,7 +127,7 @@ mod tests {
         }
         let note =
             Kept { id: kept, output: "kept/0".into(), ports: vec![], own_network: false, last_number: 1 };
-        folders.clean_up(AGE_MAX, &[note]).unwrap();
+        folders.clean_up(AGE_MAX, &[note], |folder| fs::remove_dir_all(folder)).unwrap();
         let left = [folders.instance(kept), folders.instance(gone)].map(|folder| folder.exists());
         assert_eq!(left, [true, false]);
         assert_eq!(outputs.map(|output| output.exists()), [true, false]);

@@ -41,7 +41,7 @@ use capstan_model::lrp::{
     version::Health,
 };
 use futures::future::{BoxFuture, FutureExt};
-use nix::unistd::geteuid;
+use nix::unistd::{User, geteuid};
 use tokio::{
     sync::{OwnedRwLockReadGuard, RwLock, Semaphore},
     task::spawn_blocking,
@@ -53,7 +53,6 @@ pub use self::{
     transfer::{ARGUMENT as TRANSFER_ARGUMENT, main as main_transfer},
 };
 use self::{
-    folders::remove_folder,
     kept::{FIRST_INSIDE, Note},
     network::OwnNetwork,
 };
@@ -122,7 +121,7 @@ pub struct Instance {
 
 impl HostCell {
     /// `may_be_root`: whether instances may run as root. If this process is not root, all instances run as
-    /// the user of this process.
+    /// one user: the work user, or else that of this process.
     pub fn new(host: InstanceClient, folders: Folders, may_be_root: bool, networks: Networks) -> Self {
         Self {
             host,
@@ -161,25 +160,29 @@ impl HostCell {
             return;
         }
         let (folder, downloads) = (self.folders.instance(id), self.folders.downloads.clone());
+        let host = self.host.clone();
         let removed = spawn_blocking(move || {
             downloads::remove_of(&downloads, id)?;
-            remove_folder(&folder)
+            host.remove(&folder)
         });
         if let Err(error) = removed.await.map_err(io::Error::other).flatten() {
             tracing::warn!(instance = %id, %error, "cannot remove the files of an instance");
         }
     }
 
-    /// The user for a process that asks for `user`; `None` is that of this process.
+    /// Checks the user that a process of the instance asks for.
     fn user(&self, user: &str) -> Result<Option<String>, String> {
-        match user {
-            _ if !geteuid().is_root() => Ok(None),
-            "root" | "0" if !self.may_be_root => {
-                Err("running as root is not allowed on this cell".to_owned())
-            }
-            user => Ok(Some(user.to_owned())),
+        if geteuid().is_root() && !self.may_be_root && is_root(user) {
+            return Err("running as root is not allowed on this cell".to_owned());
         }
+        Ok(Some(user.to_owned()))
     }
+}
+
+/// Whether a guardian that is root stays root for this name or number of a user.
+fn is_root(user: &str) -> bool {
+    let named = || User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
+    user.is_empty() || user.parse().ok().or_else(named) == Some(0)
 }
 
 impl HostDriver {
@@ -416,4 +419,15 @@ fn failure_text(failure: StartFailure, process: &Process) -> String {
         return format!("unable to find user {}", process.user);
     }
     start_failure::text(failure, &process.path, &process.dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_is_known_in_every_spelling() {
+        assert_eq!(["root", "0", "00", "+0", ""].map(is_root), [true; 5]);
+        assert_eq!(["nobody", "65534", "no-such-user"].map(is_root), [false; 3]);
+    }
 }

@@ -124,6 +124,7 @@ impl JobType for LrpJob {
             args: vec![ARGUMENT.to_owned()],
             stdin: serde_json::to_vec(&stdin).expect("texts and numbers are serialisable"),
             deadline: Some(deadline),
+            is_trusted: true,
             ..StartSpec::new(input.key, "/proc/self/exe")
         })
     }

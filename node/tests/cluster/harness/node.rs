@@ -117,6 +117,8 @@ pub(crate) fn server(config: &Path) -> Command {
 fn server_of(program: &Path, config: &Path) -> Command {
     let mut command = without_settings(program);
     command.arg("server").arg("--config").arg(config).env("PATH", path());
+    // Jobs of these tests write to the test's own files. Unlike a key, older programs ignore the variable.
+    command.env("CAPSTAN_WORK_ISOLATE", "false");
     command
 }
 

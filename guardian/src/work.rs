@@ -1,0 +1,185 @@
+//! Isolates work from its node: jobs, tasks and instances run as another user, in a directory of their own
+//! (ADR 35).
+//!
+//! | path in the work directory | owner | holds |
+//! |---|---|---|
+//! | `jobs`, `instances` | the node | a directory for each try or instance, which belongs to its user |
+//! | `downloads` | the node | archives, which work can only read |
+//! | `files` | the work user | whatever work wants to keep; Capstan never looks into it |
+//!
+//! Work can write to no directory on the way to these. So it cannot replace one by a symlink.
+
+use std::{
+    fs::{self, DirBuilder, Permissions},
+    io,
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown, lchown},
+    },
+    path::{self, Path, PathBuf},
+    thread,
+};
+
+use nix::unistd::{User, geteuid};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{capabilities, keeper::exec::find_user, log::log_line, protocol::NotIsolated, scratch};
+
+/// Holds the work directories that cannot be beside their data directories.
+const ELSEWHERE: &str = "/var/lib/capstan-work";
+/// Other programs need these, so none of them can become a private data directory.
+const PUBLIC: [&str; 4] = ["/", "/tmp", "/var/tmp", "/dev/shm"];
+
+/// The user and the directory of isolated work.
+#[derive(Debug)]
+pub(crate) struct Work {
+    pub(crate) user: String,
+    /// Canonical.
+    pub(crate) directory: PathBuf,
+}
+
+impl Work {
+    /// Creates the work directory, and closes the canonical directory `data` to all other users.
+    pub(crate) fn prepare(data: &Path, user: &str, directory: Option<&Path>) -> Result<Self, NotIsolated> {
+        if !capabilities::are_held() {
+            return Err(NotIsolated::NoCapabilities);
+        }
+        let failed = |reason: String| NotIsolated::Failed(reason);
+        let found = find_user(user.as_ref()).ok().flatten();
+        let user = found.ok_or_else(|| failed(format!("there is no user {user}")))?;
+        if user.uid.is_root() || user.uid == geteuid() {
+            return Err(failed(format!("the user {} can read the keys of the node", user.name)));
+        }
+        let directory = match directory {
+            Some(directory) => make(directory, data, &user).map_err(failed)?,
+            None => make_default(data, &user).map_err(failed)?,
+        };
+        close(data).map_err(|error| failed(format!("{}: {error}", data.display())))?;
+        Ok(Self { user: user.name, directory })
+    }
+
+    /// Removes the directory of a try or an instance in the background.
+    pub(crate) fn remove(work: Option<&Self>, folder: PathBuf) {
+        let above = folder.file_name().and_then(|_| folder.parent()?.parent());
+        if work.is_none_or(|work| above != Some(&*work.directory)) {
+            return log_line(format_args!("cannot remove {}: permission denied", folder.display()));
+        }
+        let removing = thread::Builder::new().spawn(move || {
+            if let Err(error) = scratch::remove_tree(&folder) {
+                log_line(format_args!("cannot remove {}: {error}", folder.display()));
+            }
+        });
+        if let Err(error) = removing {
+            log_line(format_args!("cannot start a thread to remove a directory: {error}"));
+        }
+    }
+}
+
+/// Makes `DATA-work`, or else a directory in [`ELSEWHERE`].
+fn make_default(data: &Path, user: &User) -> Result<PathBuf, String> {
+    let mut beside = data.as_os_str().to_owned();
+    beside.push("-work");
+    make(Path::new(&beside), data, user).or_else(|first| {
+        let name = format!("node-{:016x}", xxh3_64(data.as_os_str().as_bytes()));
+        let above = make_passable(Path::new(ELSEWHERE)).map_err(|error| format!("{ELSEWHERE}: {error}"));
+        above
+            .and_then(|()| make(&Path::new(ELSEWHERE).join(name), data, user))
+            .map_err(|second| format!("{first}; {second}"))
+    })
+}
+
+/// Makes a work directory, and returns its canonical path.
+fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
+    let made = || {
+        let directory = path::absolute(directory)?;
+        let (above, name) =
+            directory.parent().zip(directory.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        let above = above.canonicalize()?;
+        let directory = above.join(name);
+        if directory.starts_with(data) || data.starts_with(&directory) {
+            return Err(io::Error::other("it overlaps the data directory"));
+        }
+        above.ancestors().try_for_each(|folder| check_way(folder, user))?;
+        make_passable(&directory)?;
+        make_passable(&scratch::root(&directory))?;
+        let files = directory.join("files");
+        create(&files)?;
+        lchown(&files, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+        Ok(directory)
+    };
+    made().map_err(|error: io::Error| format!("{}: {error}", directory.display()))
+}
+
+/// Checks that the user can pass through a directory, and cannot rename its entries.
+fn check_way(folder: &Path, user: &User) -> io::Result<()> {
+    let metadata = fs::metadata(folder)?;
+    let (mode, is_member) = (metadata.mode(), metadata.gid() == user.gid.as_raw());
+    let rights = if is_member { mode >> 3 } else { mode };
+    let is_sticky = mode & 0o1000 != 0;
+    let problem = match (rights & 0o1 != 0, rights & 0o2 != 0 && !is_sticky) {
+        _ if metadata.uid() == user.uid.as_raw() => "owns",
+        (false, _) => "cannot enter",
+        (true, true) => "can write to",
+        (true, false) => return Ok(()),
+    };
+    Err(io::Error::other(format!("the user {} {problem} {}", user.name, folder.display())))
+}
+
+/// Makes a directory of this user that others can pass through. Refuses one that another user has put there.
+fn make_passable(folder: &Path) -> io::Result<()> {
+    create(folder)?;
+    let metadata = fs::symlink_metadata(folder)?;
+    if !metadata.is_dir() || metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
+        return Err(io::Error::other("it must be a directory that only the user of the node can write to"));
+    }
+    fs::set_permissions(folder, Permissions::from_mode(metadata.mode() & 0o777 | 0o111))
+}
+
+fn create(folder: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Lets only this user into the data directory. Its owner matters too: a manifest may name that user.
+fn close(data: &Path) -> io::Result<()> {
+    if PUBLIC.iter().any(|public| data == Path::new(public)) {
+        return Err(io::Error::other("the node needs a data directory of its own"));
+    }
+    chown(data, Some(geteuid().as_raw()), None)?;
+    fs::set_permissions(data, Permissions::from_mode(0o700))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use nix::unistd::{Gid, Uid};
+
+    use super::*;
+
+    #[test]
+    fn a_directory_that_work_cannot_reach_or_could_replace_is_refused() {
+        let root = User::from_uid(Uid::from_raw(0)).unwrap().unwrap();
+        let user = User { name: "w".into(), uid: Uid::from_raw(54_321), gid: Gid::from_raw(54_321), ..root };
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().canonicalize().unwrap().join(name);
+        for (name, mode) in [("", 0o755), ("data", 0o755), ("private", 0o700), ("open", 0o777)] {
+            create(&at(name)).unwrap();
+            fs::set_permissions(at(name), Permissions::from_mode(mode)).unwrap();
+        }
+        symlink(at("private"), at("link")).unwrap();
+        let cases = [
+            ("private/work", "the user w cannot enter"),
+            ("open/work", "the user w can write to"),
+            ("open", "only the user of the node"),
+            ("link", "only the user of the node"),
+            ("data/work", "overlaps the data directory"),
+        ];
+        for (name, reason) in cases {
+            let error = make(&at(name), &at("data"), &user).unwrap_err();
+            assert!(error.contains(reason), "{name}: {error}");
+        }
+    }
+}

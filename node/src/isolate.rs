@@ -1,0 +1,153 @@
+//! `capstan isolate`: moves the work of an existing node to a user of its own.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{MetadataExt, PermissionsExt, chown},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use capstan_raft_store::data_files::IDENTITY;
+use nix::unistd::{Uid, User};
+
+use crate::config::{DataDirectoryError, FileError, Settings, data_directory, directory, home};
+
+/// The work user that the package and the container image create.
+const USER: &str = "capstan-work";
+/// The configuration file of the systemd units.
+const UNITS_CONFIG: &str = "/etc/capstan/capstan.toml";
+
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct IsolateArgs {
+    /// Directories with files of jobs; the work user gets those that belong to the user of the node
+    #[arg(value_name = "DIR")]
+    pub directories: Vec<PathBuf>,
+    /// Data directory of the node [default: that of the systemd units, which this command restarts]
+    #[arg(long, env = "CAPSTAN_NODE_DATA", value_name = "DIR", value_parser = home::parser())]
+    pub data: Option<PathBuf>,
+    /// Configuration file of the node, which names the data directory if --data does not
+    #[arg(long, short, env = "CAPSTAN_CONFIG", value_name = "FILE", value_parser = home::parser())]
+    pub config: Option<PathBuf>,
+    /// User for the work [default: work.user, or capstan-work, or nobody]
+    #[arg(long, env = "CAPSTAN_WORK_USER", value_name = "NAME")]
+    pub user: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    #[error(transparent)]
+    NoDirectory(#[from] DataDirectoryError),
+    #[error(transparent)]
+    Config(#[from] FileError),
+    #[error("{}: {source}", path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The work user of a node whose settings name none.
+pub(crate) fn default_user() -> String {
+    if User::from_name(USER).is_ok_and(|user| user.is_some()) { USER } else { "nobody" }.to_owned()
+}
+
+/// Notes the work user in the data directory, and gives it the files of jobs. Restarts the systemd units if
+/// they run this node. It can be repeated.
+///
+/// # Errors
+/// An argument is wrong, and nothing was changed; or the error names the step that failed.
+pub fn run(args: &IsolateArgs) -> Result<(), Failure> {
+    let is_of_units = args.data.is_none() && args.config.is_none() && Path::new(UNITS_CONFIG).exists();
+    let config = if is_of_units { Some(Path::new(UNITS_CONFIG)) } else { args.config.as_deref() };
+    let data = data_directory(args.data.as_deref(), config)?;
+    let data = data.canonicalize().map_err(at(&data))?;
+    if !data.join(IDENTITY).try_exists().map_err(at(&data))? {
+        return Err(Failure::Other(format!(
+            "no node has used {}: name its directory with --data",
+            data.display()
+        )));
+    }
+    let settings = config.map(Settings::read).transpose()?.unwrap_or_default();
+    if settings.work.isolate == Some(false) {
+        return Err(Failure::Other(
+            "the configuration has work.isolate = false: remove that line".to_owned(),
+        ));
+    }
+    let node = fs::metadata(&data).map_err(at(&data))?;
+    let name = args.user.clone().or(settings.work.user).unwrap_or_else(default_user);
+    let user = work_user(&name, Uid::from_raw(node.uid()))?;
+    let directories = args.directories.iter().map(|folder| outside(folder, &data));
+    let directories = directories.collect::<Result<Vec<_>, _>>()?;
+
+    let change = || {
+        if let Some(folder) = config.and_then(Path::parent).filter(|_| is_of_units) {
+            // The configuration may hold passwords and the key of a certificate.
+            chown(folder, None, Some(node.gid())).map_err(at(folder))?;
+            fs::set_permissions(folder, Permissions::from_mode(0o750)).map_err(at(folder))?;
+        }
+        for folder in &directories {
+            // GNU chown follows no symlink below the directory, even if work replaces one meanwhile.
+            let (from, to) = (format!("--from={}", node.uid()), format!("{}:{}", user.uid, user.gid));
+            succeed(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(folder))?;
+        }
+        directory::note_work_user(&data, &user.name).map_err(at(&data))
+    };
+    let systemctl = |args: &[&str]| succeed(Command::new("systemctl").args(args));
+    let has_systemd = is_of_units && Path::new("/run/systemd/system").exists();
+    if has_systemd && systemctl(&["is-active", "--quiet", "capstan-guardian"]).is_ok() {
+        // The node first moves its work to other nodes. Only a new guardian gets the capabilities.
+        systemctl(&["stop", "capstan-guardian"])?;
+        let (changed, started) = (change(), systemctl(&["start", "capstan"]));
+        changed.and(started)?;
+        println!("restarted the node: its work now runs as {}", user.name);
+    } else {
+        change()?;
+        println!("from its next start, the node runs its work as {}", user.name);
+        println!(
+            "next: restart the node and its guardian, as root, with the systemd units or in the container"
+        );
+    }
+    if settings.cell.allow_root {
+        println!("next: set cell.allow_root = false, or instances can still run as root and read the keys");
+    }
+    Ok(())
+}
+
+fn work_user(name: &str, node: Uid) -> Result<User, Failure> {
+    let found = name.parse().map_or_else(|_| User::from_name(name), |id| User::from_uid(Uid::from_raw(id)));
+    match found.ok().flatten() {
+        None => {
+            Err(Failure::Other(format!("there is no user {name}: create it, or name another with --user")))
+        }
+        Some(user) if user.uid.is_root() || user.uid == node => Err(Failure::Other(format!(
+            "the user {name} can read the keys of the node: name another with --user"
+        ))),
+        Some(user) => Ok(user),
+    }
+}
+
+/// The canonical path of a directory that has no file of the node.
+fn outside(folder: &Path, data: &Path) -> Result<PathBuf, Failure> {
+    let folder = folder.canonicalize().map_err(at(folder))?;
+    if folder.starts_with(data) || data.starts_with(&folder) {
+        let folder = folder.display();
+        return Err(Failure::Other(format!(
+            "{folder} overlaps the data directory: move the files of jobs elsewhere"
+        )));
+    }
+    Ok(folder)
+}
+
+fn succeed(command: &mut Command) -> Result<(), Failure> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    match command.status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Failure::Other(format!("{line} failed ({status})"))),
+        Err(error) => Err(Failure::Other(format!("cannot run {line}: {error}"))),
+    }
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |source| Failure::File { path: path.to_owned(), source }
+}
