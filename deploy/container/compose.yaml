@@ -11,19 +11,20 @@ name: capstan
 
 # The parts that all nodes share.
 x-node: &node
+  # node-1 builds it.
   image: capstan
-  build:
-    context: ../..
-    dockerfile: deploy/container/Containerfile
+  pull_policy: never
   # Restarts a node after a crash (exit code 1, 70, 74 or a signal) and with the machine, but not after
   # `stop`. The waits double up to a minute. Compose does not look at exit codes, so it also restarts a node
   # with a wrong configuration, and one that was removed from its cluster (78): see the log, and delete the
   # container.
   restart: unless-stopped
-  # A node ends within 35 s: it hands over its work and closes its data. After this limit Docker kills it.
-  stop_grace_period: 45s
+  # A node ends within 70 s: it hands over its work and closes its data. After this limit Docker kills it.
+  stop_grace_period: 75s
   # These limits also apply to jobs: they cannot become root, and write only to volumes and /tmp.
   cap_drop: [ALL]
+  # With these the node runs jobs as another user. Jobs get none of them.
+  cap_add: [SETUID, SETGID, CHOWN, KILL, DAC_OVERRIDE, FOWNER]
   security_opt: ["no-new-privileges:true"]
   read_only: true
   tmpfs: ["/tmp:size=256m,mode=1777"]
@@ -53,6 +54,9 @@ x-environment: &environment
 services:
   node-1:
     <<: *node
+    build:
+      context: ../..
+      dockerfile: deploy/container/Containerfile
     environment:
       <<: *environment
       # The id of this node among the voters. It belongs to the volume: never use the volume of another node.
@@ -68,6 +72,7 @@ services:
 
   node-2:
     <<: *node
+    depends_on: [node-1]
     environment:
       <<: *environment
       CAPSTAN_NODE_ID: "2"
@@ -80,6 +85,7 @@ services:
 
   node-3:
     <<: *node
+    depends_on: [node-1]
     environment:
       <<: *environment
       CAPSTAN_NODE_ID: "3"
