@@ -24,6 +24,7 @@ use capstan_model::{
         rollout::{self, OnFailure, Order, Plan, Rollout, Rules, Stage},
         validate,
     },
+    versions,
 };
 use proptest::prelude::*;
 use rollout_world::{Behaviour, World, of_lrps};
@@ -84,6 +85,11 @@ fn any_rules() -> impl Strategy<Value = Rules> {
     })
 }
 
+/// The cluster versions whose rules of updates differ.
+fn any_version() -> impl Strategy<Value = u32> {
+    prop_oneof![1 => Just(versions::UPDATES), 2 => Just(versions::NEWEST)]
+}
+
 /// The healthy instances that need not stop, by the random part of their key.
 type Healthy = BTreeMap<u128, (ActualKey, u32)>;
 
@@ -98,13 +104,20 @@ struct Watch {
     rules: Rules,
     /// Instances that were on a drained cell. Others replace them.
     drained: BTreeSet<u128>,
+    /// Instances that were healthy at any time.
+    were_healthy: BTreeSet<u128>,
 }
 
 impl Watch {
+    fn new(rules: Rules) -> Self {
+        Self { rules, drained: BTreeSet::new(), were_healthy: BTreeSet::new() }
+    }
+
     /// Applies a command. Panics if the command stops too many instances at once, or the last healthy copy
     /// of an index.
     fn apply(&mut self, world: &mut World, command: Command) {
         let before = healthy(world);
+        self.were_healthy.extend(before.keys());
         let ended = match &command {
             Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
                 Some(instance.instance_guid)
@@ -146,7 +159,8 @@ impl Watch {
             );
         }
         // Any number of indexes without a healthy copy may stop.
-        let renewed = world.instances().into_iter().filter(|(_, _, actual)| actual.is_running());
+        let renewed = world.instances().into_iter();
+        let renewed = renewed.filter(|(_, instance, _)| self.were_healthy.contains(&instance.instance_guid));
         let renewed = renewed.filter(|(_, _, actual)| actual.stopping() == Some(StopCause::Renewed)).count();
         assert!(renewed <= self.rules.at_once as usize, "{renewed} stop at once after {command:?}");
     }
@@ -236,11 +250,12 @@ proptest! {
     /// more, it is over, waits for a person, or shows a reason.
     #[test]
     fn updates_keep_healthy_copies_and_come_to_an_end(
-        rules in any_rules(),
+        (rules, version) in (any_rules(), any_version()),
         ops in prop::collection::vec(any_op(), 1..40),
     ) {
         let mut world = begun(rules, 4, &[1_000; NODES as usize], true);
-        let mut watch = Watch { rules, drained: BTreeSet::new() };
+        world.raise(version);
+        let mut watch = Watch::new(rules);
         for op in ops {
             watch.run(&mut world, op);
         }
@@ -269,11 +284,12 @@ proptest! {
     /// A log with updates keeps the invariants of every log.
     #[test]
     fn the_log_of_updates_keeps_its_invariants(
-        rules in any_rules(),
+        (rules, version) in (any_rules(), any_version()),
         ops in prop::collection::vec(any_op(), 1..30),
     ) {
         let mut world = begun(rules, 3, &[1_000; NODES as usize], false);
-        let mut watch = Watch { rules, drained: BTreeSet::new() };
+        world.raise(version);
+        let mut watch = Watch::new(rules);
         for op in ops.into_iter().filter(|op| !matches!(op, Op::NewLeader)) {
             watch.run(&mut world, op);
         }
@@ -305,7 +321,7 @@ impl Course {
                     Phase::Unclaimed { .. } if before.version != after.version => {
                         self.plan.replaced.push(key.index);
                     }
-                    Phase::Claimed { instance, .. } => self.plan.cells.push(instance.cell),
+                    Phase::Claimed { instance, stopping: None } => self.plan.cells.push(instance.cell),
                     _ => {}
                 },
                 _ => {}
@@ -364,9 +380,10 @@ proptest! {
         cells in prop::collection::vec(500..1_500_u32, 1..5),
         (instances, scaled) in (1..5_u32, prop::option::of(0..7_u32)),
         memory_mb in 50..400_u32,
-        (rules, canaries) in (any_rules(), 0..3_u32),
+        (rules, canaries, version) in (any_rules(), 0..3_u32, any_version()),
     ) {
         let mut world = begun(Rules::default(), instances, &cells, false);
+        world.raise(version);
         let rules = Rules { canaries, ..rules };
         let apply = world.manifest(Behaviour::Good, memory_mb, scaled, rules);
         let mut planned = rollout::plan(world.state(), world.now(), &apply).unwrap();
@@ -470,6 +487,156 @@ fn a_version_that_has_failed_may_be_tried_again() {
         world.apply(Command::Lrp(LrpCommand::Revert { of, to }));
         let Rollout { wanted, failed, .. } = world.rollout();
         assert_eq!((*wanted, failed.as_ref().map(|failed| failed.version)), expected);
+    }
+}
+
+/// As [`begun`], with the rules of the newest cluster version.
+fn begun_newest(rules: Rules, instances: u32) -> World {
+    let mut world = begun(rules, instances, &[1_000], true);
+    world.raise(versions::NEWEST);
+    world
+}
+
+/// Lets time pass until the update is over, or waits for a promotion.
+fn finish(world: &mut World, watch: &mut Watch) {
+    watch.settle(world);
+    while world.rollout().is_active() && world.rollout().waits_since.is_none() {
+        world.secs = world.next_due().unwrap();
+        watch.settle(world);
+    }
+}
+
+/// The versions of the healthy instances, by index.
+fn healthy_versions(world: &World) -> Vec<u32> {
+    let sorted: BTreeSet<(ActualKey, u32)> = healthy(world).into_values().collect();
+    sorted.into_iter().map(|(_, version)| version).collect()
+}
+
+#[test]
+fn a_version_is_good_only_after_it_has_run() {
+    let rules = Rules::default();
+    for (behaviour, expected) in [(Behaviour::Good, 2), (Behaviour::Crashes, 1), (Behaviour::NeverHealthy, 1)]
+    {
+        let (mut world, mut watch) = (begun_newest(rules, 2), Watch::new(rules));
+        let next = world.manifest(behaviour, 50, Some(0), rules);
+        update(&mut world, next);
+        assert_eq!((world.rollout().stage, world.rollout().good), (Stage::Complete, Some(1)));
+        world.secs += 3_600;
+        watch.run(&mut world, Op::Scale { instances: 2 });
+        finish(&mut world, &mut watch);
+        assert_eq!(world.rollout().good, Some(expected), "{behaviour:?}");
+        assert_eq!(healthy_versions(&world), [expected; 2], "{behaviour:?}");
+    }
+}
+
+#[test]
+fn a_revert_skips_a_version_that_never_ran() {
+    let rules = Rules::default();
+    let (mut world, mut watch) = (begun_newest(rules, 1), Watch::new(rules));
+    for (memory_mb, instances) in [(50, 0), (60, 1)] {
+        let next = world.manifest(Behaviour::Good, memory_mb, Some(instances), rules);
+        update(&mut world, next);
+        finish(&mut world, &mut watch);
+    }
+    assert_eq!(world.rollout().good, Some(3));
+    watch.run(&mut world, Op::Revert);
+    assert_eq!(world.rollout().wanted, 1);
+}
+
+#[test]
+fn no_abandoned_version_runs_when_canaries_wait() {
+    // The canaries of version 2, the instances of version 3, and the versions that run then.
+    let cases: [(u32, u32, &[u32]); 3] = [(1, 4, &[1, 1, 1, 3]), (2, 3, &[1, 1, 3]), (3, 4, &[1, 1, 1, 3])];
+    for order in [Order::StartFirst, Order::StopFirst] {
+        for (canaries, instances, expected) in cases {
+            let rules = Rules { order, canaries: 1, ..Rules::default() };
+            let (mut world, mut watch) = (begun_newest(rules, 3), Watch::new(rules));
+            let rejected = world.manifest(Behaviour::Good, 50, None, Rules { canaries, ..rules });
+            update(&mut world, rejected);
+            finish(&mut world, &mut watch);
+            let fix = world.manifest(Behaviour::Good, 60, Some(instances), rules);
+            let planned = rollout::plan(world.state(), world.now(), &fix).unwrap();
+            assert_eq!(planned.replaced.len(), (canaries + instances - 3) as usize, "{planned:?}");
+            world.apply(Command::Lrp(LrpCommand::Apply(Arc::new(fix))));
+            while world.rollout().waits_since.is_none() {
+                match world.next_command() {
+                    Some(command) => watch.apply(&mut world, command),
+                    None => world.secs = world.next_due().unwrap(),
+                }
+                assert!(healthy(&world).len() >= 2, "{order:?} replaces one instance at a time");
+            }
+            settle(&mut world);
+            assert_eq!(healthy_versions(&world), expected, "{order:?}, {canaries} canaries before");
+        }
+    }
+}
+
+#[test]
+fn the_same_manifest_starts_crashed_instances_again() {
+    // A first version, and one that crashes after it was complete.
+    let mut first = World::new(&[1_000], true);
+    first.raise(versions::NEWEST);
+    for mut world in [first, begun_newest(Rules::default(), 1)] {
+        let same = Arc::new(world.manifest(Behaviour::Good, 100, Some(1), Rules::default()));
+        world.apply(Command::Lrp(LrpCommand::Apply(same.clone())));
+        for _ in 0..3 {
+            settle(&mut world);
+            let (key, instance, _) = world.instances().remove(0);
+            let (reason, draw) = ("exit status 1".into(), world.draw());
+            world.apply(Command::Lrp(LrpCommand::Crashed { key, instance, reason, draw }));
+        }
+        settle(&mut world);
+        assert!(healthy(&world).is_empty());
+        let again = Apply { draw: world.draw(), ..(*same).clone() };
+        update(&mut world, again);
+        assert_eq!(healthy_versions(&world), [1]);
+    }
+}
+
+#[test]
+fn a_revert_does_not_wait_for_copies_that_were_healthy_all_along() {
+    let rules = Rules { healthy_for_ms: 20_000, ..Rules::default() };
+    // With two instances, one has the new version alone. Only its replacement has to prove itself.
+    for (instances, updated_secs, expected_secs) in [(1, 0, 0), (2, 20, 20)] {
+        let (mut world, mut watch) = (begun_newest(rules, instances), Watch::new(rules));
+        let next = world.manifest(Behaviour::Good, 50, None, rules);
+        update(&mut world, next);
+        watch.run(&mut world, Op::Wait { secs: updated_secs });
+        let began = world.secs;
+        watch.run(&mut world, Op::Revert);
+        finish(&mut world, &mut watch);
+        assert_eq!((world.rollout().wanted, world.secs - began), (1, expected_secs));
+    }
+}
+
+#[test]
+fn an_instance_leaves_running_when_its_stop_begins() {
+    let rules = Rules { order: Order::StopFirst, ..Rules::default() };
+    let stops: [fn(&mut World) -> LrpCommand; 4] = [
+        |world| LrpCommand::RestartAll(world.of_version()),
+        |_| LrpCommand::Kill { key: ActualKey::new(&World::guid(), 0), draw: 1 },
+        |_| LrpCommand::Remove { guid: World::guid(), if_tag: None },
+        |_| {
+            let update = Update { instances: Some(0), ..Update::default() };
+            LrpCommand::Update(Box::new(UpdateDesired { guid: World::guid(), update, draw: 1, if_tag: None }))
+        },
+    ];
+    // Nodes of the last release keep it RUNNING.
+    for (version, is_withdrawn) in [(versions::UPDATES, false), (versions::NEWEST, true)] {
+        for stop in stops {
+            let mut world = begun(rules, 1, &[1_000], true);
+            world.raise(version);
+            let commands = [stop(&mut world), LrpCommand::Converge { draw: world.draw() }];
+            let applied = commands.clone().map(|command| world.apply(Command::Lrp(command)));
+            let is_published = applied.iter().flat_map(of_lrps).any(|event| {
+                matches!(event, LrpEvent::ActualChanged { before, after, .. }
+                    if before.is_running() && !after.is_running())
+            });
+            let (_, _, actual) = world.instances().remove(0);
+            assert!(actual.stopping().is_some(), "{commands:?}");
+            assert_eq!([!actual.is_running(), is_published], [is_withdrawn; 2], "{commands:?}");
+            log_invariants::check(&world.log);
+        }
     }
 }
 

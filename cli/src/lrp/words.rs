@@ -72,7 +72,11 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
             format!("index {index} still runs {place}, until another cell runs it")
         }
         ActualLrpState::Running => format!("index {index} runs {place}; it became healthy {since}"),
-        ActualLrpState::Claimed => format!("index {index} was placed {place} and is not healthy yet"),
+        ActualLrpState::Claimed if record.stopping => format!("index {index} {place} gets no traffic"),
+        ActualLrpState::Claimed => format!(
+            "index {index} was placed {place} and is not healthy yet; capstan lrp logs {guid} --index {} shows why",
+            record.index
+        ),
         ActualLrpState::Crashed => return crashed(guid, &index, record, now),
         ActualLrpState::Unclaimed if record.placement_error.is_empty() => {
             format!("index {index} began to wait for a cell {since}; no auction has tried to place it yet")

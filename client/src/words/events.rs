@@ -280,10 +280,12 @@ fn lrp(name: &str, data: &str) -> Option<Told> {
         receptor::DESIRED_LRP_REMOVED => read(data, |event: DesiredLrpEvent| {
             Some(desired(event.desired_lrp.manifest.process_guid, " was deleted".to_owned()))
         }),
-        receptor::ACTUAL_LRP_CREATED => read(data, |event: ActualLrpEvent| Some(instance(event.actual_lrp))),
-        receptor::ACTUAL_LRP_CHANGED => {
-            read(data, |event: ActualLrpChange| Some(instance(event.actual_lrp_after)))
+        receptor::ACTUAL_LRP_CREATED => {
+            read(data, |event: ActualLrpEvent| Some(instance(event.actual_lrp, None)))
         }
+        receptor::ACTUAL_LRP_CHANGED => read(data, |event: ActualLrpChange| {
+            Some(instance(event.actual_lrp_after, Some(event.actual_lrp_before.state)))
+        }),
         receptor::ACTUAL_LRP_REMOVED => read(data, |event: ActualLrpEvent| {
             let mut parts = subject(&event.actual_lrp);
             parts.push(text(" ended"));
@@ -346,12 +348,15 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
     if lrp.evacuating { vec![instance, text(" (evacuating)")] } else { vec![instance] }
 }
 
-fn instance(lrp: ActualLrp) -> Told {
+fn instance(lrp: ActualLrp, before: Option<ActualLrpState>) -> Told {
     let (effect, words, reason) = match lrp.state {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
             (Effect::Waits, " waits for a cell".to_owned(), "")
         }
         ActualLrpState::Unclaimed => (Effect::Bad, " has no cell".to_owned(), &*lrp.placement_error),
+        ActualLrpState::Claimed if before == Some(ActualLrpState::Running) => {
+            (Effect::Other, " stops".to_owned(), "")
+        }
         ActualLrpState::Claimed => (Effect::Runs, " starts".to_owned(), ""),
         ActualLrpState::Running => (Effect::Good, " runs".to_owned(), ""),
         ActualLrpState::Crashed if lrp.crash_count > 1 => {

@@ -67,7 +67,7 @@ pub enum Phase {
         /// Why the last auction found no cell; empty before the first one.
         placement_error: Arc<str>,
     },
-    /// A cell starts the instance.
+    /// A cell starts the instance, or stops one that no longer gets traffic.
     Claimed {
         instance: InstanceKey,
         /// Set when the cell has to stop the instance. This is not public.
@@ -217,6 +217,10 @@ impl Phase {
                 Self::Claimed { instance, .. } | Self::Running { instance, .. },
                 Self::Running { instance: same, .. },
             ) => instance == same,
+            // Withdrawn from routers before its stop.
+            (Self::Running { instance, .. }, Self::Claimed { instance: same, stopping: Some(_) }) => {
+                instance == same
+            }
             // Crashed; or taken back from a cell that is drained.
             (Self::Claimed { .. } | Self::Running { .. }, Self::Unclaimed { .. } | Self::Crashed) => true,
             // The wait is over.

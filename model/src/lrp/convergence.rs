@@ -151,7 +151,7 @@ fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
         rollout::has_safe_old_copy(&draft.lrps, key) || rollout::wants_old_copy(&draft.lrps, key);
     if actual.is_running() && !keeps_old_copy {
         draft.remove(key, Presence::Evacuating);
-        draft.keep_evacuating(key, &actual, draw);
+        draft.keep_evacuating(key, &actual, draft.at, draw);
     }
     draft.unclaim(key);
 }

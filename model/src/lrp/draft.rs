@@ -12,17 +12,23 @@ use super::{
     rollout,
     tag::{ModificationTag, Purpose},
 };
-use crate::{state::State, time::Timestamp};
+use crate::{state::State, time::Timestamp, versions};
 
 pub(super) struct Draft {
     pub(super) lrps: Lrps,
     pub(super) at: Timestamp,
+    cluster_version: u32,
     events: Vec<LrpEvent>,
 }
 
 impl Draft {
     pub(super) fn new(state: &State, at: Timestamp) -> Self {
-        Self { lrps: state.lrps.clone(), at, events: vec![] }
+        Self { lrps: state.lrps.clone(), at, cluster_version: state.version(), events: vec![] }
+    }
+
+    /// See [`State::allows`].
+    pub(super) fn allows(&self, version: u32) -> bool {
+        self.cluster_version >= version
     }
 
     pub(super) fn into_events(self) -> Vec<LrpEvent> {
@@ -62,10 +68,16 @@ impl Draft {
 
     /// Keeps a running instance in an evacuating record. Its tag begins at 1, because the record has a
     /// history.
-    pub(super) fn keep_evacuating(&mut self, key: &ActualKey, running: &Actual, draw: u128) {
+    pub(super) fn keep_evacuating(
+        &mut self,
+        key: &ActualKey,
+        running: &Actual,
+        since: Timestamp,
+        draw: u128,
+    ) {
         let purpose = Purpose::Record { index: key.index, presence: Presence::Evacuating };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
-        let actual = Arc::new(Actual { since: self.at, tag, ..running.clone() });
+        let actual = Arc::new(Actual { since, tag, ..running.clone() });
         self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Evacuating, actual });
     }
 
@@ -153,12 +165,27 @@ impl Draft {
             Some(instance) if self.lrps.is_present(instance.cell) => {
                 if actual.stopping().is_none() {
                     self.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
+                    if presence == Presence::Ordinary && actual.is_running() {
+                        self.withdraw(key, instance, cause);
+                    }
                 }
             }
             _ => {
                 sometimes!("an index is stopped that runs nowhere");
                 self.replace(key, presence, draw);
             }
+        }
+    }
+
+    /// Takes an instance that has to stop out of RUNNING. Diego's routers send traffic to every RUNNING
+    /// record, and must drop this one during `stop.after`. Only LRPs with versions have that delay.
+    fn withdraw(&mut self, key: &ActualKey, instance: InstanceKey, cause: StopCause) {
+        if self.allows(versions::BUDGETS) && self.lrps.rollout(key.guid.as_str()).is_some() {
+            let at = self.at;
+            self.change(key, |actual| {
+                actual.phase = Phase::Claimed { instance, stopping: Some(cause) };
+                actual.since = at;
+            });
         }
     }
 }

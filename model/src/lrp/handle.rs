@@ -140,8 +140,8 @@ fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<Modif
         groups.any(|(_, group)| group.evacuating.is_some())
     );
     draft.record(LrpEvent::DesiredRemoved(desired.clone()));
-    rollout::forget(&mut draft, guid);
     retire_from(&mut draft, ActualKey::new(guid, 0));
+    rollout::forget(&mut draft, guid);
     Ok(draft.into_events())
 }
 

@@ -26,7 +26,7 @@ pub struct LrpVersion {
     pub at: Timestamp,
     /// The caller that created it; empty without authentication.
     pub by: Arc<str>,
-    /// Whether an update to it was ever complete.
+    /// Whether an update to it was ever complete, with at least one instance.
     pub was_complete: bool,
 }
 

@@ -8,9 +8,9 @@ use capstan_model::{
         self, Auction, plan,
         work::{work, work_that_fits},
     },
-    command::{Command, Entry},
+    command::{Act, Command, Entry},
     event::Event,
-    ids::NodeId,
+    ids::{ClusterId, NodeId},
     lrp::{
         actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase},
         cell::{Announcement, Capacity, RootfsProviders},
@@ -21,6 +21,8 @@ use capstan_model::{
         isolation::Isolation,
         rollout::{Rollout, Rules},
     },
+    members::{KeyHash, Raise},
+    settings::PlainHttp,
     state::State,
     time::Timestamp,
 };
@@ -112,7 +114,21 @@ impl World {
             self.seq += 1;
         }
         let sealed = sealed(command_id(99, 1, self.seq), None, command);
-        let (index, entry) = (self.state().index() + 1, entry(self.secs, vec![], vec![sealed]));
+        self.append(entry(self.secs, vec![], vec![sealed]))
+    }
+
+    /// Raises the cluster to this version.
+    pub(crate) fn raise(&mut self, to: u32) {
+        self.apply(Command::FoundCluster { cluster: ClusterId(1) });
+        let key = |node: u64| (NodeId(node), KeyHash([node.try_into().unwrap(); 32]));
+        let keys = self.nodes().into_iter().chain([99]).map(key).collect();
+        let raise = Raise { to, keys, authority: None, plain_http: PlainHttp::Loopback };
+        self.append(Entry::V2 { time: self.now(), act: Act::Raise(Box::new(raise)) });
+        assert_eq!(self.state().version(), to);
+    }
+
+    fn append(&mut self, entry: Entry) -> Applied {
+        let index = self.state().index() + 1;
         let applied = if self.is_checked {
             self.replica.apply(index, &entry)
         } else {

@@ -91,6 +91,10 @@ fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
             Phase::Claimed { instance: was, stopping: None }
             | Phase::Running { instance: was, stopping: None, .. },
             Phase::Running { instance: is, stopping: None, .. },
+        )
+        | (
+            Phase::Running { instance: was, stopping: Some(_), .. },
+            Phase::Claimed { instance: is, stopping: Some(_) },
         ) => was == is,
         (
             Phase::Claimed { stopping: None, .. } | Phase::Running { stopping: None, .. } | Phase::Crashed,

@@ -12,13 +12,14 @@ use crate::{
     lrp::{Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::Desired, guid::ProcessGuid},
     state::State,
     time::Timestamp,
+    versions,
 };
 
 #[derive(Clone, Copy)]
 pub(super) struct Active<'a> {
     pub(super) desired: &'a Desired,
     pub(super) rollout: &'a Rollout,
-    state: &'a State,
+    pub(super) state: &'a State,
     progress: &'a Progress,
     at: Timestamp,
 }
@@ -54,7 +55,25 @@ impl<'a> Active<'a> {
         let in_progress = self.moving().count() + self.recent().count();
         let free = (self.rollout.rules.at_once as usize).saturating_sub(in_progress);
         self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
+        if steps.is_empty() && self.abandoned().next().is_some() {
+            // With `stop-first`, an index that has got the good version is down until that has started.
+            let outdated = self.progress.outdated.iter().take_while(|(service, _)| *service != Service::Up);
+            let down = outdated.filter(|(service, _)| *service == Service::Down).count();
+            let abandoned = self.abandoned().take(free.saturating_sub(down).min(STEPS_MAX));
+            steps.extend(abandoned.map(|key| Step::Renew { key, version: self.others() }));
+        }
         steps
+    }
+
+    /// Whether the indexes beside the canaries have to return to the good version.
+    fn restores_others(&self) -> bool {
+        self.rollout.stage == Stage::Canaries && self.state.allows(versions::BUDGETS)
+    }
+
+    /// The indexes that still have the version of an earlier update, which a newer one has replaced.
+    fn abandoned(&self) -> impl Iterator<Item = ActualKey> {
+        let good = self.rollout.good.filter(|_| self.restores_others());
+        good.into_iter().flat_map(|good| self.progress.outdated_except(good)).map(|index| self.key(index))
     }
 
     /// The number of outdated indexes that have nothing to lose, so that `at_once` does not limit them; at
@@ -156,10 +175,24 @@ impl<'a> Active<'a> {
         match self.rollout.stage {
             Stage::Canaries => {
                 let is_moving = self.moving().any(|(motion, _)| motion.is_wanted());
-                is_settled && !is_moving && self.canaries() >= self.canaries_max()
+                let are_healthy = is_settled && !is_moving && self.canaries() >= self.canaries_max();
+                // Healthy canaries do not fail because the good version is slow to return.
+                are_healthy && (!self.is_restoring() || self.is_late())
             }
-            _ => is_settled && self.moving().next().is_none() && self.progress.outdated.is_empty(),
+            _ => {
+                // The good version has nothing to prove.
+                let is_good = self.rollout.good == Some(self.rollout.wanted);
+                let is_proven = is_settled || (is_good && self.state.allows(versions::BUDGETS));
+                is_proven && self.moving().next().is_none() && self.progress.outdated.is_empty()
+            }
         }
+    }
+
+    /// Whether a copy of an abandoned version is left beside the canaries.
+    fn is_restoring(&self) -> bool {
+        let is_leaving = |motion| matches!(motion, Motion::Torn { .. } | Motion::Renewing);
+        self.restores_others()
+            && (self.moving().any(|(motion, _)| is_leaving(motion)) || self.abandoned().next().is_some())
     }
 
     fn canaries_max(&self) -> usize {

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use super::{
     Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
 };
-use crate::lrp::{
-    actual::{ActualKey, Presence},
-    definition::Update,
-    desired::Desired,
-    draft::Draft,
-    event::LrpEvent,
-    guid::ProcessGuid,
-    version::{LrpVersion, Program},
+use crate::{
+    lrp::{
+        actual::{ActualKey, Group, Phase, Presence},
+        definition::Update,
+        desired::Desired,
+        draft::Draft,
+        event::LrpEvent,
+        guid::ProcessGuid,
+        version::{LrpVersion, Program},
+    },
+    versions,
 };
 
 /// An update that a command changes.
@@ -54,6 +57,18 @@ impl Change<'_> {
             self.draft.replace(&key, Presence::Ordinary, self.draw);
         }
         records::drop_old(self.draft, self.guid);
+    }
+
+    /// Starts the instances of the wanted version that wait after crashes, with a new crash count.
+    pub(super) fn retry_crashed(&mut self) {
+        let has_crashed = |group: &Group| {
+            let of_wanted = group.instance.as_ref().filter(|actual| actual.version == self.rollout.wanted);
+            of_wanted.is_some_and(|actual| actual.phase == Phase::Crashed)
+        };
+        let crashed = self.draft.lrps.groups_of(self.guid).filter(|(_, group)| has_crashed(group));
+        for key in crashed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.draft.replace(&key, Presence::Ordinary, self.draw);
+        }
     }
 
     /// Whether canaries have to test a version: it was never complete, and differs from the present one. So a
@@ -104,9 +119,14 @@ impl Change<'_> {
     pub(super) fn complete(&mut self) {
         let wanted = self.rollout.wanted;
         self.rollout.stage = Stage::Complete;
-        self.rollout.good = Some(wanted);
+        let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
+        // An update of no instances proves nothing. See `records::scaled`.
+        let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::BUDGETS);
+        if has_run || untried.is_none() {
+            self.rollout.good = Some(wanted);
+        }
         self.save();
-        if let Some(stored) = self.stored(wanted).filter(|stored| !stored.was_complete).cloned() {
+        if let Some(stored) = untried.filter(|_| has_run) {
             self.store(wanted, LrpVersion { was_complete: true, ..(*stored).clone() });
         }
         records::drop_old(self.draft, self.guid);

@@ -19,6 +19,7 @@ use crate::{
     reply::Answer,
     state::State,
     time::Timestamp,
+    versions,
 };
 
 /// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
@@ -48,6 +49,9 @@ pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Deci
     } else {
         change.redefine(to, changeable);
         change.save();
+        if state.allows(versions::BUDGETS) {
+            change.retry_crashed();
+        }
     }
     handle::scale(change.draft, guid, had, has, *draw);
     if begins {

@@ -57,7 +57,7 @@ pub struct Rollout {
     pub wanted: u32,
     /// The highest number of a version so far. No number is used twice.
     pub newest: u32,
-    /// The version of the last complete update.
+    /// The version of the last complete update, if that version has run.
     pub good: Option<u32>,
     pub stage: Stage,
     /// The log time at which the canaries were healthy and the update began to wait for a promotion.

@@ -4,6 +4,7 @@ use super::active::Active;
 use crate::{
     auction::plan::NO_ROOM,
     lrp::actual::{Actual, ActualKey, Phase, Presence},
+    versions,
 };
 
 /// The longest part of an instance's own reason, in characters.
@@ -26,8 +27,11 @@ pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String)> {
     let guid = &active.desired.guid;
     let found = active.moving().filter_map(|(motion, index)| {
         let key = ActualKey::new(guid, index);
-        let severity = severity(active.lrps().group(&key)?.instance.as_ref()?)?;
-        Some((severity, !motion.is_wanted(), key))
+        let actual = active.lrps().group(&key)?.instance.as_ref()?;
+        if actual.stopping().is_some() && active.state.allows(versions::BUDGETS) {
+            return None;
+        }
+        Some((severity(actual)?, !motion.is_wanted(), key))
     });
     let (severity, _, key) = found.min()?;
     let group = active.lrps().group(&key)?;

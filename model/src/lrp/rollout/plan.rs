@@ -269,11 +269,11 @@ impl<'a> Trial<'a> {
             Phase::Unclaimed { placement_error } => {
                 self.unplaced.push((key, placement_error.clone()));
             }
-            Phase::Claimed { instance, .. } => {
+            Phase::Claimed { instance, stopping: None } => {
                 self.cells.insert(instance.cell);
                 self.starting.push((key, *instance));
             }
-            Phase::Running { .. } | Phase::Crashed => {}
+            Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => {}
         }
     }
 }

@@ -26,6 +26,8 @@ pub(in crate::lrp) struct Progress {
     /// Indexes of other versions, in the order in which the update replaces them: first those without a
     /// healthy copy, then the highest.
     pub(super) outdated: OrdSet<(Service, Reverse<u32>)>,
+    /// The same indexes by their version.
+    by_version: OrdSet<(u32, u32)>,
 }
 
 /// The service that callers get from an index of another version. The worst comes first.
@@ -60,7 +62,7 @@ pub(super) enum Motion {
 enum Standing {
     Moving(Motion),
     Healthy { since: Timestamp },
-    Outdated(Service),
+    Outdated { service: Service, version: u32 },
 }
 
 impl Motion {
@@ -88,7 +90,10 @@ impl Progress {
         match standing(self.wanted, group) {
             Some(Standing::Moving(motion)) => _ = self.moving.insert((motion, index)),
             Some(Standing::Healthy { since }) => _ = self.healthy.insert((since, index)),
-            Some(Standing::Outdated(service)) => _ = self.outdated.insert((service, Reverse(index))),
+            Some(Standing::Outdated { service, version }) => {
+                self.outdated.insert((service, Reverse(index)));
+                self.by_version.insert((version, index));
+            }
             None => {}
         }
     }
@@ -98,9 +103,18 @@ impl Progress {
         match standing(self.wanted, group) {
             Some(Standing::Moving(motion)) => _ = self.moving.remove(&(motion, index)),
             Some(Standing::Healthy { since }) => _ = self.healthy.remove(&(since, index)),
-            Some(Standing::Outdated(service)) => _ = self.outdated.remove(&(service, Reverse(index))),
+            Some(Standing::Outdated { service, version }) => {
+                self.outdated.remove(&(service, Reverse(index)));
+                self.by_version.remove(&(version, index));
+            }
             None => {}
         }
+    }
+
+    /// The outdated indexes that do not have this version.
+    pub(super) fn outdated_except(&self, version: u32) -> impl Iterator<Item = u32> {
+        let older = self.by_version.iter().take_while(move |(of, _)| *of < version);
+        older.chain(self.by_version.range((version + 1, 0)..)).map(|(_, index)| *index)
     }
 
     /// The number of indexes with a healthy copy of the wanted version.
@@ -115,6 +129,7 @@ fn standing(wanted: u32, group: &Group) -> Option<Standing> {
     let actual = group.instance.as_ref()?;
     let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
     let is_wanted = actual.version == wanted;
+    let outdated = |service| Standing::Outdated { service, version: actual.version };
     let motion = match (actual.stopping(), &actual.phase, copy) {
         (Some(_), ..) if is_wanted => Motion::Starting,
         (Some(StopCause::Renewed), ..) => Motion::Renewing,
@@ -122,8 +137,8 @@ fn standing(wanted: u32, group: &Group) -> Option<Standing> {
         (None, _, Some(copy)) if !is_wanted && copy.version != actual.version => {
             Motion::Torn { since: actual.since }
         }
-        (None, _, Some(_)) if !is_wanted => return Some(Standing::Outdated(Service::Up)),
-        (None, _, None) if !is_wanted => return Some(Standing::Outdated(service(actual))),
+        (None, _, Some(_)) if !is_wanted => return Some(outdated(Service::Up)),
+        (None, _, None) if !is_wanted => return Some(outdated(service(actual))),
         (None, Phase::Running { .. }, None) => return Some(Standing::Healthy { since: actual.since }),
         (None, Phase::Running { .. }, Some(_)) => Motion::Paired { since: actual.since },
         // A drain moves an index that is done.

@@ -131,11 +131,14 @@ pub(in crate::lrp) fn note_health(draft: &mut Draft, guid: &ProcessGuid) {
     });
 }
 
-/// Notes that the number of instances has changed during an update. The limit without progress begins again.
+/// Notes that the number of instances has changed. This resets the progress deadline of an update. An update
+/// that was complete without instances continues, so that its version becomes the good one or fails.
 pub(in crate::lrp) fn scaled(draft: &mut Draft, guid: &ProcessGuid) {
     let at = draft.at;
     measure_again(draft, guid, |rollout| {
-        rollout.is_active().then(|| Rollout { healthy_max: 0, progress_at: at, ..rollout.clone() })
+        let is_untried = rollout.stage == Stage::Complete && rollout.good != Some(rollout.wanted);
+        let stage = if is_untried { Stage::Rolling } else { rollout.stage };
+        Some(Rollout { stage, healthy_max: 0, progress_at: at, ..rollout.clone() }).filter(Rollout::is_active)
     });
 }
 

@@ -13,6 +13,7 @@ use crate::{
     },
     state::State,
     time::Timestamp,
+    versions,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +93,9 @@ fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
     }
     if actual.is_running() && !mutant!("old-copy-ended-early") {
         draft.remove(key, Presence::Evacuating);
-        draft.keep_evacuating(key, &actual, draw);
+        // A copy that a revert takes back does not have to prove its health again.
+        let since = if draft.allows(versions::BUDGETS) { actual.since } else { draft.at };
+        draft.keep_evacuating(key, &actual, since, draw);
     }
     draft.renew(key, version);
 }
