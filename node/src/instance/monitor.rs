@@ -24,6 +24,8 @@ pub const CALL_INTERVAL: Duration = Duration::from_secs(10);
 pub const CALL_MAX: Duration = Duration::from_secs(1);
 /// A healthy instance counts as crashed after this many failed calls in a row.
 pub const FAILED_CALLS_MAX: u32 = 3;
+/// A new instance may fail this many checks before its output shows the reason. Most need a moment to listen.
+const QUIET_FAILURES_MAX: u32 = 3;
 /// The most checks at once on a cell.
 pub const CHECKS_MAX: usize = 64;
 
@@ -52,12 +54,12 @@ pub enum Check<'a> {
 impl Monitor<'_> {
     /// Checks until the instance is unhealthy, has not become healthy in time, or `scope` is cancelled. So
     /// this never succeeds. Calls `healthy` after the first successful check. The output of a check goes to
-    /// the output of the instance only if that check ends the instance.
+    /// the output of the instance if that check ends the instance, or has a new reason to hold up its start.
     pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> Ended {
         let start_by = self.start_by(driver, &scope).await;
         let mut healthy = (!self.was_healthy).then_some(healthy);
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
-        let mut failures = 0;
+        let (mut failures, mut shown) = (0_u32, None);
         scope.say(driver, Stream::Stdout, "Starting health monitoring of container\n", "start");
         loop {
             tokio::select! {
@@ -71,6 +73,7 @@ impl Monitor<'_> {
                 _ if scope.is_cancelled() => return Err(Failure::cancelled()),
                 (Ok(()), None) => failures = 0,
                 (Ok(()), Some(announce)) => {
+                    failures = 0;
                     announce();
                     scope.say(driver, Stream::Stdout, "Container became healthy\n", "healthy");
                 }
@@ -89,7 +92,16 @@ impl Monitor<'_> {
                     scope.say(driver, Stream::Stderr, &text, "late");
                     return Err(failure);
                 }
-                (Err(_), still) => healthy = still,
+                (Err(failure), still) => {
+                    healthy = still;
+                    failures = failures.saturating_add(1);
+                    if failures > QUIET_FAILURES_MAX && shown.as_ref() != Some(&failure) {
+                        let output = held.text();
+                        let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
+                        scope.say_again(driver, Stream::Stderr, &format!("Health check fails: {reason}\n"));
+                        shown = Some(failure);
+                    }
+                }
             }
             wait = if healthy.is_some() { UNHEALTHY_INTERVAL } else { self.check.interval() };
         }

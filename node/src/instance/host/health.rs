@@ -1,6 +1,10 @@
 //! The health checks that the cell itself makes. They use little: no process, and one short connection.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::{SocketAddr, UdpSocket},
+    time::Duration,
+};
 
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -27,7 +31,7 @@ pub(super) async fn http(addresses: &[SocketAddr], path: &str) -> Result<(), Str
 /// Succeeds if one of the addresses accepts a connection. A relay accepts every connection, and resets it at
 /// once if no process listens inside.
 pub(super) async fn tcp(addresses: &[SocketAddr], is_relayed: bool) -> io::Result<()> {
-    let mut stream = TcpStream::connect(addresses).await?;
+    let mut stream = connect(addresses).await?;
     if !is_relayed {
         return Ok(());
     }
@@ -35,9 +39,25 @@ pub(super) async fn tcp(addresses: &[SocketAddr], is_relayed: bool) -> io::Resul
     timeout(RESET_MAX, stream.read(&mut [0])).await.unwrap_or(Ok(0)).map(drop)
 }
 
+/// Connects to the first address that accepts. The last one is listed for callers, so it must accept too,
+/// unless it belongs to another machine that translates it.
+async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(addresses).await?;
+    let reached = stream.peer_addr()?;
+    let is_local = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
+    if let Some(listed) = addresses.last().filter(|listed| **listed != reached && is_local(listed)) {
+        TcpStream::connect(listed).await.map_err(|error| {
+            io::Error::other(format!(
+                "the instance listens on {reached}, but callers use {listed}: {error}; listen on all addresses"
+            ))
+        })?;
+    }
+    Ok(stream)
+}
+
 /// Returns the status.
 async fn get(addresses: &[SocketAddr], path: &str) -> io::Result<u16> {
-    let mut stream = TcpStream::connect(addresses).await?;
+    let mut stream = connect(addresses).await?;
     let host = stream.peer_addr()?;
     let agent = concat!("capstan/", env!("CARGO_PKG_VERSION"));
     let request =
@@ -138,6 +158,23 @@ mod tests {
         served.await.unwrap();
         let refused = http(&[deserted().await], "/").await.unwrap_err();
         assert!(refused.starts_with("GET /: Connection refused"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn an_instance_must_listen_on_the_address_that_callers_use() {
+        let listed = Ipv4Addr::new(127, 0, 0, 2);
+        for (bound, is_healthy) in
+            [(Ipv4Addr::LOCALHOST, false), (listed, true), (Ipv4Addr::UNSPECIFIED, true)]
+        {
+            let listener = TcpListener::bind((bound, 0)).await.unwrap();
+            let port = listener.local_addr().unwrap().port();
+            let addresses = [Ipv4Addr::LOCALHOST, listed].map(|ip| SocketAddr::from((ip, port)));
+            assert_eq!(tcp(&addresses, false).await.is_ok(), is_healthy, "{bound}");
+            if !is_healthy {
+                let reason = http(&addresses, "/").await.unwrap_err();
+                assert!(reason.contains(&format!("but callers use 127.0.0.2:{port}")), "{reason}");
+            }
+        }
     }
 
     #[tokio::test]

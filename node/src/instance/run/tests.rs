@@ -297,6 +297,21 @@ async fn a_call_replaces_the_monitor_and_may_fail_twice_in_a_row() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_output_shows_why_a_new_instance_is_not_healthy() {
+    let failures = [("refused", 3), ("status 503", 9), ("status 401", 2)];
+    let results = failures.into_iter().flat_map(|(reason, count)| vec![Err(reason.to_owned()); count]);
+    let mut fake = Fake::new([("app", Program::serves())]);
+    fake.health = results.chain([Ok(())]).collect();
+    let fake = Arc::new(fake);
+    let health = Some(Health::Http { port: 8080, path: "/ready".into() });
+    let mut run = start_as(&fake, unwatched("app"), |run| InstanceRun { health, ..run });
+    assert_eq!(run.next().await.0, Observation::Running);
+    let shown: Vec<String> = fake.output().into_iter().filter(|line| line.starts_with("err ")).collect();
+    let expected = [503, 401].map(|status| format!("err APP Health check fails: unhealthy: status {status}"));
+    assert_eq!(shown, expected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_instance_that_callers_use_gets_sigterm_later() {
     let deaf = Program { after_term: None, ..Program::serves() };
     let ports = vec![8080];

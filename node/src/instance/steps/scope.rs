@@ -197,6 +197,11 @@ impl Scope {
             Some(held) => held.add(text.as_bytes()),
         }
     }
+
+    /// The same for lines that a step may add any number of times.
+    pub fn say_again(&self, driver: &dyn Driver, stream: Stream, text: &str) {
+        Self { step: None, ..self.clone() }.say(driver, stream, text, "");
+    }
 }
 
 impl Held {
