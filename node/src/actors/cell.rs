@@ -71,6 +71,10 @@ impl Cell {
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
+        // State may still list a task that the shutdown has stopped. It must not start again.
+        if self.cell.shutdown.has_begun() {
+            return;
+        }
         let view = self.tools.cluster.view();
         let me = self.tools.cluster.incarnation();
         let held = self.held.iter().map(|(unit, holding)| (unit.clone(), holding.view())).collect();
@@ -173,11 +177,12 @@ impl Cell {
             stop_rules: stop_rules(state, &key),
             observations,
         };
+        let run = self.cell.shutdown.waits_for(run.finish());
         let (driver, subject) = (driven.driver, Subject { key, instance, net: driven.net });
         self.run_to_its_end(
             unit,
             async move {
-                futures::join!(run.finish(), reporter.follow(&subject, seen));
+                futures::join!(run, reporter.follow(&subject, seen));
                 // The driver must exist until the report: see `Drivers::leave`.
                 drop(driver);
             },
@@ -201,15 +206,15 @@ impl Cell {
         }
         let driver = self.cell.drivers.task(task);
         let definition = Arc::clone(&task.definition);
+        let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
+        let ended = self.cell.shutdown.waits_for(async move {
+            match run {
+                Ok(run) => run.finish().await,
+                Err(reason) => Some(failed_task(&reason)),
+            }
+        });
         let run = async move {
-            let outcome = match &driver {
-                Ok(driver) => {
-                    let driver = Arc::clone(driver);
-                    TaskRun { definition, driver, continues, stop }.finish().await
-                }
-                Err(reason) => Some(failed_task(reason)),
-            };
-            if let Some(outcome) = outcome {
+            if let Some(outcome) = ended.await {
                 reporter.task_ended(&guid, created_at, outcome).await;
             }
             // The driver must exist until the report: see `Drivers::leave`.
@@ -226,6 +231,7 @@ impl Cell {
         let (key, instance, reporter) = (key.clone(), *instance, self.reporter.clone());
         // A kept instance that has to stop gets SIGTERM first.
         let ended = self.cell.drivers.end_kept(instance.instance_guid, stop_rules(state, &key).within);
+        let ended = self.cell.shutdown.waits_for(ended);
         self.hold(&unit).cancel();
         let disowned = async move {
             ended.await;
@@ -246,7 +252,7 @@ impl Cell {
     }
 
     fn hold(&mut self, unit: &Unit) -> CancellationToken {
-        let stop = CancellationToken::new();
+        let stop = self.cell.shutdown.token();
         self.held.insert(unit.clone(), Holding { stop: stop.clone() });
         stop
     }

@@ -110,6 +110,7 @@ pub fn tools(
         isolation: Isolation { own_network: config.netns, unlimited },
         drivers: Arc::new(drivers),
         checks: check_permits(),
+        shutdown: Default::default(),
     })
 }
 

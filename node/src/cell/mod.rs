@@ -2,6 +2,7 @@
 //!
 //! * `plan` lists the steps for the actor of the cell.
 //! * `report` reports the events to the cluster, and `counted` has the metrics.
+//! * [`Shutdown`] stops all instances and tasks before the node ends.
 //! * [`host`] makes instances and tasks processes of this machine.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
 
@@ -11,6 +12,7 @@ mod group_limit;
 pub mod host;
 pub(crate) mod plan;
 pub(crate) mod report;
+mod shutdown;
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,6 +28,7 @@ use capstan_model::{
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
 
+pub use self::shutdown::Shutdown;
 use crate::instance::driver::Driver;
 
 /// The dependencies of a node's cell actor. Cheap to clone.
@@ -39,6 +42,7 @@ pub struct CellTools {
     pub drivers: Arc<dyn Drivers>,
     /// For health checks; see [`crate::instance::monitor::check_permits`].
     pub checks: Arc<Semaphore>,
+    pub shutdown: Shutdown,
 }
 
 /// Makes the drivers of instances and tasks. The guardian knows each instance and task by a guid, and may

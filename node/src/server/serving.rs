@@ -36,7 +36,7 @@ use super::{
 use crate::{
     actors::{Alarm, BackupFirst, Tools, liveness},
     callbacks::HttpCallbacks,
-    cell::{CellTools, Drivers},
+    cell::CellTools,
     clock::SystemClock,
     config::{Config, Start},
     entropy::SystemEntropy,
@@ -62,8 +62,8 @@ pub(super) struct Serving {
     pub(super) node: OpenNode,
     pub(super) guardian_end: GuardianEnd,
     pub(super) actors: ActorThread,
-    /// The drivers of the cell; `None` if the node is no cell.
-    pub(super) drivers: Option<Arc<dyn Drivers>>,
+    /// `None` if the node is no cell.
+    pub(super) cell: Option<CellTools>,
     pub(super) health: Arc<Health>,
     pub(super) http: HttpServer,
 }
@@ -103,8 +103,7 @@ impl Prepared {
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
-        let drivers = cell.as_ref().map(|cell| Arc::clone(&cell.drivers));
-        let actors = ActorThread::start(tools(&node, cell, backups.clone()));
+        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone()));
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
         vital.send_replace(Some(Vital { cluster: cluster.clone(), actors: pulse, data }));
@@ -125,7 +124,7 @@ impl Prepared {
         let (stop, stopped) = watch::channel(false);
         let task = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
         start_helpers(&node, shown, machine, backups, hangup);
-        Ok(Serving { node, guardian_end, actors, drivers, health, http: HttpServer { stop, task } })
+        Ok(Serving { node, guardian_end, actors, cell, health, http: HttpServer { stop, task } })
     }
 }
 

@@ -11,10 +11,17 @@ use tokio::{
 use tracing::{error, info, warn};
 
 use super::{End, error::ServerError, open_node::removal, serving::Serving, signals::Stop};
-use crate::{config::EXIT_CONFIG, executor::ExecEvent, leave, lost};
+use crate::{
+    cell::CellTools,
+    config::EXIT_CONFIG,
+    executor::{ExecEvent, Executor, Standing},
+    leave, lost,
+};
 
 /// The limit for all steps of stopping. After it the process ends as in a crash.
 pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// The time for instances and tasks to stop before that: the defaults of `stop.after` and `stop.within`.
+const INSTANCES_PATIENCE: Duration = Duration::from_secs(35);
 /// The time for the reports of instances and tasks that have just ended, when a guardian keeps the others.
 const LAST_REPORTS: Duration = Duration::from_secs(1);
 /// Longer than the time for which the leader still sends its log to a removed node.
@@ -43,6 +50,14 @@ async fn refused_as_removed(cluster: &ClusterHandle) -> String {
     let reason = cluster.refused_as_removed().await;
     sleep(REMOVAL_PATIENCE).await;
     reason
+}
+
+/// Stops the instances and tasks that are still here, also those that another cell has replaced just now.
+async fn stop_instances(cell: Option<&CellTools>) {
+    let Some(cell) = cell else { return };
+    if timeout(INSTANCES_PATIENCE, cell.shutdown.stop_all()).await.is_err() {
+        warn!("instances or tasks did not stop within {} s: killing them", INSTANCES_PATIENCE.as_secs());
+    }
 }
 
 impl Serving {
@@ -83,6 +98,8 @@ impl Serving {
             Ok(End::Stopped) => self.hand_over(stop).await,
             // Other nodes run its work by now.
             Ok(End::Lost) if self.node.keeps_instances() => self.node.executor.let_go(),
+            // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
+            Ok(End::Removed) if !self.runs_jobs().await => stop_instances(self.cell.as_ref()).await,
             Ok(End::Lost | End::Removed) => drop(self.node.executor.shut_down().await),
             Err(_) => {}
         }
@@ -93,15 +110,21 @@ impl Serving {
         info!("stopped");
     }
 
-    /// Hands the work over until it is done, or another request to stop arrives.
+    async fn runs_jobs(&self) -> bool {
+        let tries = self.node.executor.register().await.unwrap_or_default();
+        tries.iter().any(|registered| matches!(registered.standing, Standing::Running))
+    }
+
+    /// Hands the work over and stops the instances, until that is done or another request to stop arrives.
     async fn hand_over(&mut self, stop: &mut Stop) {
         let restarts = stop.is_restart() && self.node.keeps_instances();
-        let cluster = &self.node.cluster;
+        let (cluster, cell) = (&self.node.cluster, self.cell.as_ref());
         let handed_over = async {
             if restarts {
                 leave::for_restart(cluster).await;
             } else {
                 leave::hand_everything_over(cluster).await;
+                stop_instances(cell).await;
             }
         };
         tokio::select! {
@@ -113,15 +136,15 @@ impl Serving {
 
     /// Ends all parts, in the reverse order of their start. `keeps`: the guardian keeps the instances.
     async fn end_all(&mut self, keeps: bool) {
-        let Self { node, guardian_end, actors, drivers, http, health: _ } = self;
+        let Self { node, guardian_end, actors, cell, http, health: _ } = self;
         http.stop.send_replace(true);
         if keeps {
             // This comes before the wait for callers, because the cluster already counts the time until the
             // next incarnation.
             actors.stop().await;
-            if let Some(drivers) = drivers {
+            if let Some(cell) = cell {
                 // A task whose end is not reported by then counts as failed.
-                let _ = timeout(LAST_REPORTS, drivers.leave()).await;
+                let _ = timeout(LAST_REPORTS, cell.drivers.leave()).await;
             }
             node.executor.let_go();
         }

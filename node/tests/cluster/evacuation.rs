@@ -1,14 +1,17 @@
-//! An evacuation of a cell, while no other cell has room. The instances keep running, and the commands name
-//! the reason.
+//! Evacuations of cells. While no other cell has room, the instances keep running, and the commands name the
+//! reason. A node that stops keeps the stop rules of its instances.
+
+use std::fs;
 
 use capstan_client::receptor::ActualLrpState;
+use capstan_model::versions;
 use nix::{sys::signal::kill, unistd::Pid};
 use serde_json::json;
 
 use crate::harness::{
     Cluster, Plan,
     cli::User,
-    lrps::{GUID, actual, all_dead, desire, node_of, pids, running, script, serving},
+    lrps::{GUID, actual, all_dead, call, desire, node_of, pids, running, script, serving},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,4 +64,32 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
     assert_eq!(after[1].instance_guid, before[1].instance_guid);
     all_dead(&pids_before[..1]).await;
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_keeps_the_stop_rules_of_its_instances() {
+    let mut cluster = Cluster::start().await;
+    cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+    let folder = cluster.directory.path().to_owned();
+    // After SIGTERM it needs a moment, and then writes the time of the signal.
+    let trap = format!("at=$(date +%s%N); sleep 0.3; echo $at > {}/$INSTANCE_GUID; exit", folder.display());
+    let mut lrp = serving(1);
+    lrp["action"] = script(&format!("trap '{trap}' TERM; python3 -m http.server $CAPSTAN_PORT_8080 & wait"));
+    (lrp["health"], lrp["stop"]) = (json!({ "tcp": 8080 }), json!({ "after": "2s" }));
+    call(&mut cluster, "PUT", &format!("/cluster/v1/lrps/{GUID}"), &lrp, 202).await;
+    let signalled_at = |guid: &str| -> i64 {
+        fs::read_to_string(folder.join(guid)).expect("it has ended by itself").trim().parse().unwrap()
+    };
+
+    let old = running(&mut cluster, 1, |_| true).await.remove(0);
+    cluster.node(node_of(&old)).stop().await;
+    let new = running(&mut cluster, 1, |lrp| lrp.instance_guid != old.instance_guid).await.remove(0);
+    let waited_ms = (signalled_at(&old.instance_guid) - new.since) / 1_000_000;
+    assert!(waited_ms >= 1_500, "SIGTERM came {waited_ms} ms after the replacement ran");
+
+    // The last node has neither a leader nor another cell.
+    let spare = (1..=3).find(|node| ![node_of(&old), node_of(&new)].contains(node)).unwrap();
+    cluster.node(spare).stop().await;
+    cluster.node(node_of(&new)).stop().await;
+    signalled_at(&new.instance_guid);
 }

@@ -131,6 +131,7 @@ impl NodeParts {
             isolation: Isolation::default(),
             drivers: Arc::new(self.drivers),
             checks: check_permits(),
+            shutdown: Default::default(),
         };
         let tools = Tools {
             alarm: Alarm::default(),
