@@ -71,7 +71,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let (requests, mut findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
     let OfRequests { failed, running, day } = requests?;
     let (approvals, approvals_next) = approvals(reading).await;
-    let lrps = lrps::summaries(reading.view.state(), true, None, COUNTED_MAX);
+    let lrps = lrps::summaries(reading.view.state(), timestamp(reading.now), true, None, COUNTED_MAX);
     if !lrps.is_empty() {
         // The list of LRPs shows the same problem in more detail.
         findings.retain(|finding| finding.code != Problem::UnplacedInstances);

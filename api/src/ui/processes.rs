@@ -14,7 +14,13 @@ use capstan_ui::{
 };
 
 use super::{Reading, updates};
-use crate::{cluster::lrps::summaries, error::ApiError, query, quote::excerpt, times::utc};
+use crate::{
+    cluster::lrps::summaries,
+    error::ApiError,
+    query,
+    quote::excerpt,
+    times::{timestamp, utc},
+};
 
 /// The most processes with problems before the list of all.
 const PROBLEMS_MAX: usize = 10;
@@ -29,10 +35,10 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let filter = filter(&reading.query)?;
     let is_first = filter.after.is_none();
-    let (list, next) = find(state, &filter, ROWS_MAX);
+    let (list, next) = find(reading, &filter, ROWS_MAX);
     let problems = Filter { only_problems: true, ..filter.clone() };
     let (problems, more_problems) = if is_first && !filter.only_problems {
-        find(state, &problems, PROBLEMS_MAX)
+        find(reading, &problems, PROBLEMS_MAX)
     } else {
         (Vec::new(), None)
     };
@@ -63,10 +69,11 @@ fn filter(query: &str) -> Result<Filter, ApiError> {
 }
 
 /// The first processes that a filter selects, and the guid after which the others begin.
-fn find(state: &State, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
+fn find(reading: &Reading, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
+    let (state, now) = (reading.view.state(), timestamp(reading.now));
     let (mut found, mut after) = (Vec::new(), filter.after.clone());
     for _ in 0..STEPS_MAX {
-        let step = summaries(state, filter.only_problems, after.as_deref(), STEP);
+        let step = summaries(state, now, filter.only_problems, after.as_deref(), STEP);
         let is_last = step.len() < STEP;
         for summary in step {
             if found.len() == limit {

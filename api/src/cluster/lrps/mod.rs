@@ -21,6 +21,7 @@ use capstan_model::{
         guid::ProcessGuid,
     },
     state::State,
+    time::Timestamp,
     versions::MEMBERS,
 };
 use futures::future::join_all;
@@ -42,7 +43,8 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
     let (only_problems, after) = (query::flag(head.query, "problem")?, query::first(head.query, "after"));
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let mut page = summaries(view.state(), only_problems, after.as_deref(), limit + 1);
+    let mut page =
+        summaries(view.state(), api.parts.clock.wall(), only_problems, after.as_deref(), limit + 1);
     let has_more = page.len() > limit;
     page.truncate(limit);
     let mut answer = at_index(answer::json(StatusCode::OK, &page), view.index());
@@ -53,15 +55,16 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
     Ok(answer)
 }
 
-/// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. Log time decides whether a
-/// start takes too long, so that problem appears only with a new log entry.
+/// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
+/// node: log time does not advance while nobody writes.
 pub(crate) fn summaries(
     state: &State,
+    wall: Timestamp,
     only_problems: bool,
     after: Option<&str>,
     limit: usize,
 ) -> Vec<LrpSummary> {
-    let (lrps, now) = (&state.lrps, state.log_time());
+    let (lrps, now) = (&state.lrps, state.log_time().max(wall));
     let summary = |desired: &Arc<Desired>| shown(desired, &lrps.summary(desired, now));
     if only_problems {
         // An LRP whose instances all run has no problem, and costs nothing here.
@@ -136,6 +139,9 @@ fn problem(key: &ActualKey, actual: &Actual) -> String {
             return format!("index {index} has no cell: {placement_error}");
         }
         Phase::Unclaimed { .. } => format!("index {index} waits for a cell"),
+        Phase::Claimed { instance, stopping: Some(_) } => {
+            format!("index {index} is stopping on {}", cell_id(instance.cell.node))
+        }
         Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
             format!("index {index} is not healthy yet on {}", cell_id(instance.cell.node))
         }
@@ -151,4 +157,46 @@ fn problem(key: &ActualKey, actual: &Actual) -> String {
         reason => format!(", last: {reason}"),
     };
     format!("{state}; it has crashed {times}{last}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use capstan_model::{
+        apply::apply,
+        command::{Command, Entry, NodeJoined, Sealed},
+        ids::{CommandId, DiskId, Incarnation},
+        lrp::{
+            command::{Desire, LrpCommand},
+            definition::Changeable,
+        },
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_slow_start_becomes_a_problem_without_a_write() {
+        let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 7 };
+        let (peer_address, http_address) = ("p".into(), "h".into());
+        let joined = NodeJoined {
+            incarnation,
+            disk: DiskId(1),
+            peer_address,
+            http_address,
+            slots: 1,
+            job_types: vec![],
+        };
+        let changeable = Changeable { instances: 1, ..Changeable::default() };
+        let desire = Desire { guid: "web".parse().unwrap(), definition: Arc::default(), changeable, draw: 1 };
+        let commands = [Command::NodeJoined(joined), Command::Lrp(LrpCommand::Desire(Arc::new(desire)))];
+        let mut state = State::default();
+        for (seq, command) in (1..).zip(commands) {
+            let commands = vec![Sealed::new(CommandId { incarnation, seq }, None, command).unwrap()];
+            apply(&mut state, seq, &Entry::V1 { time: Timestamp(seq), settled: vec![], commands });
+        }
+        let problems =
+            |secs| summaries(&state, state.log_time().after(Duration::from_secs(secs)), true, None, 9);
+        assert_eq!([60, 61].map(|secs| problems(secs).len()), [0, 1]);
+    }
 }
