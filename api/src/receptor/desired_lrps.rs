@@ -31,6 +31,7 @@ use crate::{
 pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let ValidDesired { process_guid: guid, definition, changeable } =
         validate::desired(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
+    enforcement::reject_placement_tags(body)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
     let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &required);

@@ -1,9 +1,11 @@
-//! The members of a manifest that Capstan stores and shows, but does not enforce.
+//! The members of a manifest that Capstan stores and shows, but does not enforce, and one that it rejects.
 
 use capstan_model::lrp::egress::EgressRule;
 use http::{HeaderName, HeaderValue};
+use serde::Deserialize;
 
-use crate::answer::Answer;
+use super::{error::Refusal, go_json};
+use crate::{answer::Answer, error::ApiError};
 
 /// Lists these members, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
@@ -28,4 +30,20 @@ pub(crate) fn name_unenforced(mut answer: Answer, required: &Requirements<'_>) -
         answer.headers_mut().insert(NOT_ENFORCED, value);
     }
     answer
+}
+
+/// Rejects a body with `placement_tags`, which later releases of Diego have. Ignoring them would run the work
+/// on cells that its owner has excluded.
+pub(super) fn reject_placement_tags(body: &[u8]) -> Result<(), ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Tagged {
+        placement_tags: Vec<String>,
+    }
+    if go_json::from_body::<Tagged>(body)?.placement_tags.is_empty() {
+        return Ok(());
+    }
+    let message = "placement_tags are not supported, because cells have no tags: \
+        remove them, or select cells by the name of a preloaded rootfs";
+    Err(Refusal::Request(message.to_owned()).into())
 }

@@ -28,6 +28,7 @@ use crate::{
 
 pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let (guid, definition) = validate::task(&go_json::from_body(body)?).map_err(Refusal::Task)?;
+    enforcement::reject_placement_tags(body)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
@@ -79,7 +80,7 @@ pub(crate) async fn delete(
 }
 
 /// The task in a path. A malformed guid is an unknown one.
-fn task_guid(segment: &str) -> Result<Guid, ApiError> {
+pub(super) fn task_guid(segment: &str) -> Result<Guid, ApiError> {
     let text = decode_segment(segment)?;
     Ok(text.parse().map_err(|_| no_such_task(&text))?)
 }
