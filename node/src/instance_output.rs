@@ -11,7 +11,10 @@ use capstan_raft_store::peer::{Channel, Transport};
 use futures::future::{BoxFuture, FutureExt};
 use tokio::task::spawn_blocking;
 
-use crate::{instance::host::Folders, peer_calls::READ_OUTPUT};
+use crate::{
+    instance::host::{Folders, task_output_name},
+    peer_calls::READ_OUTPUT,
+};
 
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(3);
@@ -28,7 +31,10 @@ pub struct Outputs {
 impl Outputs {
     /// Reads from the files of this node.
     pub fn of_this_node(&self, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, String>> {
-        let folder = self.folders.output_of(query.key.guid.as_str(), query.key.index);
+        let folder = match query.task() {
+            Some(guid) => self.folders.outputs.join(task_output_name(guid.as_str())),
+            None => self.folders.output_of(query.key.guid.as_str(), query.key.index),
+        };
         async move {
             let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
             read.flatten().map_err(|error| error.to_string())

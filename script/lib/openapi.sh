@@ -8,7 +8,7 @@ OPENAPI_VALIDATOR_VERSION=0.9.0
 OPENAPI_SECONDS=60
 # Calls whose answers never end, calls that wait for as long as their caller wants, and the call that drains
 # the only node.
-OPENAPI_LEFT_OUT=(follow_events follow_lrp_events get_output list_endpoints get_endpoints drain_node)
+OPENAPI_LEFT_OUT=(follow_events follow_lrp_events get_output get_task_output list_endpoints get_endpoints drain_node)
 
 # Puts schemathesis and openapi-spec-validator on PATH, from a virtual environment in the cache.
 use_schemathesis() {

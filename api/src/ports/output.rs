@@ -2,16 +2,30 @@
 //! and variants never change.
 
 use capstan_client::receptor as wire;
-use capstan_model::{lrp::actual::ActualKey, time::Timestamp};
+use capstan_model::{
+    lrp::{actual::ActualKey, guid::Guid},
+    time::Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
-/// Selects lines that the instances of one index of an LRP wrote on a cell.
+/// Selects lines that the instances of one index of an LRP, or a task, wrote on a cell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadOutput {
     pub key: ActualKey,
     pub from: OutputFrom,
     /// `None` selects both.
     pub stream: Option<OutputStream>,
+}
+
+impl ReadOutput {
+    /// Stands for the task with the guid of the key. No LRP has this index, so nodes of releases without the
+    /// output of tasks respond that they have none.
+    pub const TASK_INDEX: u32 = u32::MAX;
+
+    /// The guid, if this selects the output of a task.
+    pub fn task(&self) -> Option<&Guid> {
+        (self.key.index == Self::TASK_INDEX).then_some(&self.key.guid)
+    }
 }
 
 /// The start of a page of output.

@@ -1,4 +1,5 @@
 //! `GET /v1/actual_lrps/{process_guid}/index/{index}/logs`: the output of an instance, through any node.
+//! `GET /v1/tasks/{task_guid}/logs` has that of a task.
 
 mod end;
 mod of_version;
@@ -19,7 +20,7 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 
 use self::{end::End, wanted::Wanted};
-use super::{actual_lrps::InstancePath, at_index, error::Refusal};
+use super::{actual_lrps::InstancePath, at_index, error::Refusal, tasks::task_guid};
 use crate::{
     answer::{self, Answer, Pieces, StreamError},
     archive,
@@ -69,6 +70,38 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -
     drop(view);
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, version: wanted.version, selection, end };
+    Ok(at_index(answer::in_pieces(answer::LINES, reader.pieces(page)), at))
+}
+
+/// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
+/// response continues until the task ends.
+pub(crate) async fn of_task(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+    let (guid, wanted) = (task_guid(guid)?, Wanted::of(head.query)?);
+    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    if wanted.follow {
+        open.may_begin()?;
+    }
+    let view = read::view(&api.parts.cluster, head).await?;
+    let key = ActualKey::new(&guid, ReadOutput::TASK_INDEX);
+    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream };
+    let (output, at) = (api.parts.output.clone(), view.index());
+    let (node, page) = match view.state().tasks.get(guid.as_str()) {
+        Some(task) => {
+            // An earlier task with this guid may have written to the same files.
+            selection.from = of_version::not_before(Some(task.created_at), selection.from);
+            let Some(cell) = task.cell() else {
+                return Err(Refusal::Request(format!("task '{guid}' has not started on a cell")).into());
+            };
+            (cell.node, output.read(cell.node, selection.clone()).await?)
+        }
+        None => match first_page(api, &view, &selection).await? {
+            (_, page) if !page.is_known => return Err(Refusal::NoSuchTask { guid: guid.to_string() }.into()),
+            found => found,
+        },
+    };
+    drop(view);
+    let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
+    let reader = Reader { open, output, node, version: None, selection, end };
     Ok(at_index(answer::in_pieces(answer::LINES, reader.pieces(page)), at))
 }
 
@@ -212,6 +245,9 @@ impl Reader {
         let view = self.open.cluster().view();
         self.open.may_continue(&view)?;
         let (state, key) = (view.state(), &self.selection.key);
+        if let Some(guid) = self.selection.task() {
+            return Ok(state.tasks.get(guid.as_str()).is_some_and(|task| task.completed().is_none()));
+        }
         if let Some(version) = self.version {
             return Ok(of_version::holder(state, key, version) == Some(self.node));
         }

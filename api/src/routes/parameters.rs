@@ -125,6 +125,12 @@ pub(super) const DRY_RUN: Parameter = Parameter {
     ..query("dry_run", Form::OneOf(&["", "true"]), "Required, because this path starts no requests")
 };
 
+pub(super) const FOR_REQUEST: Parameter = query(
+    "request",
+    Form::Matching("^[0-9a-v]{20}$"),
+    "The request whose job makes this call, for the history",
+);
+
 pub(super) const PLAN: Parameter = query(
     "plan",
     Form::OneOf(&["", "true", "false"]),
@@ -223,6 +229,12 @@ pub(super) const OF_OUTPUT: &[Parameter] = &[
     STREAM,
     query("version", Form::From(1), "Only lines of the last instance that ran this version of the LRP"),
     query("follow", Form::Flag, "Continue with new lines until the instance is gone"),
+];
+pub(super) const OF_TASK_OUTPUT: &[Parameter] = &[
+    query("since", Form::Time, "Only lines written at this time or later"),
+    TAIL,
+    STREAM,
+    query("follow", Form::Flag, "Continue with new lines until the task has ended"),
 ];
 pub(super) const OF_JOB_OUTPUT: &[Parameter] = &[
     query("try", Form::From(1), "Only this try. Without it the newest, and with `follow` also the next ones"),

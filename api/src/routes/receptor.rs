@@ -11,7 +11,9 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use super::{
     Content::{Empty, Events, Lines},
     Route, delete, get, json,
-    parameters::{ETAG, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT},
+    parameters::{
+        ETAG, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT, OF_TASK_OUTPUT,
+    },
     post, put,
 };
 use crate::{
@@ -152,6 +154,17 @@ pub(super) const ROUTES: &[Route] = &[
         .reads()
         .answers(&[(200, json::<Task>())])
         .by(serve!(|api, call| tasks::get(api, call.head, call.params[0]).await)),
+    get(
+        "get_task_output",
+        "/v1/tasks/{task_guid}/logs",
+        Granted(Read),
+        "Read the output of a task as lines of JSON",
+    )
+    .counted_as("follow")
+    .reads()
+    .with(OF_TASK_OUTPUT)
+    .answers(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
+    .by(serve!(|api, call| logs::of_task(api, call.head, call.params[0]).await)),
     delete("delete_task", "/v1/tasks/{task_guid}", Granted(WriteLrps), "Remove a completed task")
         .counted_as("write_task")
         .writes()

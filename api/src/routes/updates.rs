@@ -5,7 +5,7 @@ use capstan_model::auth::Operation::{Read, WriteLrps};
 
 use super::{
     Content, Route, get, json,
-    parameters::{ETAG, IF_VERSION, LIMIT, PLAN, Parameter},
+    parameters::{ETAG, FOR_REQUEST, IF_VERSION, LIMIT, PLAN, Parameter},
     post, put,
 };
 use crate::{
@@ -28,7 +28,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("write_lrp")
     .writes()
     .takes(json::<LrpManifest>(), MANIFEST_BYTES_MAX)
-    .with(&[PLAN, IF_VERSION])
+    .with(&[PLAN, FOR_REQUEST, IF_VERSION])
     .with_headers(&[ETAG])
     .answers(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
     .refuses(&[409, 412])

@@ -1,6 +1,8 @@
 //! `capstan lrp logs GUID`: the output of an instance.
 
-use capstan_client::{CallError, LogQuery, Stream, receptor::OutputLine, spin_cycle::UtcTime};
+use capstan_client::{
+    CallError, LogQuery, Stream, input::search::quoted, receptor::OutputLine, spin_cycle::UtcTime,
+};
 use serde_json::json;
 
 use super::about_lrp;
@@ -62,17 +64,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     let mut lines = opened.map_err(|error| about_instance(error, logs))?;
     let mut last = None;
     while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, last))? {
-        let written: Option<OutputLine> = serde_json::from_str(&line).ok();
-        last = written.as_ref().map(|written| written.at).or(last);
-        match (options.output, written) {
-            // One object on each line, because the output may not end.
-            (Output::Json, Some(_)) => console.line(line)?,
-            (Output::Json, None) => console.line(json!({ "text": line }))?,
-            (Output::Table, written) => {
-                let text = written.map_or(line, |written| written.text);
-                console.line(if console.terminal.out { escape::line(&text) } else { text })?;
-            }
-        }
+        last = show_line(line, options.output, console)?.or(last);
         if logs.follow {
             console.flush()?;
         }
@@ -83,6 +75,26 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         console.note(&format!("{guid}/{index} is gone, or runs on another cell now\nnext: {next}"))?;
     }
     Ok(())
+}
+
+/// Prints a line of an instance or a task, and returns its time.
+pub(crate) fn show_line(
+    line: String,
+    output: Output,
+    console: &mut Console,
+) -> Result<Option<UtcTime>, Failure> {
+    let written: Option<OutputLine> = serde_json::from_str(&line).ok();
+    let at = written.as_ref().map(|written| written.at);
+    match (output, written) {
+        // One object on each line, because the output may not end.
+        (Output::Json, Some(_)) => console.line(line)?,
+        (Output::Json, None) => console.line(json!({ "text": line }))?,
+        (Output::Table, written) => {
+            let text = written.map_or(line, |written| written.text);
+            console.line(if console.terminal.out { escape::line(&text) } else { text })?;
+        }
+    }
+    Ok(at)
 }
 
 /// Suggests the command that continues after the last line.
@@ -101,6 +113,6 @@ fn resume(logs: &Logs, last: UtcTime) -> String {
 fn about_instance(error: CallError, logs: &Logs) -> Failure {
     let missing = error.is_not_found();
     let failure = about_lrp(error);
-    let next = format!("capstan lrp show {} lists its instances", logs.guid);
+    let next = format!("capstan lrp show {} lists its instances", quoted(&logs.guid));
     if missing { failure.suggesting(next) } else { failure }
 }

@@ -8,7 +8,7 @@ mod explain;
 mod history;
 mod instances;
 mod kill;
-mod logs;
+pub(crate) mod logs;
 mod ls;
 mod progress;
 mod rm;

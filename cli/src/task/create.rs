@@ -8,7 +8,7 @@ use capstan_client::{
 };
 use serde_json::json;
 
-use super::{about_task, state_of};
+use super::{about_task, state_of, suggest_logs};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -88,6 +88,7 @@ fn conclude(task: &Task, options: &CallOptions, console: &mut Console) -> Result
             let result =
                 if result.is_empty() { String::new() } else { format!(": {}", escape::line(result)) };
             console.line(format!("{guid} {state}{result}"))?;
+            suggest_logs(task, console)?;
         }
     }
     if task.failed { Err(Failure::Shown(Exit::Refused)) } else { Ok(()) }

@@ -2,6 +2,7 @@
 
 mod create;
 mod end;
+mod logs;
 mod ls;
 mod show;
 #[cfg(test)]
@@ -9,6 +10,7 @@ mod tests;
 
 use capstan_client::{
     CallError,
+    input::search::quoted,
     receptor::{Task, TaskState},
 };
 
@@ -27,6 +29,8 @@ pub enum TaskCommand {
     Ls(ls::Ls),
     /// Show a task
     Show(show::Show),
+    /// Print the output of a task
+    Logs(logs::Logs),
     /// Cancel a task
     Cancel(end::Cancel),
     /// Delete a task that has ended
@@ -42,6 +46,7 @@ pub(crate) async fn run(
         TaskCommand::Create(create) => create::run(&create, options, console).await,
         TaskCommand::Ls(ls) => ls::run(&ls, options, console).await,
         TaskCommand::Show(show) => show::run(&show, options, console).await,
+        TaskCommand::Logs(logs) => logs::run(&logs, options, console).await,
         TaskCommand::Cancel(cancel) => end::cancel(&cancel, options, console).await,
         TaskCommand::Rm(rm) => end::rm(&rm, options, console).await,
     }
@@ -51,6 +56,14 @@ fn about_task(error: CallError) -> Failure {
     let missing = error.is_not_found();
     let failure = Failure::from(error);
     if missing { failure.suggesting("capstan task ls lists the tasks") } else { failure }
+}
+
+/// Names the command that shows why a task has failed on its cell.
+fn suggest_logs(task: &Task, console: &mut Console) -> Result<(), Failure> {
+    if task.failed && !task.cell_id.is_empty() {
+        console.note(&format!("next: capstan task logs {}", quoted(&task.manifest.task_guid)))?;
+    }
+    Ok(())
 }
 
 fn state_of(task: &Task) -> (&'static str, Shade) {

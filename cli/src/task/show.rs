@@ -2,7 +2,7 @@
 
 use capstan_client::spin_cycle::UtcTime;
 
-use super::{about_task, state_of};
+use super::{about_task, state_of, suggest_logs};
 use crate::{
     console::Console,
     failure::Failure,
@@ -42,5 +42,5 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         ("disk", size(manifest.disk_mb)),
         ("annotation", or_dash(&manifest.annotation)),
     ]))?;
-    Ok(())
+    suggest_logs(&task, console)
 }

@@ -45,6 +45,16 @@ async fn create_prints_the_reason_of_a_failure_and_exits_with_1() {
     let line = ["task", "create", "-", "--wait"];
     let ran = run_with_input(MANIFEST, Terminal::default(), &node(replies).await, &line).await;
     assert_eq!((&*ran.out, ran.exit), ("t1 FAILED: Exited with status 3\n", Exit::Refused), "{}", ran.err);
+    assert_eq!(ran.err, "next: capstan task logs t1\n");
+}
+
+#[tokio::test]
+async fn logs_prints_the_output_of_a_task() {
+    let line = json!({"at": "2026-11-20T14:16:50Z", "stream": "stderr", "source": "LOG", "text": "no input"});
+    let node = node(vec![ok("GET /v1/tasks/t1/logs?tail=5 ", format!("{line}\n"))]).await;
+    let ran = run(&node, &["task", "logs", "t1", "--tail", "5"]).await;
+    assert_eq!((&*ran.out, ran.exit), ("no input\n", Exit::Done), "{}", ran.err);
+    assert_eq!(run(&node, &["task", "logs", "t2"]).await.exit, Exit::NotFound);
 }
 
 #[tokio::test]

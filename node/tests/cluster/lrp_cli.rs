@@ -213,9 +213,13 @@ async fn tasks_cells_and_domains_are_shown() {
         user.done(&["task", "create", &task("works", &works), "--wait"]).await,
         "works COMPLETED: 42\n"
     );
-    let fails = user.run(&["task", "create", &task("fails", "exit 3"), "-w"]).await;
+    let fails = user.run(&["task", "create", &task("fails", "echo no input >&2; exit 3"), "-w"]).await;
     assert_eq!((&*fails.out, fails.code), ("fails FAILED: Exited with status 3\n", 1));
 
+    for node in &cluster.nodes {
+        let output = User::of(&[node.http]).done(&["task", "logs", "fails"]).await;
+        assert!(output.contains("no input\n"), "{output}");
+    }
     user.done(&["task", "create", &task("waits", "sleep 1000")]).await;
     let cell = until("the task to run", async || {
         let shown = user.json(&["task", "show", "waits"]).await;

@@ -96,11 +96,16 @@ fn lasts(state: &State, key: &ActualKey, event: &PublicEvent) -> Duration {
 impl Run {
     /// The first wanted line that is not older than the run.
     pub(super) fn limit(&self, from: OutputFrom) -> OutputFrom {
-        let start = self.from.map(|from| from.before(CLOCKS_DIFFER));
-        match from {
-            OutputFrom::Lines { since, tail } => OutputFrom::Lines { since: since.max(start), tail },
-            OutputFrom::Place(place) => OutputFrom::Place(place),
-        }
+        not_before(self.from, from)
+    }
+}
+
+/// The first wanted line that is not older than `start`, in log time.
+pub(super) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFrom {
+    let start = start.map(|start| start.before(CLOCKS_DIFFER));
+    match from {
+        OutputFrom::Lines { since, tail } => OutputFrom::Lines { since: since.max(start), tail },
+        OutputFrom::Place(place) => OutputFrom::Place(place),
     }
 }
 

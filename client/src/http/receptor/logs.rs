@@ -45,7 +45,15 @@ impl Client {
         index: u32,
         query: LogQuery,
     ) -> Result<LogStream, CallError> {
-        let path = format!("/v1/actual_lrps/{}/index/{index}/logs", segment(guid)?);
+        self.logs(format!("/v1/actual_lrps/{}/index/{index}/logs", segment(guid)?), query).await
+    }
+
+    /// Reads the output of a task, which has no versions. The status is 404 if no cell has any.
+    pub async fn task_logs(&self, guid: &str, query: LogQuery) -> Result<LogStream, CallError> {
+        self.logs(format!("/v1/tasks/{}/logs", segment(guid)?), query).await
+    }
+
+    async fn logs(&self, path: String, query: LogQuery) -> Result<LogStream, CallError> {
         let mut call = Call::read(path, ReadOptions::default());
         if query.follow {
             call.query.push(("follow", "true".to_owned()));

@@ -1,0 +1,30 @@
+//! `capstan task logs GUID`: the output of a task.
+
+use capstan_client::LogQuery;
+
+use super::about_task;
+use crate::{console::Console, failure::Failure, lrp::logs::show_line, options::CallOptions};
+
+#[derive(Debug, clap::Args)]
+pub struct Logs {
+    /// Guid of the task
+    guid: String,
+    /// Follow the output until ctrl-C, or until the task ends
+    #[arg(short, long)]
+    follow: bool,
+    /// Maximum number of lines, counted from the end
+    #[arg(long, value_name = "LINES")]
+    tail: Option<u64>,
+}
+
+pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let query = LogQuery { follow: logs.follow, tail: logs.tail, ..LogQuery::default() };
+    let mut lines = options.client()?.task_logs(&logs.guid, query).await.map_err(about_task)?;
+    while let Some(line) = lines.next().await? {
+        show_line(line, options.output, console)?;
+        if logs.follow {
+            console.flush()?;
+        }
+    }
+    Ok(())
+}
