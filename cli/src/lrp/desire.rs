@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use capstan_client::receptor::DesiredLrpCreate;
+use capstan_client::{input::search::quoted, receptor::DesiredLrpCreate};
 
 use super::wait::{self, Goal, Wait};
 use crate::{
@@ -33,7 +33,7 @@ pub(super) async fn run(
         let next = format!(
             "capstan lrp update {guid} {file} to change instances, routes or annotation; capstan lrp apply \
              {file} for any other change",
-            file = args.file.display()
+            file = quoted(&args.file.to_string_lossy())
         );
         if exists { failure.suggesting(next) } else { failure }
     })?;

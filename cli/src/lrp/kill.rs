@@ -1,5 +1,6 @@
 //! `capstan lrp kill GUID INDEX`.
 
+use capstan_client::input::search::quoted;
 use serde_json::json;
 
 use super::about_lrp;
@@ -23,7 +24,7 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
         let missing = error.is_not_found();
         let failure = about_lrp(error);
         if missing {
-            failure.suggesting(format!("capstan lrp show {guid} lists its instances"))
+            failure.suggesting(format!("capstan lrp show {} lists its instances", quoted(guid)))
         } else {
             failure
         }

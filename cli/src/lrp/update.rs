@@ -7,6 +7,7 @@ use std::{
 
 use capstan_client::{
     Client,
+    input::search::quoted,
     receptor::{DesiredLrpCreate, DesiredLrpUpdate, Routes},
 };
 use serde::Serialize;
@@ -107,7 +108,8 @@ async fn read(
                 differing.join(", "),
                 DesiredLrpUpdate::MEMBERS.join(", "),
             );
-            let next = format!("capstan lrp apply {} updates it to a new version", file.display());
+            let next =
+                format!("capstan lrp apply {} updates it to a new version", quoted(&file.to_string_lossy()));
             return Err(Failure::new(Exit::Refused, message, next));
         }
         manifest.keep(can_change);
