@@ -361,7 +361,7 @@ async fn lrp(name: &str, object: &str, answer: &'static str) -> (Arc<Outcome>, S
         token: None,
         username: credentials.0,
         password: credentials.1,
-        ca: None,
+        ..Surface::default()
     };
     let (_changes, surface) = watch::channel(surface);
     types.reach_lrps(surface);

@@ -168,21 +168,13 @@ fn failed(guid: &str, version: u32, now: u32, reason: &str) -> Failure {
     } else {
         format!("{guid} is back at version {now}: {reason}")
     };
-    let next = match index_in(reason, guid) {
+    let next = match Course::index_in(reason, guid) {
         _ if reason.contains(" beside its old copy") => MORE_ROOM.to_owned(),
         _ if reason.starts_with("no cell ") => ROOM.to_owned(),
         Some(index) => format!("capstan lrp logs {guid} --index {index} --version {version}"),
         None => format!("capstan lrp history {guid}"),
     };
     Failure::new(Exit::Refused, message, next)
-}
-
-/// The index that a reason names, as in `web/4 has crashed` and `index 4 has crashed`.
-fn index_in(reason: &str, guid: &str) -> Option<u32> {
-    let named = reason.split_once(&format!("{guid}/")).or_else(|| reason.split_once("index "));
-    let (_, rest) = named?;
-    let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-    rest[..digits].parse().ok()
 }
 
 /// `None` if the instance is not healthy.
@@ -205,22 +197,4 @@ fn show_complete(guid: &str, update: &LrpUpdate, console: &mut Console) -> Resul
         count => console.line(format!("{guid}: version {version} runs on all {count} instances"))?,
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reason_may_name_an_instance() {
-        let cases = [
-            ("web/4 crashed three times with version 8", Some(4)),
-            ("index 12: no cell has room", Some(12)),
-            ("no further instance became healthy within 10m", None),
-            ("web/x", None),
-        ];
-        for (reason, expected) in cases {
-            assert_eq!(index_in(reason, "web"), expected, "{reason}");
-        }
-    }
 }

@@ -42,6 +42,16 @@ impl LrpUpdate {
     }
 }
 
+impl Course<'_> {
+    /// The index that the reason of a failure names, as in `web/4 has crashed` and `index 4 has crashed`.
+    pub fn index_in(reason: &str, guid: &str) -> Option<u32> {
+        let named = reason.split_once(&format!("{guid}/")).or_else(|| reason.split_once("index "));
+        let (_, rest) = named?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
+        rest[..digits].parse().ok()
+    }
+}
+
 /// The progress, such as `version 8 on 2 of 6 instances, 1 being replaced`.
 impl fmt::Display for LrpUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,6 +122,19 @@ mod tests {
         ];
         for (stage, expected) in cases {
             assert_eq!(update(8, stage, None).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn a_reason_may_name_an_instance() {
+        let cases = [
+            ("web/4 crashed three times with version 8", Some(4)),
+            ("index 12: no cell has room", Some(12)),
+            ("no further instance became healthy within 10m", None),
+            ("web/x", None),
+        ];
+        for (reason, expected) in cases {
+            assert_eq!(Course::index_in(reason, "web"), expected, "{reason}");
         }
     }
 }

@@ -20,6 +20,18 @@ impl Client {
         Ok((answer.json()?, not_enforced(&answer)))
     }
 
+    /// The same for a job. The history of the LRP names the request with this id, and its user.
+    pub async fn apply_lrp_for(
+        &self,
+        manifest: &LrpManifest,
+        request: &str,
+    ) -> Result<(LrpApplied, Vec<String>), CallError> {
+        let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        call.query.push(("request", request.to_owned()));
+        let answer = self.call(&call).await?;
+        Ok((answer.json()?, not_enforced(&answer)))
+    }
+
     /// Shows the effect that a manifest would have now, and changes nothing.
     pub async fn plan_lrp(
         &self,

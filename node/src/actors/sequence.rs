@@ -166,6 +166,10 @@ impl Sequence {
             self.held.insert(key, hold(Stage::Reporting));
             return self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
         }
+        if !job_type.is_ready(self.tools.cluster.view().state()) {
+            ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.look(&[key.job], ctx));
+            return;
+        }
         let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: running.job.data.to_arc() };
         match job_type.run(input) {
             Run::Process(spec) => {

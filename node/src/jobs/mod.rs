@@ -19,6 +19,7 @@ use std::{borrow::Cow, collections::BTreeMap, process::ExitCode, sync::Arc, time
 use bytes::Bytes;
 use capstan_model::{
     spec::JobSignature,
+    state::State,
     workflow::{
         graph::{CreateError, CreateOutput},
         json::JsonMap,
@@ -42,6 +43,11 @@ pub trait JobType: Send + Sync {
     /// An arg is wrong, or the plugin cannot run at present. The caller who starts the request gets this
     /// text.
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>>;
+
+    /// Whether a try can start now. If not, its node asks again shortly.
+    fn is_ready(&self, _: &State) -> bool {
+        true
+    }
 
     /// Describes the run of one try.
     fn run(&self, input: RunInput) -> Run;

@@ -1,13 +1,13 @@
 //! Keeps the addresses and the token of `lrp/…` jobs current.
 //!
-//! While callers must authenticate and the configuration has no credentials for jobs, the node makes a token.
+//! While callers must authenticate and the configuration has no token for jobs, the node makes one.
 //! It waits for the cluster version that has members. Before that, a node can go back to its old program, and
 //! leaves no such token behind. A file keeps the token, so that jobs have one as soon as the node has
 //! started again.
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -16,12 +16,11 @@ use capstan_model::{
     auth::{CreateToken, token::Token},
     state::State,
     time::Timestamp,
-    versions,
 };
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, sleep},
 };
 
 use super::own_token;
@@ -35,7 +34,10 @@ const ROLES: [&str; 2] = ["read", "lrps:write"];
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The node replaces a token this long before its end, so that jobs that have it can finish.
 const RENEWED_BEFORE: Duration = Duration::from_secs(7 * 24 * 3_600);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Jobs wait for up to this long when the cluster begins to require tokens.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The pause after the cluster has refused a token.
+const TRY_AGAIN: Duration = Duration::from_secs(5);
 
 pub(super) struct JobsSurface {
     data: PathBuf,
@@ -82,10 +84,11 @@ impl JobsSurface {
         let is_lasting = |drawn: &DrawnToken| {
             state.auth.token(drawn.id).is_some_and(|token| lasts(token, state.log_time()))
         };
-        !self.configured.has_credentials()
-            && state.allows(versions::MEMBERS)
-            && state.auth.policy().required
-            && !self.token.as_ref().is_some_and(is_lasting)
+        // A node with the name and password of `/v1` gets a further credential only if its jobs need one.
+        let is_wanted = self.configured.username.is_none()
+            || self.token.is_some()
+            || self.configured.was_awaited.load(Ordering::Relaxed);
+        is_wanted && self.configured.needs_own_token(state) && !self.token.as_ref().is_some_and(is_lasting)
     }
 
     async fn make_token(&mut self) {
@@ -101,7 +104,9 @@ impl JobsSurface {
         });
         if let Err(rejection) = created.await {
             tracing::warn!(%rejection, "cannot make a token for lrp/... jobs: set jobs.token");
-            return;
+            // Jobs fail with the reason, instead of waiting for ever.
+            self.newest.send_modify(|surface| surface.makes_token = false);
+            return sleep(TRY_AGAIN).await;
         }
         tracing::info!(token = %drawn.id, "made a token for lrp/... jobs");
         if let Err(error) = own_token::write(self.data.join(TOKEN), &drawn).await {
@@ -114,14 +119,10 @@ impl JobsSurface {
     fn publish(&self) {
         let view = self.cluster.view();
         let mut surface = self.configured.within(view.state(), self.cluster.node_id());
-        if !surface.has_credentials() && view.state().auth.policy().required {
+        if surface.needs_own_token(view.state()) {
             surface.token = self.token.as_ref().map(DrawnToken::text);
         }
-        self.newest.send_if_modified(|known| {
-            let is_change = *known != surface;
-            *known = surface;
-            is_change
-        });
+        self.newest.send_replace(surface);
     }
 }
 

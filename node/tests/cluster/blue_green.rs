@@ -5,7 +5,7 @@ use capstan_model::versions;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster,
+    Cluster, Plan,
     cli::User,
     lrps::{GUID, desire, running, script, serving},
 };
@@ -57,9 +57,30 @@ async fn a_new_version_replaces_every_instance() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_fails_leaves_the_old_instances_running() {
     let (mut cluster, user, old) = with_old_version().await;
-    let (said, code) = deploy(&user, &script("exit 17")).await;
+    let (said, code) = deploy(&user, &script("echo no config >&2; exit 17")).await;
     assert_eq!(code, 1, "{said}");
     assert!(said.contains(&format!("{GUID} is back at version 1")), "{said}");
+    let request = user.json(&["lrp", "history", GUID]).await["versions"][0]["by"].take();
+    let request = request.as_str().and_then(|by| by.strip_prefix("request ")).expect("a request made it");
+    let log = user.done(&["request", "log", request]).await;
+    assert!(log.contains("no config"), "{log}");
     running(&mut cluster, 2, |lrp| old.contains(&lrp.instance_guid)).await;
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_waits_for_the_token_of_its_node_and_names_its_user() {
+    for tables in ["", "receptor = { username = \"diego\", password = \"secret\" }\n"] {
+        let cluster = Cluster::start_as(Plan { tables, ..Plan::default() }).await;
+        cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+        let user = User::of(&cluster.addresses(&[1]));
+        let token = user.json(&["token", "create", "--name", "ann", "--role", "admin"]).await;
+        let ann = user.with_token(token["token"].as_str().unwrap());
+        ann.done(&["auth", "require"]).await;
+        let (said, code) = deploy(&ann, &script("exec python3 -m http.server $CAPSTAN_PORT_8080")).await;
+        assert_eq!(code, 0, "{tables}: {said}");
+        let history = ann.done(&["lrp", "history", GUID]).await;
+        assert!(history.contains(" of ann via node "), "{history}");
+        cluster.end().await;
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use capstan_client::cluster::{LrpApplied, LrpRevert};
 use capstan_model::{
     command::Command,
+    ids::RequestId,
     lrp::{
         command::{Apply, LrpCommand, OfVersion},
         guid::ProcessGuid,
@@ -43,7 +44,7 @@ pub(crate) async fn apply(api: &Inner, head: &Head<'_>, guid: &str, body: &[u8])
     let valid = validate::manifest(&manifest).map_err(Refusal::Lrp)?;
     let ValidManifest { process_guid: guid, definition, health, changeable, rules } = valid;
     let definition = Arc::new(definition);
-    let (by, draw) = (head.caller().name, draw(&*api.parts.entropy));
+    let (by, draw) = (author(api, head)?, draw(&*api.parts.entropy));
     let apply =
         Apply { guid, definition: definition.clone(), health, changeable, rules, if_version, by, draw };
     if is_plan {
@@ -56,6 +57,19 @@ pub(crate) async fn apply(api: &Inner, head: &Head<'_>, guid: &str, body: &[u8])
     }
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     Ok(name_unenforced(answer, &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged }))
+}
+
+/// The author of a version. A job names its request. The caller stays in the string, because any caller can
+/// name any request.
+fn author(api: &Inner, head: &Head<'_>) -> Result<Arc<str>, InputError> {
+    let caller = head.caller().name;
+    let Some(id) = query::first(head.query, "request") else { return Ok(caller) };
+    let request: RequestId = id.parse().map_err(|_| query::refused("request", &id, "is not a request id"))?;
+    let view = api.parts.cluster.view();
+    let user = view.state().requests.get(&request).map(|live| live.summary().user);
+    let named = |word, name: &str| if name.is_empty() { String::new() } else { format!(" {word} {name}") };
+    let (of, via) = (named("of", user.as_deref().unwrap_or("")), named("via", &caller));
+    Ok(format!("request {request}{of}{via}").into())
 }
 
 /// Continues an update after its canaries.

@@ -14,6 +14,7 @@ use std::{borrow::Cow, time::Duration};
 
 use capstan_model::{
     spec::JobSignature,
+    state::State,
     workflow::{
         graph::{CreateError, CreateOutput},
         json::JsonMap,
@@ -31,7 +32,8 @@ use crate::executor::{Outcome, StartSpec};
 /// The first argument of this program for one of these jobs.
 pub const ARGUMENT: &str = "__lrp-job";
 
-/// The time that the process may take beyond its wait: two calls of ten seconds each, and its start.
+/// The time that the process may take beyond its wait: two calls of ten seconds each, reading the output of a
+/// failed instance, and its start.
 const PROCESS_SLACK: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,6 +111,10 @@ impl JobType for LrpJob {
         ready(created.map_err(CreateError::Failed)).boxed()
     }
 
+    fn is_ready(&self, state: &State) -> bool {
+        !self.surface.borrow().awaits_token(state)
+    }
+
     fn run(&self, input: RunInput) -> Run {
         let order = match serde_json::from_slice::<Order>(&input.bytes) {
             Ok(order) => order,
@@ -119,7 +125,7 @@ impl JobType for LrpJob {
             return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
         }
         let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
-        let stdin = Input { surface, order };
+        let stdin = Input { surface, order, request: input.key.request.to_string() };
         Run::Process(StartSpec {
             args: vec![ARGUMENT.to_owned()],
             stdin: serde_json::to_vec(&stdin).expect("texts and numbers are serialisable"),
@@ -152,6 +158,7 @@ mod tests {
             token: Some("0123456789abcdef.secret".to_owned()),
             username: Some("u".to_owned()),
             password: Some("secret".to_owned()),
+            ..Surface::default()
         };
         let bytes = created(Kind::WaitRunning, r#"{"processGuid":"p","timeout":"2s"}"#);
         assert!(!String::from_utf8_lossy(&bytes).contains("secret"), "the replicated bytes have a password");

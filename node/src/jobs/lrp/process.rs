@@ -27,7 +27,7 @@ fn run() -> Result<(), String> {
     let client = input.surface.client().map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
-    runtime.block_on(steps::follow(&client, &input.order, &mut ToFiles))
+    runtime.block_on(steps::follow(&client, &input.order, &input.request, &mut ToFiles))
 }
 
 /// Writes results to standard output, and the progress to the file that `CAPSTAN_STATUS` names.

@@ -7,12 +7,15 @@ mod steady;
 use std::{fmt::Display, time::Duration};
 
 use capstan_client::{
-    CallError, Client,
-    receptor::{ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Rollout},
+    CallError, Client, LogQuery,
+    cluster::Course,
+    receptor::{
+        ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, OutputLine, Rollout,
+    },
 };
 use humantime::format_duration;
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::steady::{Steady, steady_for};
 use super::order::{OnFailure, Order};
@@ -20,6 +23,9 @@ use super::order::{OnFailure, Order};
 /// The pause between two looks doubles from this value to the next.
 const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
 const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
+/// A failed job copies this many lines of the instance that caused the failure, within this time.
+const OUTPUT_LINES_MAX: u64 = 20;
+const OUTPUT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Receives the progress of a job.
 pub(super) trait Report {
@@ -27,7 +33,13 @@ pub(super) trait Report {
     fn status(&mut self, progress: &str);
 }
 
-pub(super) async fn follow(client: &Client, order: &Order, report: &mut impl Report) -> Result<(), String> {
+/// `request` is the id of the job's request.
+pub(super) async fn follow(
+    client: &Client,
+    order: &Order,
+    request: &str,
+    report: &mut impl Report,
+) -> Result<(), String> {
     match order {
         Order::Desire { lrp } => desire(client, &read(lrp)?, report).await,
         Order::Update { process_guid, update } => {
@@ -38,6 +50,9 @@ pub(super) async fn follow(client: &Client, order: &Order, report: &mut impl Rep
         Order::WaitRunning { process_guid, stable_ms, on_failure, .. } => {
             let stable_for = stable_ms.map(Duration::from_millis);
             let waited = wait_running(client, process_guid, order.wait_max(), stable_for, report).await;
+            if let Err(reason) = &waited {
+                show_output(client, process_guid, None, reason, report).await;
+            }
             match waited {
                 Err(reason) if *on_failure == OnFailure::Delete => {
                     Err(roll_back(client, process_guid, reason).await)
@@ -46,7 +61,9 @@ pub(super) async fn follow(client: &Client, order: &Order, report: &mut impl Rep
             }
         }
         Order::Delete { process_guid, .. } => delete(client, process_guid, order.wait_max(), report).await,
-        Order::Apply { lrp, .. } => apply::apply(client, &read(lrp)?, order.wait_max(), report).await,
+        Order::Apply { lrp, .. } => {
+            apply::apply(client, &read(lrp)?, request, order.wait_max(), report).await
+        }
     }
 }
 
@@ -165,6 +182,33 @@ async fn delete(
             }
         }
         watch.pause(started, wait_max).await?;
+    }
+}
+
+/// Copies the last output of the instance that `reason` names, because the LRP may be gone when a person looks.
+async fn show_output(
+    client: &Client,
+    guid: &str,
+    version: Option<u32>,
+    reason: &str,
+    report: &mut impl Report,
+) {
+    let Some(index) = Course::index_in(reason, guid) else { return };
+    let of_version = version.map_or_else(String::new, |version| format!(" --version {version}"));
+    report.done(&format!("the end of `capstan lrp logs {guid} --index {index}{of_version}`:"));
+    let copied = timeout(OUTPUT_WAIT_MAX, async {
+        let query = LogQuery { tail: Some(OUTPUT_LINES_MAX), version, ..LogQuery::default() };
+        let mut lines = client.instance_logs(guid, index, query).await?;
+        while let Some(line) = lines.next().await? {
+            let text = serde_json::from_str::<OutputLine>(&line).map_or(line, |line| line.text);
+            report.done(&format!("  {text}"));
+        }
+        Ok::<(), CallError>(())
+    });
+    match copied.await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => report.done(&format!("cannot read it: {error}")),
+        Err(_) => report.done("cannot read it in time"),
     }
 }
 

@@ -3,18 +3,21 @@
 use std::{
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use capstan_client::{AddressError, Ca, Client, ClientOptions, InvalidToken};
-use capstan_model::{auth::token::Token, ids::NodeId, members::KeyHash, state::State};
+use capstan_model::{auth::token::Token, ids::NodeId, members::KeyHash, state::State, versions};
 use serde::{Deserialize, Serialize};
 
 use super::order::Order;
 use crate::config::{Config, Secret};
 
 /// The HTTP addresses of the nodes, and a token, or the name and password for `/v1`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Surface {
     /// As `host:port`; those of this node come first.
     pub addresses: Vec<String>,
@@ -25,6 +28,12 @@ pub struct Surface {
     pub username: Option<String>,
     /// Never replicated.
     pub password: Option<String>,
+    /// Whether this node makes the token when the cluster requires one, so that jobs should wait for it.
+    #[serde(skip)]
+    pub makes_token: bool,
+    /// Set once a job has waited for that token. All clones share it.
+    #[serde(skip)]
+    pub was_awaited: Arc<AtomicBool>,
 }
 
 /// The standard input of a job's process.
@@ -32,6 +41,8 @@ pub struct Surface {
 pub(super) struct Input {
     pub(super) surface: Surface,
     pub(super) order: Order,
+    /// The id of the job's request.
+    pub(super) request: String,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +67,8 @@ impl Surface {
             token: config.settings.jobs.token.clone().map(Secret::reveal),
             username: credentials.map(|credentials| credentials.username.clone()),
             password: credentials.map(|credentials| credentials.password.clone()),
+            makes_token: config.settings.jobs.token.is_none(),
+            was_awaited: Arc::default(),
         }
     }
 
@@ -72,9 +85,19 @@ impl Surface {
         Self { addresses, ca, ..self.clone() }
     }
 
-    /// Whether calls under `/v1` succeed while callers must authenticate.
-    pub fn has_credentials(&self) -> bool {
-        self.token.is_some() || self.username.is_some()
+    /// Whether jobs need a token of this node. The name and password are not enough outside `/v1`.
+    pub fn needs_own_token(&self, state: &State) -> bool {
+        self.makes_token && state.allows(versions::MEMBERS) && state.auth.policy().required
+    }
+
+    /// Whether this node has yet to make a token, or to replace one that the cluster no longer has.
+    pub(super) fn awaits_token(&self, state: &State) -> bool {
+        let id = self.token.as_ref().and_then(|token| token.split_once('.')?.0.parse().ok());
+        let token = id.and_then(|id| state.auth.token(id));
+        let awaits =
+            self.needs_own_token(state) && token.is_none_or(|token| token.is_expired(state.log_time()));
+        self.was_awaited.fetch_or(awaits, Ordering::Relaxed);
+        awaits
     }
 
     pub(super) fn client(&self) -> Result<Client, SurfaceError> {

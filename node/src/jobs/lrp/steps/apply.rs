@@ -10,22 +10,37 @@ use capstan_client::{
 use humantime::format_duration;
 use tokio::time::Instant;
 
-use super::{Report, Watch, obstacle, text_of};
+use super::{Report, Watch, obstacle, show_output, text_of};
 
 /// A repetition finds the version that an earlier try has created, and waits for the same update.
 pub(super) async fn apply(
     client: &Client,
     manifest: &LrpManifest,
+    request: &str,
     wait_max: Duration,
     report: &mut impl Report,
 ) -> Result<(), String> {
     let guid = &manifest.lrp.process_guid;
-    let (applied, not_enforced) = client.apply_lrp(manifest, None).await.map_err(text_of)?;
+    let (applied, not_enforced) = client.apply_lrp_for(manifest, request).await.map_err(text_of)?;
     let version = applied.version;
     report.done(&format!("the current version of {guid} is {version}"));
     if !not_enforced.is_empty() {
         report.done(&format!("stored, but not enforced by the cells: {}", not_enforced.join(", ")));
     }
+    let waited = wait(client, guid, version, wait_max, report).await;
+    if let Err(reason) = &waited {
+        show_output(client, guid, Some(version), reason, report).await;
+    }
+    waited
+}
+
+async fn wait(
+    client: &Client,
+    guid: &str,
+    version: u32,
+    wait_max: Duration,
+    report: &mut impl Report,
+) -> Result<(), String> {
     let (started, mut watch) = (Instant::now(), Watch::default());
     loop {
         let seen = client.lrp_versions(guid, Some(1)).await.map(|versions| (versions.update, ()));

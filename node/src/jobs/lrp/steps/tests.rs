@@ -85,7 +85,7 @@ impl Report for Notes {
 
 async fn followed(node: &Node, order: &Order) -> (Result<(), String>, Vec<String>) {
     let mut notes = Notes::default();
-    let result = follow(&node.client, order, &mut notes).await;
+    let result = follow(&node.client, order, "r1", &mut notes).await;
     (result, notes.0)
 }
 
@@ -93,6 +93,13 @@ const DESIRED: &str = "GET /v1/desired_lrps/p ";
 const INSTANCES: &str = "GET /v1/actual_lrps/p ";
 const REMOVE: &str = "DELETE /v1/desired_lrps/p ";
 const UPDATE: &str = "PUT /v1/desired_lrps/p ";
+
+/// The response to a read of an instance's output.
+fn output(call: &'static str) -> Expected {
+    let line =
+        json!({"at": "2026-11-20T14:16:50Z", "stream": "stderr", "source": "APP", "text": "no config"});
+    (call, 200, format!("{line}\n"))
+}
 
 fn manifest(memory_mb: u32) -> Value {
     json!({"process_guid": "p", "domain": "d", "rootfs": "preloaded:host", "instances": 2, "memory_mb": memory_mb,
@@ -222,6 +229,7 @@ async fn an_lrp_that_crashes_is_removed_if_the_order_says_so() {
         let seen = [
             (DESIRED, 200, there(64)),
             (INSTANCES, 200, list(&[instance(1, "CRASHED", "Exited with status 1")])),
+            output("GET /v1/actual_lrps/p/index/1/logs?tail=20 "),
         ];
         [&seen[..], more].concat()
     };
@@ -231,7 +239,8 @@ async fn an_lrp_that_crashes_is_removed_if_the_order_says_so() {
     assert_eq!(result, Err(reason.to_owned()));
 
     let removed = Node::start(script(&[(REMOVE, 204, String::new())])).await;
-    let (result, _) = followed(&removed, &order_to_wait(60_000, OnFailure::Delete)).await;
+    let (result, notes) = followed(&removed, &order_to_wait(60_000, OnFailure::Delete)).await;
+    assert_eq!(notes.last().unwrap(), "  no config");
     assert_eq!(result, Err(format!("{reason}; removed p")));
 
     let stuck = Node::start(script(&[(REMOVE, 500, "{\"message\":\"no\"}".to_owned())])).await;
@@ -292,7 +301,7 @@ async fn an_update_ends_with_its_version_or_its_failure() {
     let order = |timeout_ms| Order::Apply { lrp: manifest.clone(), timeout_ms };
     let applied = || {
         let body = json!({"process_guid": "p", "version": 8, "created": true});
-        ("PUT /cluster/v1/lrps/p ", 202, body.to_string())
+        ("PUT /cluster/v1/lrps/p?request=r1 ", 202, body.to_string())
     };
     let node = Node::start(vec![
         applied(),
@@ -313,8 +322,15 @@ async fn an_update_ends_with_its_version_or_its_failure() {
     ];
     assert_eq!(notes, expected);
 
-    let back = vec![applied(), update(7, "reverting", 1, Some(8)), update(7, "complete", 2, Some(8))];
-    let (result, _) = followed(&Node::start(back).await, &order(60_000)).await;
+    let back = vec![
+        applied(),
+        update(7, "reverting", 1, Some(8)),
+        update(7, "complete", 2, Some(8)),
+        output("GET /v1/actual_lrps/p/index/1/logs?tail=20&version=8 "),
+    ];
+    let (result, notes) = followed(&Node::start(back).await, &order(60_000)).await;
+    let shown = ["the end of `capstan lrp logs p --index 1 --version 8`:", "  no config"];
+    assert_eq!(notes[notes.len() - 2..], shown);
     assert_eq!(result, Err("p is back at version 7, because version 8 has failed: p/1 crashed".to_owned()));
 
     let replaced = vec![applied(), update(9, "rolling", 0, None)];
