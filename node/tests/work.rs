@@ -1,4 +1,5 @@
 //! Work runs as another user than its node, on nodes that are started as root and as the package starts them.
+//! The examples give their callers no more than they mean to.
 
 #![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
 
@@ -311,4 +312,33 @@ fn a_node_that_is_process_1_reaps_orphans_and_stops_on_a_signal() {
     until("the orphan to be reaped", || (!fs::exists(format!("/proc/{orphan}")).unwrap()).then_some(()));
     kill(Pid::from_raw(first.parse().unwrap()), Signal::SIGTERM).unwrap();
     assert!(machine.processes.pop().unwrap().wait().unwrap().success());
+}
+
+/// `shell-command` splits `args` at whitespace, so the caller of a request chooses every word.
+#[test]
+fn no_program_of_the_examples_takes_an_option_from_its_caller() {
+    let examples = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../examples");
+    let mut programs = Vec::new();
+    for spec in fs::read_dir(examples.join("specs")).unwrap() {
+        let text = fs::read_to_string(spec.unwrap().path()).unwrap();
+        let value_after = |line: &str| {
+            let (_, rest) = text.split_once(line).unwrap();
+            rest.split_whitespace().nth(1).unwrap().to_owned()
+        };
+        for job in text.split("- expected: cmd").skip(1) {
+            let arg = job.split_whitespace().nth(1).unwrap();
+            programs.push(value_after(&format!("- name: {arg}\n")));
+        }
+    }
+    // The job before it accepts only an absolute path without whitespace.
+    programs.retain(|program| program != "sha256sum");
+    assert!(programs.len() > 5, "{programs:?}");
+    for program in programs {
+        for args in [&["--version"][..], &["/tmp", "--version"]] {
+            let output =
+                Command::new(examples.join("bin").join(&program)).args(args).output().expect(&program);
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && said.contains("expected"), "{program} {args:?}: {said}");
+        }
+    }
 }
