@@ -127,6 +127,7 @@ impl Command {
         match self {
             Self::Lrp(called) => matches!(called.command, Lrp::Logs(_) | Lrp::Events(_)),
             Self::Request(called) => matches!(called.command, Request::Log(_) | Request::Export(_)),
+            Self::Task(called) => matches!(called.command, task::TaskCommand::Logs(_)),
             _ => false,
         }
     }
