@@ -6,13 +6,9 @@ use std::{fmt, str::FromStr};
 use sha2::{Digest, Sha256};
 
 use super::InvitationId;
-use crate::{
-    auth::token::SecretHash,
-    ids::{InvalidId, from_hex, invalid},
-};
+use crate::{auth::token::SecretHash, ids::from_hex};
 
 const START: &str = "cap1-";
-const EXPECTED: &str = "a join token, as capstan node invite prints it: cap1-…@HOST:PORT";
 /// More addresses than any token has.
 const ADDRESSES_MAX: usize = 16;
 
@@ -23,6 +19,11 @@ pub struct JoinToken {
     /// `host:port` of members, for peers; at least one.
     pub addresses: Vec<String>,
 }
+
+/// Says what is wrong with a token, without repeating its secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("this is not a join token, as capstan node invite prints it: {0}")]
+pub struct InvalidJoinToken(&'static str);
 
 impl JoinToken {
     /// The hash that State keeps in place of the secret.
@@ -45,17 +46,27 @@ impl fmt::Display for JoinToken {
 }
 
 impl FromStr for JoinToken {
-    type Err = InvalidId;
+    type Err = InvalidJoinToken;
 
-    fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let refused = || InvalidId { text: "the text".to_owned(), ..invalid("", EXPECTED) };
+    fn from_str(text: &str) -> Result<Self, InvalidJoinToken> {
+        const SURROUNDED: &str = "there is other text around it; give only the word that begins with cap1-";
+        // Some editors begin a file with a byte order mark.
+        let text = text.trim_start_matches('\u{feff}').trim();
+        let unmarked = if text.contains(START) { SURROUNDED } else { "it does not begin with cap1-" };
+        let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(unmarked))?;
         let (digits, addresses) =
-            text.trim().strip_prefix(START).and_then(|rest| rest.split_once('@')).ok_or_else(refused)?;
-        let bytes: [u8; 24] = from_hex(digits).ok_or_else(refused)?;
+            rest.split_once('@').ok_or(InvalidJoinToken("@HOST:PORT is missing at its end"))?;
+        let bytes: [u8; 24] = from_hex(digits)
+            .ok_or(InvalidJoinToken("it must have 48 hexadecimal digits before the @; copy it again"))?;
         let (id, secret) = bytes.split_at(8);
         let addresses: Vec<_> = addresses.split(',').map(|address| address.trim().to_owned()).collect();
-        if addresses.len() > ADDRESSES_MAX || addresses.iter().any(String::is_empty) {
-            return Err(refused());
+        if addresses.iter().any(|address| address.contains(char::is_whitespace)) {
+            return Err(InvalidJoinToken(SURROUNDED));
+        }
+        let has_port =
+            |address: &String| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if addresses.len() > ADDRESSES_MAX || !addresses.iter().all(has_port) {
+            return Err(InvalidJoinToken("the part after the @ is not a list of HOST:PORT; copy it again"));
         }
         Ok(Self {
             id: InvitationId(id.try_into().expect("eight bytes")),
@@ -88,12 +99,23 @@ mod tests {
             text.starts_with("cap1-0101010101010101abab") && text.ends_with("@10.0.0.1:8741,[::1]:1"),
             "{text}"
         );
-        assert_eq!(format!(" {text}\n").parse(), Ok(token));
-        for wrong in
-            ["", "cap1-", "cap1-00@a:1", &text.replace('@', "@,"), &text.replacen("01", "0x", 1), &text[1..]]
-        {
+        assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
+        assert_eq!(format!("\u{feff}{text}\r\n").parse(), Ok(token));
+        for (wrong, reason) in [
+            ("", "does not begin with cap1-"),
+            (&text[1..], "does not begin with cap1-"),
+            ("cap1-", "@HOST:PORT is missing"),
+            ("cap1-00@a:1", "48 hexadecimal digits"),
+            (&text.replacen("01", "0x", 1), "48 hexadecimal digits"),
+            (&text.replace('@', "@,"), "not a list of HOST:PORT"),
+            (&text[..text.len() - 1], "not a list of HOST:PORT"),
+            (&format!("capstan server --join {text}"), "other text around it"),
+            (&format!("{text} --data /var/lib/capstan"), "other text around it"),
+            (&format!("'{text}'"), "other text around it"),
+        ] {
             let error = wrong.parse::<JoinToken>().expect_err(wrong).to_string();
             assert!(error.contains("capstan node invite") && !error.contains("abab"), "{error}");
+            assert!(error.contains(reason), "{wrong}: {error}");
         }
     }
 }
