@@ -8,7 +8,9 @@
 use std::{fmt::Write, sync::Arc, time::Duration};
 
 use capstan_client::{Ca, Client, ClientOptions};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd,
+};
 use ring::digest::{SHA256, digest};
 use rustls::{ServerConfig, crypto::ring::default_provider, pki_types::PrivatePkcs8KeyDer};
 use tokio::{
@@ -35,7 +37,22 @@ impl Node {
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new([name.to_owned()]).unwrap().signed_by(&key, &*authority);
-        let chain = vec![certificate.unwrap().into(), authority.der().clone()];
+        Self::serve(&[&certificate.unwrap(), authority.as_ref()], &key).await
+    }
+
+    /// Starts a node with a certificate as `openssl req -x509` makes it, which expires in this year.
+    async fn self_signed(name: &str, year: i32) -> Self {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(year, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        Self::serve(&[&params.self_signed(&key).unwrap()], &key).await
+    }
+
+    /// The last certificate of the chain is the authority.
+    async fn serve(chain: &[&Certificate], key: &KeyPair) -> Self {
+        let authority = chain.last().unwrap();
+        let chain = chain.iter().map(|certificate| certificate.der().clone()).collect();
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -101,6 +118,26 @@ async fn a_certificate_must_name_the_address() {
     for ca in node.trust() {
         let message = failure(&node.address, ca).await;
         assert!(message.contains("for other names: add this one to http.names"), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn a_self_signed_certificate_needs_trust_the_right_name_and_valid_dates() {
+    let node = Node::self_signed("127.0.0.1", 2100).await;
+    for ca in node.trust() {
+        client(&node.address, ca).health().await.unwrap();
+    }
+    let [hash, pem] = Node::self_signed("127.0.0.1", 2100).await.trust();
+    for (ca, reason) in [(hash, "unknown authority"), (pem, "is self-signed")] {
+        let message = failure(&node.address, ca).await;
+        assert!(message.contains(reason), "{message}");
+    }
+    for (name, year, reason) in [("db7.example", 2100, "other names"), ("127.0.0.1", 2020, "not valid now")] {
+        let node = Node::self_signed(name, year).await;
+        for ca in node.trust() {
+            let message = failure(&node.address, ca).await;
+            assert!(message.contains(reason), "{message}");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! TLS: the authorities that a client trusts, and its errors in words for people.
 
-use std::{error::Error as StdError, io, sync::Arc};
+use std::{error::Error as StdError, io, slice, sync::Arc};
 
 use ring::digest::{SHA256, digest};
 use rustls::{
@@ -8,9 +8,11 @@ use rustls::{
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
     },
     crypto::{CryptoProvider, ring::default_provider, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    server::ParsedCertificate,
 };
 use rustls_platform_verifier::Verifier;
 
@@ -34,12 +36,13 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     let verifier: Arc<dyn ServerCertVerifier> = match ca {
-        Some(Ca::Hash(text)) => Arc::new(Pinned { hash: hash(text)?, provider }),
+        Some(Ca::Hash(text)) => Arc::new(Pinned { trusted: Trusted::Hash(hash(text)?), provider }),
         Some(Ca::Pem(pem)) => {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
             let certificates = certificates.ok_or("it has no certificate in PEM")?;
-            trusting(certificates, &provider).map_err(|_| "its certificate is malformed")?
+            trusting(&certificates, &provider).map_err(|_| "its certificate is malformed")?;
+            Arc::new(Pinned { trusted: Trusted::Certificates(certificates), provider })
         }
         None if has_https => Arc::new(Verifier::new(provider).map_err(|error| error.to_string())?),
         // Reading the authorities of the machine takes longer than a call.
@@ -60,20 +63,27 @@ fn hash(text: &str) -> Result<[u8; 32], String> {
 }
 
 fn trusting(
-    certificates: Vec<CertificateDer<'_>>,
+    certificates: &[CertificateDer<'_>],
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<WebPkiServerVerifier>, Error> {
     let mut roots = RootCertStore::empty();
-    certificates.into_iter().try_for_each(|certificate| roots.add(certificate))?;
+    certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
     verifier.build().map_err(|error| Error::General(error.to_string()))
 }
 
-/// Trusts the authority whose certificate has this hash.
+/// Trusts only the authorities that the user has named.
 #[derive(Debug)]
 struct Pinned {
-    hash: [u8; 32],
+    trusted: Trusted,
     provider: Arc<CryptoProvider>,
+}
+
+#[derive(Debug)]
+enum Trusted {
+    /// The certificate with this hash, which the node sends.
+    Hash([u8; 32]),
+    Certificates(Vec<CertificateDer<'static>>),
 }
 
 impl ServerCertVerifier for Pinned {
@@ -85,12 +95,27 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // A certificate that signed itself is its own authority.
-        let mut sent = [end_entity].into_iter().chain(intermediates);
-        let authority = sent.find(|certificate| digest(&SHA256, certificate).as_ref() == self.hash);
-        let authority = authority.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
-        let verifier = trusting(vec![authority.clone()], &self.provider)?;
-        verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        let authorities = match &self.trusted {
+            Trusted::Certificates(certificates) => certificates,
+            Trusted::Hash(hash) => {
+                // A certificate that signed itself is its own authority.
+                let mut sent = [end_entity].into_iter().chain(intermediates);
+                let found = sent.find(|certificate| digest(&SHA256, certificate).as_ref() == hash);
+                slice::from_ref(found.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?)
+            }
+        };
+        let verifier = trusting(authorities, &self.provider)?;
+        match verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
+            // `openssl req -x509` marks a self-signed certificate as an authority. Like curl, accept it if
+            // the user trusts exactly this one. webpki has checked its dates before it reports this error.
+            Err(Error::InvalidCertificate(problem))
+                if is_of_authority(&problem) && authorities.contains(end_entity) =>
+            {
+                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verdict => verdict,
+        }
     }
 
     fn verify_tls12_signature(
@@ -118,6 +143,12 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
+/// Whether the server has shown a certificate with `CA:TRUE` as its own. rustls has no variant for this error
+/// of webpki.
+fn is_of_authority(problem: &CertificateError) -> bool {
+    matches!(problem, CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity"))
+}
+
 /// The problem and its remedy, if TLS is the cause of an error.
 pub(super) fn explained(error: &(dyn StdError + 'static)) -> Option<String> {
     // An `io::Error` hides its cause from `source`.
@@ -141,10 +172,16 @@ fn about_certificate(problem: &CertificateError) -> String {
             "its certificate is from an unknown authority: set CAPSTAN_CA to that of the cluster".to_owned()
         }
         NotValidForName | NotValidForNameContext { .. } => {
-            "its certificate is for other names: add this one to http.names of the node".to_owned()
+            "its certificate is for other names: add this one to http.names of the node, or to the \
+             subjectAltName of your own certificate"
+                .to_owned()
         }
         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
-            "its certificate is not valid now: check the clocks of both machines".to_owned()
+            "its certificate is not valid now: check its dates, and the clocks of both machines".to_owned()
+        }
+        other if is_of_authority(other) => {
+            "its certificate is self-signed, or that of an authority: set CAPSTAN_CA to this certificate"
+                .to_owned()
         }
         other => format!("its certificate is not valid: {other}"),
     }
