@@ -64,19 +64,29 @@ pub(super) fn sign(
     let mut params = CertificateParams::new(names)?;
     valid_for(&mut params, CERTIFICATE_VALID, now);
     params.distinguished_name = common_name("Capstan node");
-    // Firefox refuses two certificates of one authority with the same number.
-    params.serial_number = Some(SerialNumber::from(rand::random::<u64>()));
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    let certificate = params.signed_by(key, &issuer(authority)?)?;
+    let issuer = issuer(authority)?;
+    let mut sign = || {
+        // Firefox refuses two certificates of one authority with the same number.
+        params.serial_number = Some(SerialNumber::from(rand::random::<u64>()));
+        params.signed_by(key, &issuer).map(CertificateDer::from)
+    };
+    let stored = |certificate: &Bytes| CertificateDer::from(certificate.to_vec());
+    let mut chain = vec![sign()?];
     // OpenSSL follows the first issuer that it finds. Clients of the former authority need the one that it
     // signed; all others find theirs among the certificates that they trust.
-    let former = authority.former.as_ref().map(|(certificate, _)| certificate);
-    let issuers = authority.signed_by_former.iter().chain(former).chain([&authority.certificate]);
-    let mut chain = vec![CertificateDer::from(certificate)];
-    chain.extend(issuers.map(|issuer| CertificateDer::from(issuer.to_vec())));
+    chain.extend(authority.signed_by_former.iter().map(stored));
+    // Clients that know an authority only by its hash need its certificate in the chain.
+    if let Some((former, _)) = &authority.former {
+        // GnuTLS drops a final root, and then looks only for the issuer of the last certificate. If that were
+        // the former root, clients that trust only the present one would refuse the node. So a second
+        // certificate from the present authority follows it.
+        chain.extend([stored(former), sign()?]);
+    }
+    chain.push(stored(&authority.certificate));
     Ok(chain)
 }
 
@@ -191,6 +201,21 @@ mod tests {
             let found = verify(trusted, &signed(shown), "::1", NOW);
             assert_eq!(found, trusts, "{} for {}", trusted.hash, shown.hash);
         }
+    }
+
+    #[test]
+    fn after_a_rotation_the_chain_has_both_roots_and_ends_as_gnutls_needs_it() {
+        let first = RealAuthorities.make(None, NOW);
+        let second = RealAuthorities.make(Some(&first), NOW);
+        assert_eq!(signed(&first).len(), 2);
+        let chain = signed(&second);
+        let [own, _, former, last, root] = &chain[..] else { panic!("{} certificates", chain.len()) };
+        assert_eq!((&former[..], &root[..]), (&first.certificate[..], &second.certificate[..]));
+        assert_ne!(own, last, "GnuTLS removes duplicates");
+        assert!(
+            verify(&second, std::slice::from_ref(last), "::1", NOW),
+            "the present authority has issued it"
+        );
     }
 
     /// An authority as a cluster stores it, made with OpenSSL. Its name follows from its key.

@@ -32,7 +32,7 @@ use crate::clock::SystemClock;
 const EXPIRES: Metric = Metric::gauge(
     "capstan_certificate_expires_seconds",
     &[],
-    "Unix time at which the certificate for callers expires",
+    "Unix time at which the certificate for callers, or another one in its chain, expires",
 );
 pub(crate) const METRICS: &[Metric] = &[EXPIRES];
 
@@ -122,12 +122,13 @@ fn prepare(
     key: PrivateKeyDer<'static>,
     sessions: &Arc<ServerSessionMemoryCache>,
 ) -> Result<Prepared, rustls::Error> {
-    let expires_at = chain.first().and_then(expiry::of);
+    // Clients refuse the chain as soon as one of its certificates has expired.
+    let expires_at = chain.iter().filter_map(expiry::of).min();
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     config.session_storage = Arc::clone(sessions) as _;
     Ok(Prepared { config: Arc::new(config), expires_at })
 }
@@ -135,7 +136,7 @@ fn prepare(
 #[cfg(test)]
 mod tests {
     use capstan_api::ports::Authorities;
-    use rcgen::PKCS_ECDSA_P256_SHA256;
+    use rcgen::{CertificateParams, PKCS_ECDSA_P256_SHA256, date_time_ymd};
     use rustls::{ClientConfig, HandshakeKind, RootCertStore, pki_types::ServerName};
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -162,18 +163,53 @@ mod tests {
         assert!(!signed.covers(&basis(&next, &["a"], now)), "there is another authority");
     }
 
+    fn client_of(authority: &Authority) -> ClientConfig {
+        let mut trust = RootCertStore::empty();
+        trust.add(CertificateDer::from(&authority.certificate[..])).unwrap();
+        ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(trust)
+            .with_no_client_auth()
+    }
+
+    #[tokio::test]
+    async fn clients_may_offer_either_version_of_http_1() {
+        let now = SystemClock.wall();
+        let authority = RealAuthorities.make(None, now);
+        let (key, sessions) = (KeyPair::generate().unwrap(), ServerSessionMemoryCache::new(1));
+        let server = signed_config(&authority, &key, &basis(&authority, &["localhost"], now), &sessions);
+        let server = TlsAcceptor::from(server.unwrap().config);
+        for (offered, chosen) in [("http/1.0", "http/1.0"), ("h2 http/1.0 http/1.1", "http/1.1")] {
+            let mut client = client_of(&authority);
+            client.alpn_protocols = offered.split(' ').map(Vec::from).collect();
+            let (ours, theirs) = duplex(64 * 1024);
+            let name = ServerName::try_from("localhost").unwrap();
+            let connected = TlsConnector::from(Arc::new(client)).connect(name, theirs);
+            let (_, seen) = tokio::join!(server.accept(ours), connected);
+            assert_eq!(seen.unwrap().get_ref().1.alpn_protocol(), Some(chosen.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn a_chain_expires_with_its_earliest_certificate() {
+        let key = KeyPair::generate().unwrap();
+        let until = |year| -> CertificateDer<'static> {
+            let mut params = CertificateParams::default();
+            params.not_after = date_time_ymd(year, 1, 1);
+            params.self_signed(&key).unwrap().into()
+        };
+        let private = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        let prepared =
+            prepare([2040, 2030, 2050].map(until).into(), private, &ServerSessionMemoryCache::new(1));
+        assert_eq!(prepared.unwrap().expires_at.unwrap(), expiry::of(&until(2030)).unwrap());
+    }
+
     #[tokio::test]
     async fn clients_resume_their_sessions_after_a_renewal() {
         let now = SystemClock.wall();
         let authority = RealAuthorities.make(None, now);
-        let mut trust = RootCertStore::empty();
-        trust.add(CertificateDer::from(&authority.certificate[..])).unwrap();
-        let client = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(trust)
-            .with_no_client_auth();
-        let client = TlsConnector::from(Arc::new(client));
+        let client = TlsConnector::from(Arc::new(client_of(&authority)));
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
         for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
