@@ -3,12 +3,15 @@
 use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    io::{self, IsTerminal, Write},
+    os::{
+        fd::AsFd,
+        unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt},
+    },
     path::{Path, PathBuf},
 };
 
-use capstan_client::{BackupStream, CallError, cluster::ClusterStatus};
+use capstan_client::{BackupStream, CallError, cluster::ClusterStatus, input::search::quoted};
 use clap::ValueHint;
 use serde_json::json;
 
@@ -31,24 +34,63 @@ pub struct Save {
     stale: bool,
 }
 
+/// Where a backup goes.
+enum Target {
+    /// Standard output, which then gets nothing else.
+    Standard,
+    /// A FIFO or a character device.
+    Stream(File),
+    /// A regular file, which may not exist yet. The path is not a symlink, so a rename can replace it.
+    File(PathBuf),
+}
+
+impl Target {
+    /// Opening a FIFO waits for its reader.
+    fn of(path: &Path) -> io::Result<Self> {
+        let is_stdout = io::stdout().as_fd().try_clone_to_owned().is_ok_and(|out| is_at(&out.into(), path));
+        if path == Path::new(STANDARD) || is_stdout {
+            return Ok(Self::Standard);
+        }
+        match fs::metadata(path).map(|found| found.file_type()) {
+            Ok(kind) if kind.is_file() => path.canonicalize().map(Self::File),
+            Ok(kind) if kind.is_fifo() || kind.is_char_device() => {
+                OpenOptions::new().write(true).open(path).map(Self::Stream)
+            }
+            Ok(_) => Err(io::Error::other("it is a directory, a socket or a block device")),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            // Its disk may not be mounted.
+            Err(_) if path.is_symlink() => Err(io::Error::other("it is a symlink to a missing file")),
+            Err(_) => Ok(Self::File(path.to_owned())),
+        }
+    }
+}
+
 pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let is_piped = save.file == Path::new(STANDARD);
-    if is_piped && console.terminal.out {
-        let message = "a backup is not text, and standard output is a terminal";
+    let file = save.file.display().to_string();
+    let target = Target::of(&save.file).map_err(|error| cannot_write(&file, &error))?;
+    let is_terminal = match &target {
+        Target::Standard => console.terminal.out,
+        Target::Stream(stream) => stream.is_terminal(),
+        Target::File(_) => false,
+    };
+    if is_terminal {
+        let message = "a backup is not text, and the output is a terminal";
         return Err(Failure::new(Exit::Usage, message, "name a file, or pipe the output to a program"));
     }
     let backup = begin(save.stale, options).await?;
-    if is_piped {
-        copy(backup, &mut console.out, "to standard output").await?;
-        return Ok(());
-    }
-    let bytes = write(backup, &save.file).await?;
-    let file = save.file.display().to_string();
+    let bytes = match &target {
+        Target::Standard => return copy(backup, &mut console.out, "to standard output").await.map(drop),
+        Target::Stream(stream) => copy(backup, &mut &*stream, &file).await?,
+        Target::File(path) => write(backup, path).await?,
+    };
     match options.output {
         Output::Json => console.json(&json!({ "file": file, "bytes": bytes }))?,
+        Output::Table if matches!(target, Target::Stream(_)) => {
+            console.line(format!("wrote {:.1} MiB to {file}", bytes as f64 / MIB))?;
+        }
         Output::Table => {
             console.line(format!("saved {file} ({:.1} MiB)", bytes as f64 / MIB))?;
-            console.note(&format!("next: capstan backup verify {file}"))?;
+            console.note(&format!("next: capstan backup verify {}", quoted(&file)))?;
         }
     }
     Ok(())

@@ -1,6 +1,12 @@
 //! `capstan backup`.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{
+    fs,
+    os::unix::fs::{FileTypeExt, PermissionsExt, symlink},
+    path::Path,
+    process::Command,
+    thread,
+};
 
 use capstan_backup::{Header, Writer};
 use capstan_model::rows::Table;
@@ -75,6 +81,36 @@ async fn a_backup_comes_from_a_follower_and_replaces_the_file_at_once() {
     assert_eq!(ran.exit, Exit::Done, "{}", ran.err);
     assert_eq!(files(folder.path()), [pair("capstan.backup", "all of it")]);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "only its owner reads it");
+}
+
+#[tokio::test]
+async fn a_fifo_or_a_symlink_is_written_through_and_never_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let save = async |name: &str| {
+        let node = node(vec![ok(STALE, "all of it")]).await;
+        run(&node, &["backup", "save", "--stale", path(name).to_str().unwrap()]).await
+    };
+
+    let fifo = path("fifo");
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    let reader = thread::spawn(move || fs::read_to_string(fifo).unwrap());
+    let ran = save("fifo").await;
+    assert!(ran.exit == Exit::Done && ran.out.starts_with("wrote "), "{}{}", ran.out, ran.err);
+    assert!(fs::metadata(path("fifo")).unwrap().file_type().is_fifo());
+    assert_eq!(reader.join().unwrap(), "all of it");
+
+    symlink("real", path("my link")).unwrap();
+    let ran = save("my link").await;
+    assert!(ran.exit == Exit::Refused && ran.err.contains("a symlink to a missing file"), "{}", ran.err);
+    fs::write(path("real"), "older").unwrap();
+    let ran = save("my link").await;
+    assert!(ran.exit == Exit::Done && ran.err.trim_end().ends_with("/my link'"), "{}", ran.err);
+    assert!(path("my link").is_symlink());
+    assert_eq!(fs::read_to_string(path("real")).unwrap(), "all of it");
+
+    let ran = save("").await;
+    assert!(ran.exit == Exit::Refused && ran.err.contains("it is a directory"), "{}", ran.err);
 }
 
 #[tokio::test]
