@@ -1,13 +1,14 @@
 //! Writes the log entries that this node applies into the directory for backups, every second.
 //!
 //! The entries come from the node's own Raft log, which keeps the newest ones. If the directory fails for so
-//! long that the Raft log has purged some of them, the node makes a new backup, and continues after it.
+//! long that the Raft log has purged some of them, the node makes a new backup, and continues after it. It
+//! does the same if another program moves, deletes or truncates the file that it writes.
 
 use std::{
-    fs::File,
-    io::{self, BufReader, ErrorKind, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
+    fs::{self, File},
+    io::{self, BufReader, ErrorKind, Seek, Write},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -31,8 +32,34 @@ pub(super) struct Changes {
     backups: Backups,
     /// The last entry in the files.
     last: u64,
-    /// The newest file and the time at which it began.
-    open: Option<(File, Instant)>,
+    open: Option<OpenLog>,
+}
+
+/// The newest file.
+struct OpenLog {
+    file: File,
+    path: PathBuf,
+    begun: Instant,
+}
+
+impl OpenLog {
+    /// Begins a file. It replaces one of the same name, which an interrupted attempt has left.
+    fn begin(folder: &Folder, beginning: Beginning) -> io::Result<Self> {
+        let path = folder.log(beginning.after);
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(&beginning.encode())?;
+        folder.sync()?;
+        Ok(Self { file, path, begun: Instant::now() })
+    }
+
+    /// Whether a restore would find everything that was written to this file.
+    fn is_in_place(&self) -> io::Result<bool> {
+        let found = fs::metadata(&self.path)?;
+        let (own, written) = (self.file.metadata()?, (&self.file).stream_position()?);
+        // A write after a truncation leaves a hole of zeros at the start, and the right length.
+        let has_start = open_log(&self.path)?.is_some();
+        Ok((found.dev(), found.ino(), found.len()) == (own.dev(), own.ino(), written) && has_start)
+    }
 }
 
 impl Changes {
@@ -75,9 +102,16 @@ impl Changes {
 
     /// Writes all entries that were applied since the last call.
     async fn catch_up(&mut self) -> io::Result<()> {
-        // Old files can be deleted once no backup needs them, so none may grow for ever.
-        if self.open.as_ref().is_some_and(|(_, begun)| begun.elapsed() >= self.backups.every()) {
-            self.open = None;
+        if let Some(open) = self.open.take() {
+            let checked = spawn_blocking(move || (open.is_in_place().unwrap_or(false), open));
+            let (is_in_place, open) = checked.await.map_err(io::Error::other)?;
+            if is_in_place {
+                // Old files can be deleted once no backup needs them, so none may grow for ever.
+                self.open = Some(open).filter(|open| open.begun.elapsed() < self.backups.every());
+            } else {
+                warn!(file = %open.path.display(), "the backup log was taken away: making a new backup");
+                self.begin_after(self.last);
+            }
         }
         loop {
             let entries = self.cluster.applied_entries(self.last).await?;
@@ -104,13 +138,13 @@ impl Changes {
         let cluster = self.cluster.cluster_id().ok_or_else(|| io::Error::other("there is no cluster"))?;
         let last = entries.last;
         let written = spawn_blocking(move || {
-            let (mut file, begun) = match open {
+            let mut open = match open {
                 Some(open) => open,
-                None => (begin(&folder, Beginning { cluster, after })?, Instant::now()),
+                None => OpenLog::begin(&folder, Beginning { cluster, after })?,
             };
-            file.write_all(&entries.bytes)?;
-            file.sync_data()?;
-            Ok::<_, io::Error>((file, begun))
+            open.file.write_all(&entries.bytes)?;
+            open.file.sync_data()?;
+            Ok::<_, io::Error>(open)
         });
         self.open = Some(written.await.map_err(io::Error::other).flatten()?);
         self.last = last;
@@ -118,24 +152,17 @@ impl Changes {
     }
 }
 
-/// Begins a file. It replaces one of the same name, which an interrupted attempt has left.
-fn begin(folder: &Folder, beginning: Beginning) -> io::Result<File> {
-    let path = folder.log(beginning.after);
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(&beginning.encode())?;
-    folder.sync()?;
-    Ok(file)
+/// `None` if the file has no beginning.
+fn open_log(path: &Path) -> io::Result<Option<EntryReader<BufReader<File>>>> {
+    match EntryReader::open(BufReader::new(File::open(path)?)) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => Ok(None),
+        opened => opened,
+    }
 }
 
 /// The last whole entry of a file; `None` if there is none.
 fn last_of(path: &Path) -> io::Result<Option<u64>> {
-    let file = BufReader::new(File::open(path)?);
-    let reader = match EntryReader::open(file) {
-        Ok(Some(reader)) => reader,
-        Ok(None) => return Ok(None),
-        Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    let Some(reader) = open_log(path)? else { return Ok(None) };
     let mut last = None;
     for entry in reader {
         match entry {
@@ -161,13 +188,35 @@ mod tests {
         let beginning = Beginning { cluster: ClusterId(1), after: 7 };
         let path = folder.log(7);
         for end in [&b""[..], b"\x07\0\0", b"\x01\0\0\0x", b"\0\0\0\0\0\0"] {
-            begin(&folder, beginning).unwrap().write_all(end).unwrap();
+            OpenLog::begin(&folder, beginning).unwrap().file.write_all(end).unwrap();
             assert_eq!(last_of(&path).unwrap(), None, "{end:?}");
         }
         for damaged in ["", "CAPSTAN", "something else"] {
-            std::fs::write(&path, damaged).unwrap();
+            fs::write(&path, damaged).unwrap();
             assert_eq!(last_of(&path).unwrap(), None, "{damaged}");
         }
         last_of(&folder.log(8)).unwrap_err();
+    }
+
+    #[test]
+    fn a_file_that_another_program_has_taken_away_is_noticed() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = Folder::new(directory.path().to_owned(), ClusterId(1), NodeId(1));
+        let changes: [fn(&mut OpenLog) -> io::Result<()>; 5] = [
+            |open| fs::remove_file(&open.path),
+            |open| fs::rename(&open.path, open.path.with_extension("1")),
+            |open| {
+                let copy = open.path.with_extension("copy");
+                fs::copy(&open.path, &copy).and_then(|_| fs::rename(&copy, &open.path))
+            },
+            |open| fs::write(&open.path, ""),
+            |open| fs::write(&open.path, "").and_then(|()| open.file.write_all(b"more")),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let mut open = OpenLog::begin(&folder, Beginning { cluster: ClusterId(1), after: 7 }).unwrap();
+            assert!(open.is_in_place().unwrap());
+            change(&mut open).unwrap();
+            assert!(!open.is_in_place().unwrap_or(false), "{number}");
+        }
     }
 }
