@@ -28,13 +28,18 @@ pub struct HttpCallbacks(Agent);
 
 impl Default for HttpCallbacks {
     fn default() -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(CALL_MAX))
-            .http_status_as_error(false)
-            .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
-            .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build());
-        Self(Agent::new_with_config(config.build()))
+        Self(agent())
     }
+}
+
+/// An HTTP client with a timeout, which trusts the certificate authorities of this machine.
+pub(crate) fn agent() -> Agent {
+    let config = Agent::config_builder()
+        .timeout_global(Some(CALL_MAX))
+        .http_status_as_error(false)
+        .user_agent(concat!("capstan/", env!("CARGO_PKG_VERSION")))
+        .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build());
+    Agent::new_with_config(config.build())
 }
 
 impl Callbacks for HttpCallbacks {

@@ -7,8 +7,9 @@
 //! The exporter is a cursor over the events of the cluster, and has no queue. While the collector does not
 //! answer, the cursor stays in its place.
 //!
-//! * `ids`: the ids of traces and spans. `spans`: their form.
+//! * `ids`: the ids of traces and spans. `spans`: their form. `collector`: one HTTP request and its outcome.
 
+mod collector;
 pub(crate) mod ids;
 mod spans;
 
@@ -29,7 +30,7 @@ use serde_json::Value;
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::warn;
 
-use crate::callbacks::{Callbacks, HttpCallbacks};
+use self::collector::{Collector, Outcome};
 
 const SPANS: Metric = Metric::counter(
     "capstan_trace_spans_total",
@@ -49,28 +50,21 @@ const SPANS_MAX: usize = 1_000;
 /// Sends traces to the collector at this address for as long as the node runs.
 pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
     let (sent, refused) = (SPANS.as_counter(&["sent"]), SPANS.as_counter(&["refused"]));
-    let url = format!("{}/v1/traces", collector.trim_end_matches('/'));
+    let collector = Collector::new(&collector);
     let place = Place::after_all(cluster.view().state(), cluster.node_id());
-    let mut exporter = Exporter { cluster, url, client: HttpCallbacks::default(), place, sent, refused };
-    let mut pause = LOOK_EVERY;
+    let mut exporter = Exporter { cluster, collector, place, sent, refused };
     loop {
-        sleep(pause).await;
-        pause = match exporter.catch_up().await {
-            Ok(()) => LOOK_EVERY,
-            Err(reason) => {
-                if pause == LOOK_EVERY {
-                    warn!(url = exporter.url, reason, "cannot send traces: trying again");
-                }
-                (pause * 2).min(PAUSE_MAX)
-            }
-        };
+        sleep(LOOK_EVERY).await;
+        if let Err(reason) = exporter.catch_up().await {
+            warn!(reason, "cannot read finished requests for traces: trying again");
+            sleep(PAUSE_MAX).await;
+        }
     }
 }
 
 struct Exporter {
     cluster: ClusterHandle,
-    url: String,
-    client: HttpCallbacks,
+    collector: Collector,
     place: Place,
     sent: Counter,
     refused: Counter,
@@ -105,30 +99,40 @@ impl Exporter {
             let (place, spans) =
                 read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             for some in spans.chunks(SPANS_MAX) {
-                self.send(some).await?;
+                self.send(some).await;
             }
             self.place = place;
         }
     }
 
-    /// Fails if the same call may succeed later.
-    async fn send(&self, spans: &[Value]) -> Result<(), String> {
-        let status = self.client.post(&self.url, spans::body(self.cluster.node_id(), spans)).await?;
-        match status {
-            200..300 => self.sent.increment(spans.len() as u64),
-            // With these statuses, OTLP lets the sender try again.
-            429 | 502..=504 => return Err(format!("the collector answered {status}")),
-            _ => {
-                warn!(
-                    url = self.url,
-                    status,
-                    spans = spans.len(),
-                    "the collector refused spans: they are lost"
-                );
-                self.refused.increment(spans.len() as u64);
+    /// Retries with exponential backoff until the collector has taken or refused the spans.
+    async fn send(&self, spans: &[Value]) {
+        let (url, count, mut pause) = (self.collector.url(), spans.len() as u64, LOOK_EVERY);
+        loop {
+            match self.collector.post(spans::body(self.cluster.node_id(), spans), count).await {
+                Outcome::Final { refused, message } => {
+                    if refused > 0 {
+                        warn!(
+                            url,
+                            reason = message,
+                            spans = refused,
+                            "the collector refused spans: they are lost"
+                        );
+                    } else if !message.is_empty() {
+                        warn!(url, warning = message, "the collector took the spans with a warning");
+                    }
+                    self.sent.increment(count - refused);
+                    return self.refused.increment(refused);
+                }
+                Outcome::Retry { reason, after } => {
+                    if pause == LOOK_EVERY {
+                        warn!(url, reason, "cannot send traces: trying again");
+                    }
+                    pause = (pause * 2).min(PAUSE_MAX);
+                    sleep(pause.max(after)).await;
+                }
             }
         }
-        Ok(())
     }
 }
 
