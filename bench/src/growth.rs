@@ -10,11 +10,12 @@ use serde::Serialize;
 
 use crate::{
     calls::{self, Kind, NodeCaller},
-    cluster::{Cluster, ClusterArgs, memory_mib},
+    cluster::{Cluster, ClusterArgs},
     counters::Counters,
     http_client::HttpClient,
     instances,
     load::{self, Plan},
+    process::Memory,
     report::{Run, finish, median, table, write_json},
     requests, workload,
 };
@@ -69,14 +70,15 @@ struct Grown {
     writes_per_second: f64,
     /// Processor time that all nodes together use for a write, in microseconds.
     cpu_us_each: f64,
-    /// The largest resident memory of a node after the writes.
-    memory_mib: f64,
+    /// The largest memory of a node after the writes.
+    #[serde(flatten)]
+    memory: Memory,
 }
 
 #[derive(Debug, Serialize)]
 struct Report {
-    /// The largest resident memory of a node before the first write.
-    idle_mib: f64,
+    /// The largest memory of a node before the first write.
+    idle: Memory,
     grown: Vec<Grown>,
 }
 
@@ -85,7 +87,7 @@ pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
     ensure!(args.clients > 0 && args.rounds > 0, "--clients and --rounds must be positive");
     let plan = Plan { warm_up: WARM_UP, measured: Duration::try_from_secs_f64(args.seconds)? };
     let mut cluster = Cluster::start_with_specs(&args.cluster, requests::SPECS).await?;
-    let idle_mib = memory_mib(&cluster.processes()?)?;
+    let idle = memory(&cluster)?;
     let first = Content { variables: args.variables, lrps: args.lrps, finished: args.finished };
     let variables = Content { variables: first.variables * args.times, ..first };
     let lrps = Content { lrps: first.lrps * args.times, ..variables };
@@ -99,7 +101,7 @@ pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
         grown.push(content.measure(&cluster, plan, args).await?);
         cluster.check()?;
     }
-    let report = Report { idle_mib, grown };
+    let report = Report { idle, grown };
     report.print();
     write_json(args.json.as_deref(), &report)
 }
@@ -127,9 +129,13 @@ impl Content {
             content: self,
             writes_per_second: median(runs.iter().map(|run| run.per_second).collect()),
             cpu_us_each: median(runs.iter().map(|run| run.cpu_us_each).collect()),
-            memory_mib: memory_mib(&cluster.processes()?)?,
+            memory: memory(cluster)?,
         })
     }
+}
+
+fn memory(cluster: &Cluster) -> anyhow::Result<Memory> {
+    Memory::largest(cluster.processes()?.iter().map(|node| node.pid))
 }
 
 /// Creates the LRPs with these numbers.
@@ -149,8 +155,15 @@ async fn desire(nodes: &[SocketAddr], lrps: Range<usize>) -> anyhow::Result<()> 
 
 impl Report {
     fn print(&self) {
-        let mut rows =
-            table(&["variables", "LRPs", "finished requests", "writes/s", "CPU us each", "memory MiB"]);
+        let mut rows = table(&[
+            "variables",
+            "LRPs",
+            "finished requests",
+            "writes/s",
+            "CPU us each",
+            "anonymous MiB",
+            "PSS MiB",
+        ]);
         for grown in &self.grown {
             rows.add_row([
                 grown.content.variables.to_string(),
@@ -158,10 +171,12 @@ impl Report {
                 grown.content.finished.to_string(),
                 format!("{:.0}", grown.writes_per_second),
                 format!("{:.0}", grown.cpu_us_each),
-                format!("{:.0}", grown.memory_mib),
+                format!("{:.0}", grown.memory.anonymous_mib),
+                format!("{:.0}", grown.memory.pss_mib),
             ]);
         }
         println!("{}", finish(rows));
-        println!("memory of an idle node: {:.0} MiB", self.idle_mib);
+        let Memory { anonymous_mib, pss_mib } = self.idle;
+        println!("memory of an idle node: {anonymous_mib:.0} MiB anonymous, {pss_mib:.0} MiB PSS");
     }
 }

@@ -14,6 +14,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use serde::Serialize;
 
 /// From SIGTERM to SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -103,12 +104,38 @@ impl Drop for Process {
 
 /// The resident memory of a process. `process` is its id, or `self` for this process.
 pub(crate) fn resident_mib(process: impl Display) -> anyhow::Result<f64> {
-    let path = format!("/proc/{process}/status");
-    let status = fs::read_to_string(&path).with_context(|| path.clone())?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    mib_in(&format!("/proc/{process}/status"), "VmRSS:")
+}
+
+/// The memory of a process. Unlike its resident memory, neither figure counts a shared page in full.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(crate) struct Memory {
+    /// Heap and stacks: the pages that no file backs.
+    pub(crate) anonymous_mib: f64,
+    /// The proportional set size: all resident pages, each divided by the number of processes that map it.
+    pub(crate) pss_mib: f64,
+}
+
+impl Memory {
+    /// The largest figures among these processes.
+    pub(crate) fn largest(processes: impl IntoIterator<Item = impl Display>) -> anyhow::Result<Self> {
+        let mut largest = Self { anonymous_mib: 0.0, pss_mib: 0.0 };
+        for process in processes {
+            let path = format!("/proc/{process}/smaps_rollup");
+            largest.anonymous_mib = largest.anonymous_mib.max(mib_in(&path, "Anonymous:")?);
+            largest.pss_mib = largest.pss_mib.max(mib_in(&path, "Pss:")?);
+        }
+        Ok(largest)
+    }
+}
+
+/// Reads the line with this label from a file of `/proc`.
+fn mib_in(path: &str, label: &str) -> anyhow::Result<f64> {
+    let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label));
     let kib = line
         .and_then(|line| line.trim().strip_suffix(" kB"))
-        .with_context(|| format!("{path} has no VmRSS"))?;
+        .with_context(|| format!("{path} has no line {label}"))?;
     Ok(kib.parse::<f64>()? / 1_024.0)
 }
 
@@ -140,5 +167,11 @@ mod tests {
     fn both_kinds_of_context_switches_count() {
         let status = "Threads:\t9\nvoluntary_ctxt_switches:\t150\nnonvoluntary_ctxt_switches:\t545\n";
         assert_eq!(switches_in(status), 695);
+    }
+
+    #[test]
+    fn anonymous_memory_is_a_part_of_the_pss() {
+        let Memory { anonymous_mib, pss_mib } = Memory::largest([std::process::id()]).unwrap();
+        assert!(0.0 < anonymous_mib && anonymous_mib < pss_mib, "{anonymous_mib} MiB of {pss_mib} MiB");
     }
 }

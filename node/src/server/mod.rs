@@ -28,7 +28,6 @@ mod admin_token;
 mod backups;
 mod callers;
 mod cell;
-mod code_pages;
 mod data;
 mod descriptors;
 mod error;

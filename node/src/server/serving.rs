@@ -19,7 +19,6 @@ use super::{
     admin_token,
     backups::Backups,
     callers::Opening,
-    code_pages,
     error::ServerError,
     founding::Founding,
     health::Health,
@@ -263,7 +262,6 @@ fn start_helpers(
 ) {
     let OpenNode { config, cluster, .. } = node;
     tokio::spawn(keep_up(shown.metrics));
-    tokio::spawn(code_pages::give_back_after_start());
     tokio::spawn(machine.watch());
     if let Some(collector) = config.settings.telemetry.otlp.clone() {
         tokio::spawn(traces::export(cluster.clone(), collector));
