@@ -38,7 +38,7 @@ mod socket;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant},
 };
 
@@ -86,8 +86,9 @@ struct Shared {
     invitation: Option<JoinToken>,
     /// Made at the first call.
     links: Mutex<BTreeMap<(NodeId, Channel), Arc<Link>>>,
-    /// Set once this node serves.
-    this: OnceLock<Arc<ThisNode>>,
+    /// Set while this node serves. Its service holds the net, so only [`PeerNet::close`] lets both be
+    /// dropped.
+    this: Mutex<Option<Arc<ThisNode>>>,
     closing: CancellationToken,
     /// Connections run on the runtime on which the net was made, also if another one polls their first call.
     runtime: Handle,
@@ -108,7 +109,7 @@ impl PeerNet {
             newest,
             invitation,
             links: Mutex::default(),
-            this: OnceLock::new(),
+            this: Mutex::default(),
             closing: CancellationToken::new(),
             runtime: Handle::current(),
         }))
@@ -120,13 +121,15 @@ impl PeerNet {
     /// When called twice.
     pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>) {
         let this = self.0.introduced_by(service);
-        assert!(self.0.this.set(Arc::clone(&this)).is_ok(), "a peer net serves one node");
+        assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
         self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this));
     }
 
     /// Closes all connections and the listener. Calls fail from now on.
     pub fn close(&self) {
         self.0.closing.cancel();
+        // The service is dropped after the lock is released.
+        let _this = self.0.this().take();
     }
 }
 
@@ -162,17 +165,21 @@ impl Shared {
         let link = self.link(to, channel);
         let (ticket, needs) = link.start(request, deadline)?;
         if needs == Needs::Dialler {
-            self.runtime.spawn(dialer::run(link, Arc::clone(self), Arc::clone(this)));
+            self.runtime.spawn(dialer::run(link, Arc::clone(self), this));
         }
         Ok(ticket)
     }
 
     /// This node, if it makes calls now.
-    fn running(&self) -> Result<&Arc<ThisNode>, String> {
+    fn running(&self) -> Result<Arc<ThisNode>, String> {
         if self.closing.is_cancelled() {
             return Err("this node is shutting down".to_owned());
         }
-        self.this.get().ok_or_else(|| "this node is still starting".to_owned())
+        self.this().clone().ok_or_else(|| "this node is still starting".to_owned())
+    }
+
+    fn this(&self) -> MutexGuard<'_, Option<Arc<ThisNode>>> {
+        self.this.lock().expect("no holder panics")
     }
 
     fn link(&self, to: NodeId, channel: Channel) -> Arc<Link> {
@@ -205,7 +212,7 @@ impl Transport for PeerNet {
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
         let (shared, address) = (Arc::clone(&self.0), address.to_owned());
         async move {
-            let this = Arc::clone(shared.running()?);
+            let this = shared.running()?;
             let runtime = shared.runtime.clone();
             let asking = runtime.spawn(async move { dialer::members_at(&address, &shared, &this).await });
             AbortOnDropHandle::new(asking).await.map_err(|panicked| panicked.to_string())?
@@ -223,7 +230,7 @@ impl Transport for PeerNet {
             newest: *newest,
             invitation: invitation.clone(),
             links: Mutex::default(),
-            this: OnceLock::from(self.0.introduced_by(this)),
+            this: Mutex::new(Some(self.0.introduced_by(this))),
             closing: closing.child_token(),
             runtime: runtime.clone(),
         }));

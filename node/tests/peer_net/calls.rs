@@ -170,6 +170,21 @@ async fn a_handler_outlives_the_connection_that_started_it() {
     b.released.recv().await.expect("the handler ran to its end");
 }
 
+/// The service of a real node holds the net and the store, so a reference to it would keep the databases
+/// open.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_net_drops_its_service() {
+    let (a, b) = pair().await;
+    assert_eq!(a.append(B, "x").await, raft(b"x"));
+    for End { net, service, mut released, .. } in [a, b] {
+        drop(service);
+        net.close();
+        // The channel closes when the service is dropped.
+        let dropped = async { while released.recv().await.is_some() {} };
+        tokio::time::timeout(PATIENCE, dropped).await.expect("the net still has its service");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn many_callers_share_one_connection() {
     const CALLERS: usize = 64;
