@@ -16,7 +16,7 @@ use std::{
 
 use capstan_client::{
     Client, ClientOptions, ReadOptions,
-    cluster::{AuthChange, SpecText, SpecsContent, SpecsPush, TokenCreate},
+    cluster::{AuthChange, InvitationCreate, SpecText, SpecsContent, SpecsPush, TokenCreate},
 };
 use nix::{
     sys::signal::{Signal, kill},
@@ -507,4 +507,75 @@ async fn the_first_specs_are_those_of_the_directory_and_later_ones_are_pushed() 
     node.ready().await;
     assert_eq!(node.request_names().await, ["first", "second"]);
     assert_eq!(node.client().specs(ReadOptions::default()).await.unwrap().versions.len(), 2);
+}
+
+/// A node without configured voters, which keeps its addresses and its data across starts.
+struct Machine {
+    folder: tempfile::TempDir,
+    http: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl Machine {
+    fn new() -> Self {
+        Self { folder: tempfile::tempdir().unwrap(), http: free_address(), peer: free_address() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn start(&self, more: &[&str]) -> Node {
+        let log = std::fs::File::create(self.path("log")).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_capstan"));
+        command.args(["server", "--cell-enabled", "false", "--http-listen", &self.http.to_string()]);
+        command.args(["--peer-listen", &self.peer.to_string()]).arg("--data").arg(self.path("data"));
+        command.args(more).stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
+        Node { process: command.spawn().unwrap(), http: self.http }
+    }
+
+    /// Starts the node, waits until it is ready, and stops it.
+    async fn run(&self, more: &[&str]) {
+        let mut node = self.start(more);
+        node.ready().await;
+        node.signal(Signal::SIGTERM);
+        assert!(node.ended().await.success(), "{}", self.log());
+    }
+
+    /// The output of the last start.
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.path("log")).unwrap()
+    }
+
+    fn admin(&self, node: &Node) -> Client {
+        node.client()
+            .with_token(std::fs::read_to_string(self.path("data/admin-token")).unwrap().trim())
+            .unwrap()
+    }
+}
+
+#[tokio::test]
+async fn a_join_token_may_stay_but_one_of_another_cluster_ends_the_node() {
+    let (first, member, image) = (Machine::new(), Machine::new(), Machine::new());
+    let mut founder = first.start(&["--found"]);
+    founder.ready().await;
+    let invite = async || first.admin(&founder).invite(&InvitationCreate::default()).await.unwrap().token;
+
+    let used = invite().await;
+    member.run(&["--join", &used]).await;
+    member.run(&["--join", &used]).await;
+    assert!(member.log().contains("not joining"), "{}", member.log());
+
+    image.run(&["--found"]).await;
+    let token = invite().await;
+    std::fs::write(image.path("data/join.wanted"), &token).unwrap();
+    for flags in [&[][..], &["--join", &token]] {
+        assert_eq!(image.start(flags).ended().await.code(), Some(78), "{}", image.log());
+        assert!(image.log().contains("next: to join, empty the data directory"), "{}", image.log());
+    }
+
+    // Nobody can tell the node whose token this is.
+    drop(founder);
+    image.run(&["--join", &token]).await;
+    assert!(image.log().contains("if the join token is of another cluster"), "{}", image.log());
 }

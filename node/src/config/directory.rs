@@ -19,6 +19,8 @@ use capstan_raft_store::{
     identity::identity_of,
 };
 
+use super::unreadable::cannot_read;
+
 /// Makes the node found a cluster. Its content does not matter.
 pub(crate) const FOUND_WANTED: &str = "found.wanted";
 /// Makes the node join a cluster. It contains a join token.
@@ -91,14 +93,6 @@ fn text(path: &Path) -> Result<Option<String>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(cannot_read(path, &error)),
     }
-}
-
-fn cannot_read(path: &Path, error: &io::Error) -> String {
-    let remedy = match error.kind() {
-        io::ErrorKind::PermissionDenied => ": run the node as the user who owns the directory",
-        _ => "",
-    };
-    format!("cannot read {}: {error}{remedy}", path.display())
 }
 
 /// Notes that the node founds a cluster. Call this before the store is opened.

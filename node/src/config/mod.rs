@@ -7,6 +7,7 @@
 //! * `flags`: the command line. `environment`: empty and misspelt variables. `file`: the file; `place` and
 //!   `parse_message`: the place and the text of its errors.
 //! * `home`: `~` in paths. `log_level`: names of levels. `secret`: passwords.
+//! * `unreadable`: the message about a file that the node cannot read.
 //! * `data_directory`: the directory alone, for commands that need no other setting.
 //! * `start`: the way in which the node starts; `directory`: files in the data directory that decide it.
 //!   `host`: the address at which others reach the node.
@@ -27,6 +28,7 @@ pub mod reference;
 mod secret;
 mod settings;
 mod start;
+pub(crate) mod unreadable;
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 

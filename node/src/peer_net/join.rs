@@ -23,10 +23,11 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
-    members::{InvitationId, JoinToken},
+    members::{InvitationId, JoinToken, KeyHash},
     versions,
 };
-use capstan_raft_store::peer::{JoinRefusal, JoinRequest, Joined};
+use capstan_raft_store::peer::{Channel, JoinRefusal, JoinRequest, Joined};
+use futures::future::select_ok;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use super::{
@@ -152,6 +153,46 @@ pub(super) async fn ask_for_proof<S: AsyncRead + AsyncWrite + Unpin>(
         Message::NotNow { reason } => Err(AttemptError::NotNow { reason }),
         _ => Err(AttemptError::Stranger),
     }
+}
+
+/// How the cluster that issued a token regards a node that is a member of some cluster already.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Issuer {
+    /// It is the cluster of the node.
+    Own,
+    /// It knows the token, and refuses the node.
+    Other { address: String, reason: String },
+}
+
+/// Asks all addresses of the token at once, and leaves the token unused. `is_member` recognises the keys of
+/// the node's own cluster, whose members may have forgotten the token.
+///
+/// # Errors
+/// Nobody there is a member or knows the token. The text has one of the reasons.
+pub(crate) async fn issuer(
+    key: &NodeKey,
+    token: &JoinToken,
+    this: &ThisNode,
+    is_member: impl Fn(KeyHash) -> bool,
+) -> Result<Issuer, String> {
+    let tls = Tls::new(key);
+    let ask = async |address: &String| {
+        let (mut socket, secured) = connect::encrypted(address, &tls).await?;
+        if is_member(secured.peer) {
+            return Ok(Issuer::Own);
+        }
+        let mut frames = Frames::default();
+        ask_for_proof(&mut socket, &mut frames, &secured, token).await?;
+        match this.introduce(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await {
+            Ok(_) => Ok(Issuer::Own),
+            Err(HelloError::RefusedByPeer { reason }) => {
+                Ok(Issuer::Other { address: address.clone(), reason })
+            }
+            Err(error) => Err(AttemptError::Hello(error)),
+        }
+    };
+    let first = select_ok(token.addresses.iter().map(|address| Box::pin(ask(address)))).await;
+    first.map(|(issuer, _)| issuer).map_err(|error| error.to_string())
 }
 
 /// The other end of a connection that began with an invitation.

@@ -10,11 +10,11 @@ use capstan_guardian::LOCK_FILE;
 use capstan_raft_store::data_files;
 use nix::{
     errno::Errno,
-    unistd::{AccessFlags, Uid, User, access, geteuid},
+    unistd::{AccessFlags, Uid, access, geteuid},
 };
 
 use super::{error::ServerError, systemd::PULSE};
-use crate::tls::KEY_FILE;
+use crate::{config::unreadable::user_name, tls::KEY_FILE};
 
 /// The files that the node and its guardian write beside the store. Those of jobs and instances may belong to
 /// other users.
@@ -66,8 +66,7 @@ fn check(path: &Path) -> io::Result<()> {
 }
 
 fn remedy(path: &Path, owner: Uid, me: Uid) -> String {
-    let name = |uid| User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name);
-    let (path, owner_name, me_name) = (path.display(), name(owner), name(me));
+    let (path, owner_name, me_name) = (path.display(), user_name(owner), user_name(me));
     if owner == me {
         return format!("the mode of {path} denies access to its owner {me_name}: allow it with chmod u+rwX");
     }

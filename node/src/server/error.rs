@@ -40,6 +40,12 @@ pub enum ServerError {
     Data { path: PathBuf, source: io::Error },
     #[error("cannot join the cluster: {0}")]
     Join(#[from] JoinError),
+    #[error(
+        "cannot join: {owner}, and the cluster of the join token refuses it at {address}: {reason}\n\
+         next: to join, empty the data directory and give the node the token again; to keep the data, start \
+         without the token"
+    )]
+    OtherCluster { owner: String, address: String, reason: String },
     #[error("cannot restore a cluster: {0}")]
     Backups(#[from] FilesError),
     #[error("cannot restore {}: {source}", backup.display())]
@@ -94,6 +100,7 @@ impl ServerError {
             | Self::Unguarded { .. }
             | Self::Data { .. }
             | Self::Join(JoinError::Refused { .. })
+            | Self::OtherCluster { .. }
             | Self::Backups(_)
             | Self::Removed { .. }
             | Self::Refused { .. }

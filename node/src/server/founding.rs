@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_client::input::search::quoted;
 use capstan_model::{
     auth::{AuthCommand, PolicyChange},
     command::Command,
@@ -127,7 +128,7 @@ impl Founded<'_> {
             Some(invitation) => format!(
                 "next: run this on each further machine within a day:\n  \
                  capstan server --join {invitation} --data {}\n",
-                data.display()
+                quoted(&data.to_string_lossy())
             ),
             None => "next: run capstan node invite, and the command that it prints on each further machine\n"
                 .to_owned(),

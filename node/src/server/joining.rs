@@ -2,26 +2,34 @@
 
 use std::{
     io::{self, Write},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use capstan_model::{
     ids::{DiskId, NodeId},
     members::JoinToken,
+    versions,
 };
-use capstan_raft_store::{engine::Disk, identity::adopt, peer::Joined, ports::Entropy};
-use tokio::time::sleep;
+use capstan_raft_store::{
+    engine::Disk,
+    identity::adopt,
+    peer::{Joined, PeerService},
+    ports::Entropy,
+};
+use tokio::time::{sleep, timeout};
 
-use super::error::ServerError;
+use super::{error::ServerError, open_node::OpenNode};
 use crate::{
     config::{
-        Config,
+        Config, Secret, Start,
         directory::{self, JOIN_WANTED},
         host::host_of,
     },
     entropy::SystemEntropy,
     peer_net::{
-        join::{self, JoinError},
+        hello::ThisNode,
+        join::{self, Issuer, JoinError},
         log_limit::LogLimit,
     },
     tls::NodeKey,
@@ -33,6 +41,9 @@ const UNANSWERED_MAX: u32 = 10;
 /// The most refused attempts. Unanswered attempts between them do not reset the count. A member that lags
 /// behind refuses a new invitation, because it does not know it yet.
 const REFUSED_MAX: u32 = 3;
+/// Short, because a restart with `--join` may wait this long, and the cluster soon replaces the instances of
+/// an unreachable node.
+const ISSUER_PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// This node, as a member of its cluster.
@@ -70,6 +81,47 @@ pub(super) async fn join(
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&joined));
     Ok(Member { node: joined.node, host })
+}
+
+/// Checks the join token of a node that does not join, because its data directory is in use. The token may be
+/// left over from its first start, or help it to find its cluster. But the directory may also come from a
+/// disk image, or from a cluster that was set up again.
+///
+/// # Errors
+/// The cluster that issued the token refuses this node.
+pub(super) async fn check_unused_token(
+    node: &OpenNode,
+    service: &Arc<dyn PeerService>,
+) -> Result<(), ServerError> {
+    let OpenNode { config, member, key, cluster, .. } = node;
+    let (Start::Node(id), Some(token)) = (&config.start, &config.invitation) else { return Ok(()) };
+    let this = ThisNode {
+        service: Arc::clone(service),
+        newest: versions::NEWEST,
+        address: config.peer_address(&member.host).into(),
+        secret: config.settings.peer.secret.clone().map(Secret::reveal),
+    };
+    let is_member = |key| cluster.view().state().members.with_key(key).is_some();
+    let issuer = if cluster.view().state().members.invitation(token.id).is_some() {
+        Ok(Issuer::Own)
+    } else {
+        let asked = timeout(ISSUER_PATIENCE, join::issuer(key, token, &this, is_member)).await;
+        asked.unwrap_or_else(|_late| Err("no response in time".to_owned()))
+    };
+    let of_cluster = cluster.cluster_id().map(|cluster| format!(" of cluster {}", cluster.short()));
+    let owner = format!("{} belongs to node {id}{}", config.data.display(), of_cluster.unwrap_or_default());
+    match issuer {
+        Ok(Issuer::Own) => tracing::info!("not joining again: {owner}"),
+        Ok(Issuer::Other { address, reason }) => {
+            return Err(ServerError::OtherCluster { owner, address, reason });
+        }
+        Err(reason) => tracing::warn!(
+            reason,
+            "not joining: {owner}; if the join token is of another cluster, stop the node, empty this \
+             directory, and give it the token again"
+        ),
+    }
+    Ok(())
 }
 
 /// Asks the members in the token until one admits this machine. Gives up after [`REFUSED_MAX`] or

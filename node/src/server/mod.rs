@@ -145,6 +145,7 @@ async fn run_prepared(
     let Some(prepared) = preparation.open(supervision, shares, &mut stop).await? else {
         return Ok(End::Stopped);
     };
+    joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
     let mut serving = prepared.serve(shares.callers, systemd, &vital)?;
     let reason = serving.reason_to_stop(&mut stop).await;
     serving.stop(&reason, &mut stop).await;

@@ -17,7 +17,7 @@ use url::Url;
 use self::addresses::{dial, http_names, listeners, own_host, peer, voters};
 use super::{
     Config, Voter,
-    directory::Directory,
+    directory::{Directory, JOIN_WANTED},
     home,
     host::host_of,
     log_level,
@@ -149,7 +149,9 @@ fn start(
 ) -> (Option<Start>, Directory) {
     let id = settings.node.id.map(NodeId);
     let is_voter = voters.iter().any(|voter| Some(voter.id) == id);
-    let is_decided = is_voter && !wishes.found && wishes.join.is_none() && wishes.restore.is_none();
+    let has_token = wishes.join.is_some()
+        || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
+    let is_decided = is_voter && !wishes.found && !has_token && wishes.restore.is_none();
     let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
     let started = read.unwrap_or_else(|| Ok(Directory::default())).and_then(|directory| {
         let start = Start::choose(id, voters, &directory, wishes)?;
