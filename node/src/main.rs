@@ -114,6 +114,9 @@ fn run_server(args: ServerArgs) -> ExitCode {
         Err(error) => return report(&error, EXIT_CONFIG),
     };
     if check_only {
+        if let Err(error) = server::check(config.clone()) {
+            return report(&error, EXIT_CONFIG);
+        }
         match config.start {
             Start::Node(node) => println!("the configuration of node {node} is fine"),
             Start::Found => println!("the configuration is fine: the node founds a cluster"),

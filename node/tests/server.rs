@@ -579,3 +579,69 @@ async fn a_join_token_may_stay_but_one_of_another_cluster_ends_the_node() {
     image.run(&["--join", &token]).await;
     assert!(image.log().contains("if the join token is of another cluster"), "{}", image.log());
 }
+
+#[tokio::test]
+async fn a_restore_reads_a_pipe_and_says_what_it_has_not_done() {
+    let (old, piped, late) = (Machine::new(), Machine::new(), Machine::new());
+    let backups = old.path("backups");
+    std::fs::create_dir(&backups).unwrap();
+    let directory = backups.to_str().unwrap();
+    let _node = old.start(&["--found", "--backup-directory", directory, "--backup-log", "true"]);
+    let backup = until("a backup", || newest(&backups, "backup")).await;
+    until("a log", || newest(&backups, "log")).await;
+
+    let mut node = piped.start(&["--restore", "-"]);
+    node.process.stdin.take().unwrap().write_all(&std::fs::read(backup).unwrap()).unwrap();
+    until("the restore", || piped.log().find("restored the state of")).await;
+    node.signal(Signal::SIGTERM);
+    node.ended().await;
+    let _again = piped.start(&["--restore", "-"]);
+    until("the start", || piped.log().find("opened the store")).await;
+    assert!(piped.log().contains("the backup is NOT restored"), "{}", piped.log());
+
+    let _late = late.start(&["--restore", directory, "--until", "2100-01-01T00:00:00Z"]);
+    until("the restore", || late.log().find("restored the state of")).await;
+    assert!(late.log().contains("before --until 2100-01-01T00:00:00Z"), "{}", late.log());
+}
+
+#[tokio::test]
+async fn a_node_whose_backup_log_is_deleted_makes_a_new_backup() {
+    let machine = Machine::new();
+    let backups = machine.path("backups");
+    std::fs::create_dir(&backups).unwrap();
+    let mut node =
+        machine.start(&["--found", "--backup-directory", backups.to_str().unwrap(), "--backup-log", "true"]);
+    node.ready().await;
+    let first = until("a backup", || newest(&backups, "backup")).await;
+    std::fs::remove_file(first).unwrap();
+    std::fs::remove_file(until("a log", || newest(&backups, "log")).await).unwrap();
+    until("the warning", || machine.log().find("the backup log was taken away")).await;
+    until("another backup", || newest(&backups, "backup")).await;
+}
+
+/// The last file by name with this extension.
+fn newest(directory: &Path, extension: &str) -> Option<PathBuf> {
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|found| found == extension)).max()
+}
+
+async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+#[tokio::test]
+async fn an_address_that_the_machine_does_not_have_yet_exits_with_1() {
+    // RFC 5737 reserves this network for documentation.
+    for flag in ["--http-listen", "--endpoints-dns"] {
+        let data = tempfile::tempdir().unwrap();
+        let mut node = Node::start(1, data.path(), &[flag, "203.0.113.77:8641"]);
+        assert_eq!(node.ended().await.code(), Some(1), "{flag}");
+    }
+}

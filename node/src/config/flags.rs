@@ -27,8 +27,8 @@ pub struct ServerArgs {
     #[arg(long, value_name = "TOKEN")]
     // Its text is read later, because clap shows the wrong values of flags.
     pub join: Option<Secret>,
-    /// Found a new cluster with the content of a backup, or of a directory with backups and their log; only
-    /// for its first start
+    /// Found a new cluster with the content of a backup, or of a directory with backups and their log; -
+    /// is standard input; only for its first start
     #[arg(long, value_name = "PATH", value_parser = home::parser(), conflicts_with_all = ["found", "join"])]
     pub restore: Option<PathBuf>,
     /// Leave out changes after this time, such as 2026-12-18T12:05:00Z; PATH must then be a directory

@@ -21,7 +21,7 @@ struct Own {
 ///
 /// # Errors
 /// There are several, and none was used before.
-pub(super) fn choose(last: Option<&str>) -> Result<String, String> {
+pub(crate) fn choose(last: Option<&str>) -> Result<String, String> {
     let all = getifaddrs()
         .map_err(|error| format!("cannot list the addresses of this machine: {error}: add --address"))?;
     among(&all.filter_map(own).collect::<Vec<_>>(), last)
@@ -47,11 +47,11 @@ pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
 }
 
 fn among(all: &[Own], last: Option<&str>) -> Result<String, String> {
-    // A name may stand for any address. A machine without an address has no network now, and may get its last
-    // address again.
+    // A name may stand for any address, but version 0.2.0 also kept that of an interface. A machine
+    // without an address has no network now, and may get its last address again.
     let is_usable = |host: &&str| match host.parse::<IpAddr>() {
         Ok(ip) => all.is_empty() || all.iter().any(|own| own.ip == ip),
-        Err(_) => true,
+        Err(_) => all.iter().all(|own| own.interface != *host),
     };
     // Bridges for containers are idle until one starts. Addresses of IPv6 change, and most machines have
     // several.
@@ -108,7 +108,7 @@ mod tests {
             Own { ip: ip.parse().unwrap(), interface: interface.to_owned(), is_running }
         };
         type Case = (&'static [&'static str], Option<&'static str>, Result<&'static str, &'static str>);
-        let cases: [Case; 11] = [
+        let cases: [Case; 12] = [
             (&["10.0.0.11/eth0"], None, Ok("10.0.0.11")),
             (&["10.0.0.11/eth0", "2001:db8::1/eth0"], None, Ok("10.0.0.11")),
             (&["2001:db8::1/eth0"], None, Ok("2001:db8::1")),
@@ -117,6 +117,7 @@ mod tests {
             (&["10.0.0.11/eth0", "192.168.1.4/wlan0"], Some("192.168.1.4"), Ok("192.168.1.4")),
             (&["10.0.0.12/eth0"], Some("10.0.0.11"), Ok("10.0.0.12")),
             (&["10.0.0.12/eth0"], Some("db7.example"), Ok("db7.example")),
+            (&["10.0.0.12/eth0"], Some("eth0"), Ok("10.0.0.12")),
             (&[], Some("10.0.0.11"), Ok("10.0.0.11")),
             (&[], None, Ok("127.0.0.1")),
             (

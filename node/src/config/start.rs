@@ -48,6 +48,35 @@ pub(super) struct Wishes {
     pub(super) restore: Option<Restoration>,
 }
 
+impl Restoration {
+    /// Whether the backup comes from standard input.
+    pub fn is_stdin(&self) -> bool {
+        self.from.as_os_str() == "-"
+    }
+}
+
+impl Wishes {
+    /// The flag that has no effect on this start, with the remedy. The server checks a join token later,
+    /// because only the cluster that issued it knows whether the node is a member.
+    pub(super) fn unmet(&self, start: &Start) -> Option<&'static str> {
+        match start {
+            Start::Node(_) | Start::Found if self.restore.is_some() => Some(
+                "--restore: the data directory is in use, so the backup is NOT restored: to restore it, stop \
+                 the node and empty the directory; otherwise leave the flag out",
+            ),
+            Start::Node(_) if self.found => Some(
+                "--found: the data directory is in use, so no new cluster is bootstrapped: to get one, stop \
+                 the node and empty the directory; otherwise leave the flag out",
+            ),
+            Start::Found if self.join.is_some() => Some(
+                "--join: this node has begun to bootstrap its own cluster: to join another cluster, stop the \
+                 node and empty the data directory",
+            ),
+            _ => None,
+        }
+    }
+}
+
 impl Start {
     /// `None` before the node has joined, or has restored its cluster.
     pub fn node(&self) -> Option<NodeId> {
@@ -58,7 +87,8 @@ impl Start {
         }
     }
 
-    /// Decides how a node starts. On a directory in use, wishes to found, join or restore have no effect.
+    /// Decides how a node starts. On a directory in use, wishes to found, join or restore have no effect:
+    /// see [`Wishes::unmet`].
     ///
     /// # Errors
     /// The node has no way to start, or two that exclude each other, or its directory is damaged.
@@ -200,6 +230,24 @@ mod tests {
                 (Ok(start), Ok(expected)) => assert_eq!(start, expected, "{number}"),
                 (chosen, expected) => panic!("{number}: {chosen:?}, not {expected:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_flag_without_effect_is_named() {
+        let found = Wishes { found: true, ..Wishes::default() };
+        let join = Wishes { join: Some(token()), ..Wishes::default() };
+        let restore = Wishes { restore: Some(restoration()), ..Wishes::default() };
+        for (wishes, start, flag) in [
+            (&restore, Start::Node(NodeId(3)), Some("--restore")),
+            (&restore, Start::Found, Some("--restore")),
+            (&restore, Start::Restore(restoration()), None),
+            (&found, Start::Node(NodeId(3)), Some("--found")),
+            (&found, Start::Found, None),
+            (&join, Start::Found, Some("--join")),
+            (&join, Start::Node(NodeId(3)), None),
+        ] {
+            assert_eq!(wishes.unmet(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
         }
     }
 

@@ -29,11 +29,19 @@ pub const EXIT_STORAGE: u8 = 74;
 pub enum ServerError {
     #[error("cannot listen on {address} ({setting}): {source}")]
     Listen { setting: &'static str, address: SocketAddr, source: io::Error },
+    /// At boot, the network may come up after the node. So a restart may help.
+    #[error("cannot listen on {address} ({setting}): this machine does not have that IP address, or not yet")]
+    NoAddress { setting: &'static str, address: SocketAddr },
+    /// As [`Self::NoAddress`], for a name.
+    #[error("cannot resolve {origin}: {source}")]
+    Unresolved { origin: String, source: io::Error },
+    #[error("{origin} is a network interface, not a host: use its IP address, which ip address shows")]
+    Interface { origin: String },
     /// Other machines could call without authentication.
     #[error(
         "http.listen = {address} can be reached from other machines, and auth is not required: listen on \
-         loopback, run capstan auth require, and then use this address; or use --insecure on a network that you \
-         trust"
+         loopback, run capstan auth require, and then use this address; or use --insecure on a network that \
+         you trust"
     )]
     Unguarded { address: SocketAddr },
     #[error("cannot use the data directory {}: {source}", path.display())]
@@ -41,7 +49,7 @@ pub enum ServerError {
     #[error("cannot join the cluster: {0}")]
     Join(#[from] JoinError),
     #[error(
-        "cannot join: {owner}, and the cluster of the join token refuses it at {address}: {reason}\n\
+        "cannot join: {owner}, and the cluster of the join token refuses it ({address} says: {reason})\n\
          next: to join, empty the data directory and give the node the token again; to keep the data, start \
          without the token"
     )]
@@ -97,6 +105,7 @@ impl ServerError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Listen { .. }
+            | Self::Interface { .. }
             | Self::Unguarded { .. }
             | Self::Data { .. }
             | Self::Join(JoinError::Refused { .. })
@@ -121,6 +130,8 @@ impl ServerError {
             Self::Store { .. } => EXIT_STORAGE,
             Self::Guardian | Self::GuardianService(_) | Self::EarlierProcesses(_) => EXIT_GUARDIAN,
             Self::Join(JoinError::NoAnswer { .. } | JoinError::NotNow { .. })
+            | Self::NoAddress { .. }
+            | Self::Unresolved { .. }
             | Self::Found(_)
             | Self::Actors
             | Self::System { .. } => 1,

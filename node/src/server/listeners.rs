@@ -23,7 +23,12 @@ impl Listeners {
     /// The node does this before it changes its data. So if another program has a port, the start fails and
     /// changes nothing.
     pub(super) fn bind(config: &Config) -> Result<Self, ServerError> {
-        let failed = |setting, address| move |source| ServerError::Listen { setting, address, source };
+        let failed = |setting, address| {
+            move |source: io::Error| match source.kind() {
+                io::ErrorKind::AddrNotAvailable => ServerError::NoAddress { setting, address },
+                _ => ServerError::Listen { setting, address, source },
+            }
+        };
         let (http, peer) = (config.http_listen, config.peer_listen);
         Ok(Self {
             http: listen(http).map_err(failed("http.listen", http))?,

@@ -15,6 +15,7 @@
 //! * `joining` makes this machine a member of a cluster. `founding` completes a new cluster, and `restoring`
 //!   makes one of a backup.
 //! * `data` checks the data directory, `space` waits for disk space, and `storage` opens the store.
+//! * `addresses` resolves the names of this node.
 //! * `listeners` binds the addresses, and `descriptors` divides the limit of open files. `actor_thread` runs
 //!   the actors. `cell` makes the node a cell, and `work` gives its work another user.
 //! * `callers` serves the HTTP API. `health`, `machine`, `page` and `specs` have answers for it.
@@ -24,6 +25,7 @@
 //! * `signals` and `error`: the reasons for the end of a node.
 
 mod actor_thread;
+mod addresses;
 mod admin_token;
 mod backups;
 mod callers;
@@ -61,6 +63,7 @@ use self::{
     descriptors::{Descriptors, Shares},
     preparing::Preparation,
     signals::Stop,
+    specs::OwnSpecs,
     stopping::STOP_PATIENCE,
     systemd::Systemd,
 };
@@ -69,8 +72,10 @@ pub use self::{
     restoring::FilesError,
 };
 use crate::{
-    config::{Config, directory},
+    config::{Config, ConfigError, Start, directory},
+    jobs::{JobTypes, plugin},
     telemetry::RecentLines,
+    tls::http::OwnCertificate,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +98,8 @@ pub enum End {
 
 /// Runs one node until it is stopped, or the cluster declares it lost. Call it while the process has one
 /// thread. `log_lines` are those of this process.
-pub fn run(config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
+pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
+    addresses::resolve(&mut config)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);
     let preparation = Preparation::begin(config, log_lines)?;
@@ -116,6 +122,31 @@ pub fn run(config: Config, supervision: Supervision, log_lines: RecentLines) -> 
     result
 }
 
+/// For `--check`: reads the files and resolves the names that a start needs, and changes nothing.
+///
+/// # Errors
+/// All problems at once, also those in spite of which a node starts.
+pub fn check(mut config: Config) -> Result<(), ConfigError> {
+    let settings = config.settings.clone();
+    let find_plugins = |directory| plugin::find(directory, &mut JobTypes::built_in());
+    let errors = [
+        addresses::resolve(&mut config).err(),
+        OwnSpecs::load(settings.specs.directory).err().map(Into::into),
+        settings.jobs.directory.as_deref().map(find_plugins).and_then(Result::err).map(Into::into),
+        if let Start::Restore(restoration) = &config.start {
+            restoring::check(restoration).err()
+        } else {
+            None
+        },
+    ];
+    let certificate = settings.http.certificate.zip(settings.http.key);
+    let certificate =
+        certificate.and_then(|(certificate, key)| OwnCertificate::new(certificate, key).check().err());
+    let errors = errors.iter().flatten().map(ToString::to_string);
+    let problems: Vec<_> = errors.chain(certificate).chain(config.doubts).collect();
+    if problems.is_empty() { Ok(()) } else { Err(ConfigError::Wrong(problems)) }
+}
+
 fn log_start(config: &Config) {
     info!(
         node = config.node().map(|node| node.0),
@@ -129,7 +160,7 @@ fn log_start(config: &Config) {
         "starting"
     );
     for doubt in &config.doubts {
-        warn!("ignored in the configuration: {doubt}");
+        warn!("starting despite a problem in the configuration: {doubt}");
     }
 }
 

@@ -119,6 +119,32 @@ fn every_way_to_start_can_be_checked() {
 }
 
 #[test]
+fn a_check_reads_what_the_node_would_read() {
+    let directory = tempfile::tempdir().unwrap();
+    for folder in ["specs", "jobs", "backups"] {
+        std::fs::create_dir(directory.path().join(folder)).unwrap();
+    }
+    std::fs::write(directory.path().join("specs/a.yaml"), "sequences: [").unwrap();
+    std::fs::copy("/bin/true", directory.path().join("jobs/noop")).unwrap();
+    for (flags, expected) in [
+        ("--found --specs specs", "a.yaml"),
+        ("--found --jobs jobs", "a built-in type has the same name"),
+        ("--found --http-certificate specs/a.yaml --http-key specs/a.yaml", "has no certificate in PEM"),
+        ("--found --cell-address lo", "is a network interface"),
+        ("--restore backups", "has no backup"),
+        ("--restore specs/a.yaml", "it is not a backup"),
+    ] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
+        command
+            .args(["server", "--check", "--address", "10.0.0.11", "--data", "data"])
+            .args(flags.split(' '));
+        let output = command.current_dir(directory.path()).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(78) && said.contains(expected), "{flags}: {said}");
+    }
+}
+
+#[test]
 fn a_good_configuration_can_be_checked_without_starting_anything() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("capstan.toml");

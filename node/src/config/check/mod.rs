@@ -5,6 +5,7 @@
 mod addresses;
 
 use std::{
+    io::{self, IsTerminal},
     net::{IpAddr, SocketAddr},
     thread,
     time::Duration,
@@ -86,7 +87,7 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
     if let Err(error) = timing.check() {
         problems.push(format!("timing: {error}"));
     }
-    let mut doubts = Vec::new();
+    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| wishes.unmet(start)).map(str::to_owned));
     backup(&mut settings.backup, &mut problems, &mut doubts);
     if settings.node.data.is_none() {
         problems.push("node.data is missing: set the directory for the data of this node".to_owned());
@@ -165,14 +166,16 @@ fn start(
 
 /// Checks that the backups of a restore are there.
 fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
-    let Some(Start::Restore(Restoration { from, until })) = start else { return };
+    let Some(Start::Restore(restoration @ Restoration { from, until })) = start else { return };
     let from_text = from.display();
-    if !from.exists() {
+    if restoration.is_stdin() && io::stdin().is_terminal() {
+        problems.push("--restore -: standard input is a terminal: pipe a backup into the node".to_owned());
+    } else if !restoration.is_stdin() && !from.exists() {
         problems.push(format!("--restore {from_text}: there is no such file or directory"));
     } else if until.is_some() && !from.is_dir() {
         problems.push(format!(
-            "--until: {from_text} is a single backup, which has no later changes: name the directory with the \
-             backups and their logs"
+            "--until: {from_text} is a single backup, which has no later changes: name the directory with \
+             the backups and their logs"
         ));
     }
 }

@@ -43,22 +43,27 @@ pub fn discover(
     executor: &Arc<dyn Executor>,
     types: &mut JobTypes,
 ) -> Result<(), DiscoverError> {
+    let caller = Caller::new(Arc::clone(executor));
+    for (name, program) in find(directory, types)? {
+        types.add(Arc::new(Plugin::new(name.into(), program, caller.clone())));
+    }
+    Ok(())
+}
+
+/// The names and the files of the plugins that [`discover`] would add.
+pub(crate) fn find(directory: &Path, types: &mut JobTypes) -> Result<Vec<(String, PathBuf)>, DiscoverError> {
     let failed = |source| DiscoverError::Read { path: directory.to_owned(), source };
     let root = directory.canonicalize().map_err(failed)?;
     let mut found = Vec::new();
     collect(&root, &root, 0, &mut found, types)?;
     found.sort();
-    let caller = Caller::new(Arc::clone(executor));
-    for (name, program) in found {
-        if types.get(&name).is_some() {
-            return Err(DiscoverError::Unusable {
-                path: program,
-                reason: "a built-in type has the same name",
-            });
-        }
-        types.add(Arc::new(Plugin::new(name.into(), program, caller.clone())));
+    if let Some((_, program)) = found.iter().find(|(name, _)| types.get(name).is_some()) {
+        return Err(DiscoverError::Unusable {
+            path: program.clone(),
+            reason: "a built-in type has the same name",
+        });
     }
-    Ok(())
+    Ok(found)
 }
 
 fn collect(

@@ -35,6 +35,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::Semaphore;
 
+pub(crate) use self::discover::find;
 pub use self::discover::{DiscoverError, discover};
 use self::manifest::{Create, Manifest};
 use super::{Description, JobType, Run, RunInput};

@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_backup::{Header, Reader};
-use capstan_client::spin_cycle::UtcTime;
+use capstan_client::{input::search::quoted, spin_cycle::UtcTime};
 use capstan_model::{ids::ClusterId, time::Timestamp};
 use capstan_raft_store::entry_log::{EntryReader, LoggedEntry};
 use tracing::warn;
@@ -31,6 +31,13 @@ pub enum FilesError {
     NoBackup { directory: PathBuf },
     #[error("the oldest backup in {} is from {oldest}: choose a later time", directory.display())]
     TooEarly { directory: PathBuf, oldest: String },
+    #[error(
+        "--until needs the changes after the backup of {time}, and there is no log with them: nodes write \
+         logs only with backup.log = true\n\
+         next: copy the logs into the directory; or, to restore that backup alone, use --restore {}",
+        quoted(&backup.to_string_lossy())
+    )]
+    NoLog { backup: PathBuf, time: String },
     /// The newest backup may be that of the wrong cluster.
     #[error(
         "{} has backups of several clusters:\n  {}\n\
@@ -61,8 +68,8 @@ impl Files {
     /// and then has no logs.
     ///
     /// # Errors
-    /// Several clusters have a backup up to `until`, or none has.
-    pub(super) fn choose(from: &Path, until: Timestamp) -> Result<Self, FilesError> {
+    /// Several clusters have a backup up to `until`, or none has, or no log leads from the backup to `until`.
+    pub(super) fn choose(from: &Path, until: Option<Timestamp>) -> Result<Self, FilesError> {
         if !from.is_dir() {
             return Ok(Self { backup: from.to_owned(), logs: Vec::new() });
         }
@@ -71,7 +78,7 @@ impl Files {
             .flatten()
     }
 
-    fn within(directory: &Path, until: Timestamp) -> io::Result<Result<Self, FilesError>> {
+    fn within(directory: &Path, until: Option<Timestamp>) -> io::Result<Result<Self, FilesError>> {
         let mut backups = Vec::new();
         for path in named(directory, BACKUP)? {
             match Backup::read(&path) {
@@ -85,17 +92,21 @@ impl Files {
         };
         // A cluster without a backup up to `until` cannot be the wanted one.
         let mut newest = BTreeMap::new();
-        for backup in backups.into_iter().filter(|backup| backup.time <= until) {
+        for backup in backups.into_iter().filter(|backup| until.is_none_or(|until| backup.time <= until)) {
             newest.insert(backup.cluster, backup);
         }
         if newest.len() > 1 {
             let newest = newest.values().map(Backup::line).collect();
             return Ok(Err(FilesError::SeveralClusters { directory: directory.to_owned(), newest }));
         }
-        let Some((cluster, Backup { index, path, .. })) = newest.pop_first() else {
+        let Some((cluster, Backup { time, index, path, .. })) = newest.pop_first() else {
             return Ok(Err(FilesError::TooEarly { directory: directory.to_owned(), oldest }));
         };
-        Ok(Ok(Self { backup: path, logs: logs_after(directory, index, cluster)? }))
+        let logs = logs_after(directory, index, cluster)?;
+        if logs.is_empty() && until.is_some_and(|until| time < until) {
+            return Ok(Err(FilesError::NoLog { backup: path, time: shown(time) }));
+        }
+        Ok(Ok(Self { backup: path, logs }))
     }
 }
 
@@ -247,8 +258,8 @@ mod tests {
         path
     }
 
-    fn time(text: &str) -> Timestamp {
-        Timestamp(UtcTime::parse(text).unwrap().unix_nanos().try_into().unwrap())
+    fn time(text: &str) -> Option<Timestamp> {
+        UtcTime::parse(text).map(|time| Timestamp(time.unix_nanos().try_into().unwrap()))
     }
 
     #[test]
@@ -256,15 +267,18 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let at = directory.path();
         let choose = |until| Files::choose(at, until);
-        assert!(matches!(choose(Timestamp(u64::MAX)), Err(FilesError::NoBackup { .. })));
+        assert!(matches!(choose(None), Err(FilesError::NoBackup { .. })));
         let (early, late) = (backup(at, "a.backup", 10, 5), backup(at, "b.backup", 20, 30));
         fs::write(at.join("c.backup"), "CAPSTAN BACKUP 1\n").unwrap();
-        assert_eq!(choose(Timestamp(u64::MAX)).unwrap().backup, late);
+        assert_eq!(choose(None).unwrap().backup, late);
         assert_eq!(choose(time("2026-12-18T12:30:00Z")).unwrap().backup, late);
+        let error = choose(time("2026-12-18T12:29:59Z")).unwrap_err().to_string();
+        assert!(error.contains("backup.log") && error.ends_with("/a.backup"), "{error}");
+        log(at, 1, CLUSTER, 10);
         assert_eq!(choose(time("2026-12-18T12:29:59Z")).unwrap().backup, early);
         let error = choose(time("2026-12-18T12:04:00Z")).unwrap_err().to_string();
         assert!(error.ends_with("is from 2026-12-18T12:05:00Z: choose a later time"), "{error}");
-        assert_eq!(Files::choose(&early, Timestamp(0)).unwrap(), Files { backup: early, logs: vec![] });
+        assert_eq!(Files::choose(&early, Some(Timestamp(0))).unwrap(), Files { backup: early, logs: vec![] });
     }
 
     #[test]
@@ -275,7 +289,7 @@ mod tests {
         backup_of(old, at, "a.backup", 10, 5);
         let last = backup_of(old, at, "b.backup", 20, 10);
         let other = backup_of(new, at, "c.backup", 1 << 40, 30);
-        let error = Files::choose(at, Timestamp(u64::MAX)).unwrap_err().to_string();
+        let error = Files::choose(at, None).unwrap_err().to_string();
         let expected = format!(
             "{} has backups of several clusters:\n  \
              cluster 4c532f13, newest from 2026-12-18T12:10:00Z: {}\n  \
@@ -287,10 +301,11 @@ mod tests {
         );
         assert!(error.starts_with(&expected), "{error}");
         // The new cluster was restored after this moment.
+        log(at, 1, old, 20);
         assert_eq!(Files::choose(at, time("2026-12-18T12:29:59Z")).unwrap().backup, last);
         fs::remove_file(last).unwrap();
         fs::remove_file(at.join("a.backup")).unwrap();
-        assert_eq!(Files::choose(at, Timestamp(u64::MAX)).unwrap().backup, other);
+        assert_eq!(Files::choose(at, None).unwrap().backup, other);
     }
 
     #[test]
@@ -302,7 +317,7 @@ mod tests {
         let other_node = log(at, 2, CLUSTER, 22);
         log(at, 3, ClusterId(8), 20);
         fs::write(at.join("x-5.log"), "notes").unwrap();
-        let chosen = Files::choose(at, Timestamp(u64::MAX)).unwrap();
+        let chosen = Files::choose(at, None).unwrap();
         assert_eq!(chosen.logs, [needed, other_node, later]);
     }
 }

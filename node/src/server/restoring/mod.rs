@@ -5,12 +5,16 @@
 mod files;
 
 use std::{
-    fs::File,
-    io::{self, Write},
+    fs::{self, File},
+    io::{self, Read, Seek, Write},
+    iter,
+    os::unix::fs::OpenOptionsExt,
     path::Path,
     sync::Arc,
 };
 
+use capstan_backup::verify;
+use capstan_client::input::search::quoted;
 use capstan_model::time::Timestamp;
 use capstan_raft_store::{
     engine::{Disk, RocksDisk},
@@ -18,7 +22,7 @@ use capstan_raft_store::{
     restore::{Later, Restore, RestoreError, Restored, restore},
 };
 use tokio::task::spawn_blocking;
-use tracing::info;
+use tracing::{info, warn};
 
 use self::files::Files;
 pub use self::files::FilesError;
@@ -47,8 +51,9 @@ pub(super) async fn begin(
         is_held: true,
         now: SystemClock.wall(),
     };
-    let restoration = restoration.clone();
-    let restored = spawn_blocking(move || run(&restoration, first, &(Arc::new(disk) as Arc<dyn Disk>)));
+    let (restoration, data) = (restoration.clone(), config.data.clone());
+    let restored =
+        spawn_blocking(move || run(&restoration, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
     let restored = restored.await.map_err(io::Error::other);
     let restored =
         restored.map_err(|source| ServerError::System { attempt: "restore the backup", source })??;
@@ -57,15 +62,59 @@ pub(super) async fn begin(
     Ok(Member { node: restored.node, host })
 }
 
-fn run(restoration: &Restoration, first: Restore, disk: &Arc<dyn Disk>) -> Result<Restored, ServerError> {
-    let until = restoration.until.unwrap_or(Timestamp(u64::MAX));
-    let Files { backup, logs } = Files::choose(&restoration.from, until)?;
+fn run(
+    restoration: &Restoration,
+    data: &Path,
+    first: Restore,
+    disk: &Arc<dyn Disk>,
+) -> Result<Restored, ServerError> {
+    let Files { backup, logs } = Files::choose(&restoration.from, restoration.until)?;
     info!(backup = %backup.display(), logs = logs.len(), "restoring");
-    let failed = |source| ServerError::Restore { backup: backup.clone(), source: Box::new(source) };
-    let file = File::open(&backup).map_err(|error| failed(RestoreError::Backup(error.into())))?;
-    let mut entries = files::entries(logs);
-    let later = Later { until, entries: &mut entries };
-    restore(disk, file, first, Some(later), &SystemEntropy).map_err(failed)
+    let file = if restoration.is_stdin() {
+        spool(io::stdin(), data)
+    } else {
+        File::open(&backup).and_then(|file| if backup.is_file() { Ok(file) } else { spool(file, data) })
+    };
+    let file = file.map_err(|error| failed(&backup, RestoreError::Backup(error.into())))?;
+    let mut logs_ended = false;
+    let mut entries = files::entries(logs).chain(iter::from_fn(|| {
+        logs_ended = true;
+        None
+    }));
+    let later = Later { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
+    let restored = restore(disk, file, first, Some(later), &SystemEntropy);
+    let restored = restored.map_err(|error| failed(&backup, error))?;
+    drop(entries);
+    if let Some(until) = restoration.until.filter(|until| logs_ended && restored.time < *until) {
+        let (end, until) = (files::shown(restored.time), files::shown(until));
+        warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
+    }
+    Ok(restored)
+}
+
+/// Finds the errors that [`begin`] would find in the files, and writes nothing. It leaves a pipe unread.
+pub(super) fn check(restoration: &Restoration) -> Result<(), ServerError> {
+    let Files { backup, .. } = Files::choose(&restoration.from, restoration.until)?;
+    if restoration.is_stdin() || !backup.is_file() {
+        return Ok(());
+    }
+    let verified = File::open(&backup).map_err(Into::into).and_then(verify);
+    verified.map(drop).map_err(|error| failed(&backup, RestoreError::Backup(error)))
+}
+
+fn failed(backup: &Path, source: RestoreError) -> ServerError {
+    ServerError::Restore { backup: backup.to_owned(), source: Box::new(source) }
+}
+
+/// Copies a pipe into a file without a name, because a restore reads the backup twice.
+fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
+    let path = data.join("restore.part");
+    let mut file =
+        File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path)?;
+    io::copy(&mut pipe, &mut file)?;
+    file.rewind()?;
+    Ok(file)
 }
 
 /// The text for the operator, who may have lost the admin token together with the old machines.
@@ -81,7 +130,7 @@ fn greeting(restored: &Restored, data: &Path) -> String {
          next: let the cluster work: capstan cluster release",
         files::shown(*time),
         cluster.short(),
-        data.join(ADMIN_TOKEN_WANTED).display(),
+        quoted(&data.join(ADMIN_TOKEN_WANTED).to_string_lossy()),
     )
 }
 

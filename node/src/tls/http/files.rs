@@ -1,6 +1,7 @@
 //! A certificate of the operator, in place of the one that the cluster signs.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -8,13 +9,15 @@ use std::{
 
 use capstan_client::{cluster::CertificateStatus, spin_cycle::UtcTime};
 use capstan_model::time::Timestamp;
+use capstan_raft_store::ports::Clock;
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::ServerSessionMemoryCache,
 };
-use tokio::{fs, time::interval};
+use tokio::{task::spawn_blocking, time::interval};
 
 use super::{Configs, Prepared, SESSIONS_MAX, prepare};
+use crate::{clock::SystemClock, config::unreadable::cannot_read};
 
 const READ_EVERY: Duration = Duration::from_secs(60);
 
@@ -58,6 +61,21 @@ impl OwnCertificate {
         }
     }
 
+    /// Reads the files once, for `capstan server --check`.
+    ///
+    /// # Errors
+    /// The node cannot use them, or clients would refuse them because they have expired.
+    pub fn check(&self) -> Result<(), String> {
+        let prepared = self.prepare(&self.read()?, &ServerSessionMemoryCache::new(1))?;
+        match prepared.expires_at.filter(|end| *end < SystemClock.wall()) {
+            Some(end) => {
+                let (file, end) = (self.certificate.display(), UtcTime::from_unix_nanos(end.0));
+                Err(format!("a certificate in {file} expired at {end}: replace it"))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// The problem for an operator, if the newest files are not in use.
     pub fn alarm(&self) -> Option<String> {
         self.standing().problem.clone()
@@ -81,7 +99,8 @@ impl OwnCertificate {
         sessions: &Arc<ServerSessionMemoryCache>,
         configs: &Configs,
     ) {
-        let newest = self.read().await;
+        let own = self.clone();
+        let newest = spawn_blocking(move || own.read()).await.map_err(|error| error.to_string()).flatten();
         if read.as_ref() == Some(&newest) {
             return;
         }
@@ -104,8 +123,9 @@ impl OwnCertificate {
         *read = Some(newest);
     }
 
-    async fn read(&self) -> Result<Pair, String> {
-        Ok(Pair { certificate: content(&self.certificate).await?, key: content(&self.key).await? })
+    fn read(&self) -> Result<Pair, String> {
+        let content = |file: &Path| fs::read(file).map_err(|error| cannot_read(file, &error));
+        Ok(Pair { certificate: content(&self.certificate)?, key: content(&self.key)? })
     }
 
     fn prepare(&self, pair: &Pair, sessions: &Arc<ServerSessionMemoryCache>) -> Result<Prepared, String> {
@@ -113,24 +133,32 @@ impl OwnCertificate {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pair.certificate).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain.ok_or_else(|| format!("{certificate} has no certificate in PEM"))?;
+        // The headers of PKCS#8, and of OpenSSL's traditional format.
+        let text = String::from_utf8_lossy(&pair.key);
+        if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
+            return Err(format!("the key in {key} is encrypted: remove its passphrase with openssl pkey"));
+        }
         let private = PrivateKeyDer::from_pem_slice(&pair.key);
         let private = private.map_err(|_| format!("{key} has no private key in PEM"))?;
         prepare(chain, private, sessions).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
-                format!("the key in {key} does not belong to the certificate in {certificate}")
+                format!("the key in {key} does not belong to the first certificate in {certificate}")
             }
+            rustls::Error::InvalidCertificate(_) => format!(
+                "the first certificate in {certificate} is malformed, or older than X.509 version 3: issue \
+                 one with a subjectAltName"
+            ),
+            rustls::Error::General(_) => format!(
+                "the key in {key} is not supported: use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+            ),
             error => format!("cannot use {certificate} with {key}: {error}"),
         })
     }
 }
 
-async fn content(file: &Path) -> Result<Vec<u8>, String> {
-    fs::read(file).await.map_err(|error| format!("cannot read {}: {error}", file.display()))
-}
-
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertifiedKey, generate_simple_self_signed};
+    use rcgen::{CertificateParams, CertifiedKey, KeyPair, date_time_ymd, generate_simple_self_signed};
     use tokio::sync::watch;
 
     use super::*;
@@ -149,7 +177,7 @@ mod tests {
         assert!(alarm.contains("tls.pem: ") && alarm.ends_with("HTTPS is off"), "{alarm}");
         assert_eq!(own.status(), None);
 
-        let write = |name: &str, text: String| std::fs::write(path(name), text).unwrap();
+        let write = |name: &str, text: String| fs::write(path(name), text).unwrap();
         let pair = || generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let (CertifiedKey { cert: first, signing_key: first_key }, second) = (pair(), pair());
         write("tls.pem", first.pem());
@@ -172,5 +200,39 @@ mod tests {
         own.renew(&mut read, &sessions, &configs).await;
         assert_eq!(own.alarm(), None);
         assert!(!Arc::ptr_eq(&in_use, newest.borrow().as_ref().unwrap()));
+    }
+
+    #[test]
+    fn a_check_names_what_is_wrong_with_the_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let (chain_file, key_file) = (folder.path().join("tls.pem"), folder.path().join("key.pem"));
+        let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let signed = |key: &KeyPair, year| {
+            let mut params = CertificateParams::default();
+            params.not_after = date_time_ymd(year, 1, 1);
+            params.self_signed(key).unwrap().pem()
+        };
+        let pem =
+            |kind: &str, head: &str| format!("-----BEGIN {kind}-----\n{head}AAAA\n-----END {kind}-----\n");
+        let (good, private) = (signed(&key, 2100), key.serialize_pem());
+        let check = |chain: &str, key: &str| {
+            fs::write(&chain_file, chain).unwrap();
+            fs::write(&key_file, key).unwrap();
+            OwnCertificate::new(chain_file.clone(), key_file.clone()).check()
+        };
+        assert_eq!(check(&good, &private), Ok(()));
+        for (chain, key, problem) in [
+            (&good, &pem("ENCRYPTED PRIVATE KEY", ""), "is encrypted"),
+            (&good, &pem("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n"), "is encrypted"),
+            (&good, &pem("PRIVATE KEY", ""), "is not supported"),
+            (&good, &good, "has no private key"),
+            (&private, &private, "has no certificate"),
+            (&pem("CERTIFICATE", ""), &private, "is malformed"),
+            (&(signed(&other, 2100) + &good), &private, "does not belong to the first certificate"),
+            (&(good.clone() + &signed(&other, 2020)), &private, "expired at 2020-01-01T00:00:00Z"),
+        ] {
+            let error = check(chain, key).unwrap_err();
+            assert!(error.contains(problem), "{error}");
+        }
     }
 }
