@@ -1,13 +1,13 @@
 //! Checks actions, in Diego's order.
 
-use super::{Faults, variable};
+use super::variable;
 use crate::{
     lrp::action::{Action, EnvVar, Kind, List},
     workflow::json,
 };
 
 /// The deepest nesting of actions. In JSON, an action in a list takes three levels.
-const DEPTH_MAX: usize = json::DEPTH_MAX / 3;
+pub(super) const DEPTH_MAX: usize = json::DEPTH_MAX / 3;
 
 /// A fault of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub(super) struct Fault {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
+    /// Actions are nested more than [`DEPTH_MAX`] deep.
+    TooDeep,
     /// No member names the kind of the action.
     NoKind,
     /// A member is missing, empty, or not above zero.
@@ -29,21 +31,12 @@ pub(super) enum What {
     Variable(String),
 }
 
-/// The faults in Diego's words.
-pub(super) fn faults(action: &Action) -> Faults {
+/// The faults of the action in this field.
+pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
     if is_deeper(action, DEPTH_MAX) {
-        return Faults::only(format!("actions may be nested at most {DEPTH_MAX} deep"));
+        return vec![Fault { place: field.to_owned(), what: What::TooDeep }];
     }
-    let mut faults = Faults::default();
-    for fault in found("", action) {
-        match fault.what {
-            What::NoKind => faults.field("inner-action"),
-            What::Member(name) => faults.field(name),
-            What::Null(index) => faults.field(&format!("action at index {index}")),
-            What::Variable(text) => faults.0.push(text),
-        }
-    }
-    faults
+    found(field, action)
 }
 
 fn is_deeper(action: &Action, levels: usize) -> bool {
@@ -62,7 +55,7 @@ fn is_deeper(action: &Action, levels: usize) -> bool {
 
 /// The faults of the action at this place, inner ones first. If an action has several kinds, only the first
 /// is checked.
-pub(super) fn found(place: &str, action: &Action) -> Vec<Fault> {
+fn found(place: &str, action: &Action) -> Vec<Fault> {
     let Some(kind) = action.kind() else {
         return vec![Fault { place: place.to_owned(), what: What::NoKind }];
     };

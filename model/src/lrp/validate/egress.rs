@@ -44,7 +44,7 @@ fn no_ports(faults: &mut Faults, rule: &EgressRule) {
 fn ports(faults: &mut Faults, rule: &EgressRule) {
     match rule.port_range {
         None if rule.ports.is_empty() => {
-            faults.0.push("Missing required field: ports or port_range".to_owned());
+            faults.messages.push("Missing required field: ports or port_range".to_owned());
         }
         None => {
             for port in &rule.ports {
@@ -52,7 +52,7 @@ fn ports(faults: &mut Faults, rule: &EgressRule) {
             }
         }
         Some(_) if !rule.ports.is_empty() => {
-            faults.0.push("Invalid: ports and port_range provided".to_owned());
+            faults.messages.push("Invalid: ports and port_range provided".to_owned());
         }
         Some(PortRange { start, end }) => {
             faults.field_unless("port_range", is_port(start));

@@ -1,25 +1,20 @@
-//! Checks the manifests of LRPs with versions. Each fault names the member, its right form and the bad value.
+//! Checks the manifests of LRPs with versions. Each fault names the field, its right form and the bad value.
 
-use std::{fmt::Display, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use capstan_types::{self as wire, DesiredLrpCreate, LrpManifest, Routes, StopRules, UpdateRules};
 
 use super::{
-    ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, Faults, ROUTES_BYTES_MAX, ValidDesired,
-    action::{self, What},
-    desired, egress, has_scheme,
+    Faults, ValidDesired, checked,
+    faults::{SHOWN_CHARS_MAX, Wording, shown},
     routes::compact,
-    variable,
 };
 use crate::{
     lrp::{
-        action::{Action, EnvVar},
-        convert::Convert,
         definition::{Changeable, Definition, Update},
         desired::INSTANCES_MAX,
-        egress::EgressRule,
         endpoints,
-        guid::{InvalidGuid, ProcessGuid},
+        guid::ProcessGuid,
         rollout::{OnFailure, Order, Rules, duration},
         version::Health,
     },
@@ -30,8 +25,6 @@ use crate::{
 const ROOTFS: &str = "preloaded:host";
 const SECOND: u64 = 1_000;
 const HOUR: u64 = 3_600 * SECOND;
-/// Texts in faults are cut to this number of characters.
-const SHOWN_CHARS_MAX: usize = 100;
 
 /// A manifest in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,14 +47,15 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
     if lrp.rootfs.is_empty() {
         lrp.rootfs = ROOTFS.to_owned();
     }
-    let mut faults = Faults::default();
-    faults.diegos_members(&lrp);
+    let mut faults = Faults::new(Wording::Manifest);
+    let desired = checked(&lrp, &mut faults);
+    faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
     let rules = faults.rules(&stop, &update);
     faults.none()?;
-    // Diego's checks find all other faults, and describe them in Diego's words.
-    let ValidDesired { process_guid, definition, changeable } = desired(&lrp)?;
+    let ValidDesired { process_guid, definition, changeable } =
+        desired.expect("an LRP without faults has a guid");
     let Changeable { instances, routes, annotation } = changeable;
     let changeable = Update {
         instances: own.instances.map(|_| instances),
@@ -72,79 +66,17 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
 }
 
 impl Faults {
-    fn must(&mut self, holds: bool, member: &str, form: &str, found: impl Display) {
-        if !holds {
-            self.0.push(format!("{member} must be {form} but is {found}"));
-        }
-    }
-
-    fn diegos_members(&mut self, lrp: &DesiredLrpCreate) {
-        let definition: Definition = lrp.convert();
-        let guid: Result<ProcessGuid, InvalidGuid> = lrp.process_guid.parse();
-        let form = "1 to 255 characters of A-Z a-z 0-9 _ -";
-        self.must(guid.is_ok(), "process_guid", form, shown(&lrp.process_guid));
-        self.must(!lrp.domain.is_empty(), "domain", "the name of a group of LRPs", shown(&lrp.domain));
-        self.must(has_scheme(&lrp.rootfs), "rootfs", "a URL such as preloaded:host", shown(&lrp.rootfs));
-        self.must(lrp.action.is_some(), "action", "an action such as run", "missing");
-        let action = lrp.action.as_ref().map(|_| &definition.action);
-        self.action_at("setup", definition.setup.as_ref());
-        self.action_at("action", action);
-        self.action_at("monitor", definition.monitor.as_ref());
-        self.number("instances", lrp.instances, 0..=INSTANCES_MAX.into());
-        self.number("cpu_weight", lrp.cpu_weight, 0..=CPU_WEIGHT_MAX.into());
-        self.number("memory_mb", lrp.memory_mb, 0..=COUNT_MAX);
-        self.number("disk_mb", lrp.disk_mb, 0..=COUNT_MAX);
-        self.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
-        let bytes = lrp.annotation.len();
-        let form = format!("a text of at most {ANNOTATION_BYTES_MAX} bytes");
-        self.must(bytes <= ANNOTATION_BYTES_MAX, "annotation", &form, format!("one of {bytes}"));
-        self.routes_of_manifest(&lrp.routes);
-        self.env_at("env", &definition.env);
-        for (index, rule) in definition.egress_rules.iter().enumerate() {
-            let found = egress::faults(rule).0;
-            self.0
-                .extend(found.iter().map(|text| egress_fault(&format!("egress_rules[{index}]"), rule, text)));
-        }
-    }
-
-    fn number<N: PartialOrd + Display>(&mut self, member: &str, found: N, legal: RangeInclusive<N>) {
-        let form = format!("a number from {} to {}", legal.start(), legal.end());
-        self.must(legal.contains(&found), member, &form, found);
-    }
-
-    fn action_at(&mut self, place: &str, action: Option<&Action>) {
-        for fault in action.into_iter().flat_map(|action| action::found(place, action)) {
-            let place = fault.place;
-            self.0.push(match fault.what {
-                What::NoKind => format!("{place} must have one kind of action such as run"),
-                What::Member("timeout") => format!("{place}.timeout must be a number of nanoseconds above 0"),
-                What::Member("actions") => format!("{place}.actions must have at least one action"),
-                What::Member(name) => format!("{place}.{name} is missing"),
-                What::Null(index) => format!("{place}.actions[{index}] must be an action but is null"),
-                What::Variable(text) => env_fault(&format!("{place}.env"), &text),
-            });
-        }
-    }
-
-    fn env_at(&mut self, place: &str, env: &[EnvVar]) {
-        self.0.extend(env.iter().filter_map(variable::fault).map(|text| env_fault(place, &text)));
-    }
-
-    fn routes_of_manifest(&mut self, routes: &Routes) {
-        for (name, value) in routes {
-            let (member, value) = (format!("routes.{}", cut(name)), value.get());
-            if value == "null" {
-                self.must(false, &member, "any value except null", value);
-            } else if name == endpoints::NAMES {
-                let names = endpoints::names_in(value);
-                let are_names = names.is_some_and(|names| names.iter().all(|name| !name.is_empty()));
-                let found: String = compact(value).chars().take(SHOWN_CHARS_MAX).collect();
-                self.must(are_names, &member, "a list of names such as [\"web\"]", found);
-            }
-        }
-        let bytes: usize = routes.values().map(|value| value.get().len()).sum();
-        let form = format!("values of at most {ROUTES_BYTES_MAX} bytes together");
-        self.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
+    /// Diego's clients may have any value under this name of a route.
+    fn names(&mut self, routes: &Routes) {
+        let Some(value) =
+            routes.get(endpoints::NAMES).map(|value| value.get()).filter(|value| *value != "null")
+        else {
+            return;
+        };
+        let are_names =
+            endpoints::names_in(value).is_some_and(|names| names.iter().all(|name| !name.is_empty()));
+        let found: String = compact(value).chars().take(SHOWN_CHARS_MAX).collect();
+        self.must(are_names, "routes.names", "a list of names such as [\"web\"]", found);
     }
 
     fn health(&mut self, health: &wire::Health, lrp: &DesiredLrpCreate) -> Option<Health> {
@@ -230,39 +162,6 @@ impl Faults {
         self.must(millis.is_some(), member, &form, shown(text) + unit_hint(text));
         millis
     }
-}
-
-/// The words for a fault of an egress rule that Diego's checks have found.
-fn egress_fault(place: &str, rule: &EgressRule, text: &str) -> String {
-    let (member, form) = match text.strip_prefix("Invalid field: ") {
-        Some("protocol") => {
-            return format!(
-                "{place}.protocol must be tcp or udp or icmp or all but is {}",
-                shown(&rule.protocol)
-            );
-        }
-        Some("ports") => ("ports", "numbers from 1 to 65535 and only with tcp or udp"),
-        Some("port_range") => ("port_range", "within 1 to 65535 and only with tcp or udp"),
-        Some("icmp_info") => ("icmp_info", "set with icmp and only then"),
-        Some("log") => ("log", "false except with tcp"),
-        Some(other) => return format!("{place} has wrong {other}"),
-        None => return format!("{place} must have either ports or port_range"),
-    };
-    format!("{place}.{member} must be {form}")
-}
-
-/// The text of a fault of a variable, without Diego's first words.
-fn env_fault(place: &str, text: &str) -> String {
-    let text = text.strip_prefix("invalid field: ").unwrap_or(text);
-    format!("{place}: {}", text.strip_prefix("env: ").unwrap_or(text))
-}
-
-fn shown(text: &str) -> String {
-    if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }
-}
-
-fn cut(text: &str) -> String {
-    text.chars().take(SHOWN_CHARS_MAX).flat_map(char::escape_debug).collect()
 }
 
 #[cfg(test)]
@@ -380,9 +279,9 @@ mod tests {
             "action.serial.actions[0] must be an action but is null",
             "action.serial.actions[1].run.user is missing",
             "instances must be a number from 0 to 5000 but is 5001",
-            "memory_mb must be a number from 0 to 2147483647 but is -1",
             "routes.names must be any value except null but is null",
             "egress_rules[0] must have either ports or port_range",
+            "memory_mb must be a number from 0 to 2147483647 but is -1",
             "update.order must be start-first or stop-first but is \"slowly\"",
             "update.on_failure must be revert or stop but is \"cry\"",
             "update.at_once must be a number from 1 to 5000 but is 0",

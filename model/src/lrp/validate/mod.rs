@@ -3,33 +3,31 @@
 //! An error lists all faults. Clients may rely on their order: first those that Diego finds at once, then
 //! those that it finds only when it stores an LRP.
 //!
-//! The faults of a [`manifest()`] have words of their own, because no client of Diego sends one.
+//! The faults of a [`manifest()`] have a wording of their own, because no client of Diego sends one.
 
 mod action;
 mod destination;
 mod egress;
+mod faults;
 mod manifest;
 mod routes;
 mod url;
 mod variable;
 
-use std::fmt;
+use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate};
 
-use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate, Routes};
-
-use self::routes::compacted;
+use self::{faults::Wording, routes::compacted};
 use super::{
-    action::{Action, EnvVar},
     convert::Convert,
     definition::{Changeable, Definition, Update},
-    desired::INSTANCES_MAX,
-    egress::EgressRule,
-    guid::{Guid, ProcessGuid},
+    guid::ProcessGuid,
 };
-use crate::workflow::json;
 
-pub use self::manifest::{ValidManifest, manifest};
 pub(crate) use self::url::{has_scheme, is_request_uri};
+pub use self::{
+    faults::Faults,
+    manifest::{ValidManifest, manifest},
+};
 
 /// The longest annotation, in bytes.
 pub const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
@@ -39,10 +37,6 @@ pub const ROUTES_BYTES_MAX: usize = 4 * 1024;
 pub const CPU_WEIGHT_MAX: u32 = 100;
 /// The largest size in MiB, which Diego keeps as 32 bits with a sign.
 const COUNT_MAX: i64 = i32::MAX as i64;
-
-/// The faults of an LRP, a task or an update, in order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Faults(Vec<String>);
 
 /// A desired LRP in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,13 +51,18 @@ pub struct ValidDesired {
 /// # Errors
 /// All faults.
 pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
+    let mut faults = Faults::new(Wording::Diego);
+    let desired = checked(lrp, &mut faults);
+    faults.none()?;
+    Ok(desired.expect("an LRP without faults has a guid"))
+}
+
+/// The rules for an LRP, in Diego's order. The result is valid only if they add no fault.
+fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> {
     let definition: Definition = lrp.convert();
-    let mut faults = Faults::default();
-    faults.field_unless("domain", !lrp.domain.is_empty());
+    faults.must(!lrp.domain.is_empty(), "domain", "the name of a group of LRPs", "missing");
     let process_guid = faults.guid("process_guid", &lrp.process_guid);
-    // An empty rootfs breaks two of Diego's rules, so it is named twice.
-    faults.field_unless("rootfs", !lrp.rootfs.is_empty());
-    faults.field_unless("rootfs", has_scheme(&lrp.rootfs));
+    faults.rootfs(&lrp.rootfs);
     faults.action("setup", definition.setup.as_ref());
     faults.required_action(lrp.action.is_some().then_some(&definition.action));
     faults.action("monitor", definition.monitor.as_ref());
@@ -71,23 +70,14 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
     faults.cpu_weight(lrp.cpu_weight);
     faults.annotation(&lrp.annotation);
     faults.routes(&lrp.routes);
-    for rule in &definition.egress_rules {
-        faults.egress_rule(rule);
-    }
+    faults.egress_rules(&definition.egress_rules);
     faults.count("memory_mb", lrp.memory_mb);
     faults.count("disk_mb", lrp.disk_mb);
-    faults.field_unless("start_timeout", u32::try_from(lrp.start_timeout_secs).is_ok());
+    faults.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
     faults.env(&definition.env);
-    faults.none()?;
-    Ok(ValidDesired {
-        process_guid: process_guid.expect("a text that is not a guid is a fault"),
-        definition,
-        changeable: Changeable {
-            instances,
-            routes: compacted(&lrp.routes),
-            annotation: lrp.annotation.convert(),
-        },
-    })
+    let changeable =
+        Changeable { instances, routes: compacted(&lrp.routes), annotation: lrp.annotation.convert() };
+    Some(ValidDesired { process_guid: process_guid?, definition, changeable })
 }
 
 /// Checks a change of an LRP.
@@ -107,104 +97,6 @@ pub fn update(update: &DesiredLrpUpdate) -> Result<Update, Faults> {
     let routes = update.routes.as_ref().map(compacted);
     Ok(Update { instances, routes, annotation: update.annotation.convert() })
 }
-
-impl Faults {
-    /// A single fault with this text.
-    pub(crate) fn only(text: String) -> Self {
-        Self(vec![text])
-    }
-
-    /// Fails if there are any.
-    pub(crate) fn none(self) -> Result<(), Self> {
-        if self.0.is_empty() { Ok(()) } else { Err(self) }
-    }
-
-    pub(crate) fn field(&mut self, name: &str) {
-        self.0.push(format!("Invalid field: {name}"));
-    }
-
-    pub(crate) fn field_unless(&mut self, name: &str, holds: bool) {
-        if !holds {
-            self.field(name);
-        }
-    }
-
-    pub(crate) fn guid(&mut self, name: &str, text: &str) -> Option<Guid> {
-        let guid = text.parse().ok();
-        self.field_unless(name, guid.is_some());
-        guid
-    }
-
-    /// Names a field, and then the faults inside it.
-    fn holding(&mut self, name: &str, mut inner: Self) {
-        if !inner.0.is_empty() {
-            self.field(name);
-            self.0.append(&mut inner.0);
-        }
-    }
-
-    fn action(&mut self, name: &str, action: Option<&Action>) {
-        if let Some(action) = action {
-            self.holding(name, action::faults(action));
-        }
-    }
-
-    pub(crate) fn required_action(&mut self, action: Option<&Action>) {
-        match action {
-            Some(_) => self.action("action", action),
-            None => self.0.push("invalid action type".to_owned()),
-        }
-    }
-
-    pub(crate) fn cpu_weight(&mut self, weight: u64) {
-        self.field_unless("cpu_weight", weight <= u64::from(CPU_WEIGHT_MAX));
-    }
-
-    pub(crate) fn annotation(&mut self, annotation: &str) {
-        self.field_unless("annotation", annotation.len() <= ANNOTATION_BYTES_MAX);
-    }
-
-    fn routes(&mut self, routes: &Routes) {
-        self.field_unless("routes", routes::are_legal(routes));
-        if routes.values().any(|value| json::depth(value.get()) > json::DEPTH_MAX) {
-            self.0.push(format!("routes may be nested at most {} deep", json::DEPTH_MAX));
-        }
-    }
-
-    fn egress_rule(&mut self, rule: &EgressRule) {
-        self.holding("egress_rules", egress::faults(rule));
-    }
-
-    /// Names only the field, since Diego gives no details for the rules of a task.
-    pub(crate) fn egress_rule_of_task(&mut self, rule: &EgressRule) {
-        self.field_unless("egress_rules", egress::faults(rule).0.is_empty());
-    }
-
-    /// Too many instances are a fault of the caller, not a refusal by the cluster: sending the call again
-    /// later would not help.
-    fn instances(&mut self, given: i64) -> u32 {
-        let instances = u32::try_from(given).ok().filter(|instances| *instances <= INSTANCES_MAX);
-        self.field_unless("instances", instances.is_some());
-        instances.unwrap_or_default()
-    }
-
-    /// Checks a size in MiB.
-    pub(crate) fn count(&mut self, name: &str, count: i64) {
-        self.field_unless(name, (0..=COUNT_MAX).contains(&count));
-    }
-
-    pub(crate) fn env(&mut self, env: &[EnvVar]) {
-        self.0.extend(env.iter().filter_map(variable::fault));
-    }
-}
-
-impl fmt::Display for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.join(", "))
-    }
-}
-
-impl std::error::Error for Faults {}
 
 #[cfg(test)]
 mod tests;

@@ -4,14 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_types::Routes;
 
-use super::ROUTES_BYTES_MAX;
-
-/// Whether no value is `null`, and all together have at most [`ROUTES_BYTES_MAX`] bytes, as sent.
-pub(super) fn are_legal(routes: &Routes) -> bool {
-    let bytes: usize = routes.values().map(|value| value.get().len()).sum();
-    bytes <= ROUTES_BYTES_MAX && routes.values().all(|value| value.get() != "null")
-}
-
 /// The routes in their stored form: each value without blanks, with its members in the order in which they
 /// were sent.
 pub(super) fn compacted(routes: &Routes) -> BTreeMap<Arc<str>, Arc<str>> {

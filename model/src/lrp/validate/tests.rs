@@ -1,12 +1,13 @@
 use std::collections::BTreeMap;
 
 use capstan_types::{
-    Action, Download, EgressRule, EmitProgress, EnvironmentVariable, IcmpInfo, List, PortRange, Run, Timeout,
-    Try, Upload,
+    Action, Download, EgressRule, EmitProgress, EnvironmentVariable, IcmpInfo, List, PortRange, Routes, Run,
+    Timeout, Try, Upload,
 };
 use serde_json::value::RawValue;
 
 use super::*;
+use crate::lrp::desired::INSTANCES_MAX;
 
 /// A change of a valid LRP, and the faults that it causes: names of fields, or whole texts.
 type Case = (fn(&mut DesiredLrpCreate), &'static [&'static str]);
