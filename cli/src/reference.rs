@@ -122,20 +122,14 @@ mod tests {
     use super::*;
     use crate::testing::Capstan;
 
-    /// Lets a shell check the syntax of its script, if the shell is installed.
+    /// Lets a shell check the syntax of its script.
     fn check(shell: &str, script: &[u8]) {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), script).unwrap();
-        match Command::new(shell).arg("-n").arg(file.path()).output() {
-            Ok(checked) => {
-                let errors = String::from_utf8_lossy(&checked.stderr);
-                assert!(checked.status.success() && errors.is_empty(), "{shell}: {errors}");
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound && shell != "bash" => {
-                eprintln!("{shell} is not installed: NOT RUN");
-            }
-            Err(error) => panic!("{shell}: {error}"),
-        }
+        let checked = Command::new(shell).arg("-n").arg(file.path()).output();
+        let checked = checked.unwrap_or_else(|error| panic!("{shell}: {error}; script/test installs it"));
+        let errors = String::from_utf8_lossy(&checked.stderr);
+        assert!(checked.status.success() && errors.is_empty(), "{shell}: {errors}");
     }
 
     #[test]

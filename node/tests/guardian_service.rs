@@ -360,7 +360,7 @@ async fn an_instance_cannot_be_the_node_of_its_guardian() {
 #[tokio::test]
 async fn an_instance_keeps_its_network_when_the_node_is_gone() {
     if !geteuid().is_root() {
-        return println!("NOT RUN: making a network takes root");
+        return capstan_testing::skip("making a network takes root");
     }
     let service = Service::patient();
     let prints = |number, network| InstanceSpec {

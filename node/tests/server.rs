@@ -367,7 +367,7 @@ async fn a_taken_address_exits_with_78_before_the_data_is_touched() {
 #[tokio::test]
 async fn data_of_another_user_is_named_and_ends_the_node_with_78() {
     if !geteuid().is_root() {
-        return println!("NOT RUN: only root can start a node as another user");
+        return capstan_testing::skip("only root can start a node as another user");
     }
     let (folder, program) = open_folder();
     let data = folder.path().join("data");
@@ -448,7 +448,7 @@ async fn a_node_that_cannot_make_the_configured_networks_exits_with_78() {
 #[tokio::test]
 async fn a_node_that_cannot_limit_instances_logs_it_once_and_its_cell_shows_it() {
     if !geteuid().is_root() {
-        return println!("NOT RUN: only root can start a node as a user without control groups");
+        return capstan_testing::skip("only root can start a node as a user without control groups");
     }
     let (folder, program) = open_folder();
     let log = std::fs::File::create(folder.path().join("log")).unwrap();

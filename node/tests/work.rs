@@ -93,7 +93,7 @@ fn isolated() -> String {
 impl Machine {
     fn new(setup: Setup) -> Option<Self> {
         if !geteuid().is_root() {
-            println!("NOT RUN: only root can start a node as another user");
+            capstan_testing::skip("only root can start a node as another user");
             return None;
         }
         let addresses = [ports::free_address(), ports::free_address()];

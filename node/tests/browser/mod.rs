@@ -55,17 +55,14 @@ pub(crate) struct Page {
     target: String,
 }
 
-/// Finds the program: `CHROMIUM`, or `chromium` in the path. Without it a test prints that it did not run, or
-/// fails if `CAPSTAN_BROWSER_TESTS` is `required`.
+/// Finds the program: `CHROMIUM`, or `chromium` in the path. Without it the test is skipped.
 fn program() -> Option<PathBuf> {
     let given = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
         given.or_else(|| std::env::split_paths(&path).map(|dir| dir.join("chromium")).find(|p| p.is_file()));
     if found.is_none() {
-        let is_required = std::env::var("CAPSTAN_BROWSER_TESTS").is_ok_and(|how| how == "required");
-        assert!(!is_required, "there is no chromium in the path, and CHROMIUM names none");
-        println!("NOT RUN: chromium is not installed (script/test ui installs it)");
+        capstan_testing::skip("chromium is not installed (script/test ui installs it)");
     }
     found
 }

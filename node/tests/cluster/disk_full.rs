@@ -26,7 +26,7 @@ const EXIT_STORAGE: i32 = 74;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_full_disk_loses_the_lead_and_returns_once_it_has_space() {
     if !may_mount() {
-        return println!("NOT RUN: filling a disk takes the right to mount a file system");
+        return capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
     // With frequent snapshots the other nodes need little space, however much is written.
     let plan = Plan { disk_mib: Some(DISK_MIB), timing: "snapshot_bytes = \"4MiB\"", ..Plan::default() };
@@ -69,7 +69,7 @@ async fn a_node_with_a_full_disk_loses_the_lead_and_returns_once_it_has_space() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_are_refused_while_every_disk_is_nearly_full() {
     if !may_mount() {
-        return println!("NOT RUN: filling a disk takes the right to mount a file system");
+        return capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
     let mut cluster = Cluster::start_as(Plan { disk_mib: Some(DISK_MIB), ..Plan::default() }).await;
     let mut wire = Wire::to(cluster.node(1).http);

@@ -93,7 +93,7 @@ async fn the_doctor_names_lost_nodes_and_nothing_in_a_healthy_cluster() {
         doctor.finds(&[("disk_fills", &format!("on node {first}, find what fills the disk: du "))]).await;
         drop(ballast);
     } else {
-        println!("NOT RUN: filling a disk takes the right to mount a file system");
+        capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
 
     cluster.node(first).kill();
@@ -149,7 +149,7 @@ async fn the_doctor_names_all_problems_of_a_neglected_cluster() {
     if is_called {
         planted.push(("plain_http", "capstan settings set plain_http loopback"));
     } else {
-        println!("NOT RUN: calls from outside need an address that is not a loopback address");
+        capstan_testing::skip("calls from outside need an address that is not a loopback address");
     }
     doctor.finds(&planted).await;
 

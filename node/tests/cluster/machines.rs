@@ -50,7 +50,7 @@ fn three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read() 
         tried.is_ok_and(|status| status.success())
     };
     if !geteuid().is_root() || !can(&["ip", "netns", "list"]) || !can(&["script", "--version"]) {
-        return println!("NOT RUN: this takes root, namespaces, and the programs unshare, ip and script");
+        return capstan_testing::skip("this takes root, namespaces, and the programs unshare, ip and script");
     }
     let folder = tempfile::tempdir().unwrap();
     let mut again = without_settings(Path::new("unshare"));

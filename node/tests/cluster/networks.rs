@@ -91,7 +91,7 @@ async fn nobody_holds(networks: &[String]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_on_one_cell_listen_on_one_port_in_networks_of_their_own() {
     if !geteuid().is_root() {
-        return println!("NOT RUN: making a network takes root");
+        return capstan_testing::skip("making a network takes root");
     }
     let mut cluster = Cluster::start_as(Plan { cell: ", netns = true", ..Plan::default() }).await;
     let (all, [first, second]) = instances(&mut cluster).await;

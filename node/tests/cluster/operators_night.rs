@@ -28,7 +28,7 @@ const DATA: &str = "/var/lib/capstan";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operators_night_ends_with_a_healthy_cluster() {
     if !may_mount() {
-        return println!("NOT RUN: filling a disk takes the right to mount a file system");
+        return capstan_testing::skip("filling a disk takes the right to mount a file system");
     }
     let mut cluster = Cluster::found_on(Some(DISK_MIB)).await;
     for _ in 0..2 {

@@ -34,7 +34,7 @@ fn old_program() -> Option<PathBuf> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_final() {
     let Some(old) = old_program() else {
-        return println!("NOT RUN: CAPSTAN_OLD_PROGRAM does not name the program of the first release");
+        return capstan_testing::skip("CAPSTAN_OLD_PROGRAM does not name the program of the first release");
     };
     let plan = Plan { timing: TIMING, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;

@@ -1,4 +1,4 @@
-//! Instances with their own networks. Only root can make networks; for other users these tests print NOT RUN.
+//! Instances with their own networks. Only root can make networks; for other users these tests are skipped.
 //!
 //! The instances run this test program: [`program_of_an_instance`].
 
@@ -35,7 +35,7 @@ fn listen(test: u8) -> IpAddr {
 
 fn may_run() -> bool {
     if !geteuid().is_root() {
-        println!("NOT RUN: making a network takes root");
+        capstan_testing::skip("making a network takes root");
     }
     geteuid().is_root()
 }

@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn a_network_is_apart_and_its_loopback_works() {
         if !geteuid().is_root() {
-            return println!("NOT RUN: making a network takes root");
+            return capstan_testing::skip("making a network takes root");
         }
         let outside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let before = network_of_this_thread();

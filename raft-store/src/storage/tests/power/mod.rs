@@ -11,7 +11,7 @@
 //! directory with the real storage code, and compares it with the writer's reports until then (`writer.rs`).
 //! The writer waits while it reports, so the place of each report in the record is known.
 //!
-//! This takes root, FUSE, a loop device and `mkfs.ext4`. If one is missing, the tests print NOT RUN and pass,
+//! This takes root, FUSE, a loop device and `mkfs.ext4`. If one is missing, the tests are skipped,
 //! unless `CAPSTAN_POWER_CUTS`, the number of cuts, is set.
 
 mod blocks;
@@ -209,7 +209,9 @@ fn prepare() -> Option<(usize, Blocks)> {
     match formatted() {
         Ok(formatted) => Some((asked.unwrap_or(CUTS_DEFAULT), formatted)),
         Err(error) if asked.is_none() => {
-            println!("NOT RUN: cutting the power takes root, FUSE, a loop device and mkfs.ext4: {error}");
+            capstan_testing::skip(&format!(
+                "cutting the power takes root, FUSE, a loop device and mkfs.ext4: {error}"
+            ));
             None
         }
         Err(error) => panic!("{CUTS} is set, but power cannot be cut here: {error}"),
