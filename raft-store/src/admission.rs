@@ -225,11 +225,18 @@ impl Shared {
             let reason = format!("{} was declared lost", heartbeat.incarnation);
             return HeartbeatReply::Refused { reason };
         }
+        let committed = self.committed();
+        self.heartbeats.note_committed(committed);
+        // A node that has just started does not know that it is behind, and older binaries never do. After
+        // this reply it tries again soon, and logs nothing.
+        if heartbeat.incarnation.node != self.node() && self.heartbeats.is_behind(heartbeat.applied) {
+            return HeartbeatReply::NotLeader { leader: Some(self.node()) };
+        }
         match self.heartbeats.receive(heartbeat) {
             HeartbeatReply::Acknowledged { median, checksum }
                 if self.publisher.view().state().allows(versions::MEMBERS) =>
             {
-                HeartbeatReply::AcknowledgedAt { median, checksum, committed: self.committed() }
+                HeartbeatReply::AcknowledgedAt { median, checksum, committed }
             }
             reply => reply,
         }

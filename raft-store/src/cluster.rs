@@ -35,6 +35,7 @@ use crate::{
     quorum_loss, raft_config,
     read_index::ReadIndexer,
     read_round::Rounds,
+    replication::SendErrors,
     self_check,
     sequencer::{Sequencer, Writer},
     service::Service,
@@ -133,6 +134,7 @@ pub(crate) struct Shared {
     /// transport.
     pub(crate) transport: Weak<dyn Transport>,
     pub(crate) log_ends: LogEnds,
+    pub(crate) send_errors: Arc<SendErrors>,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) ballots: Arc<Ballots>,
@@ -176,7 +178,9 @@ pub async fn start(options: Options, parts: Parts) -> Result<Started, StartError
     let publisher = Arc::new(Publisher::new(machine.view(), Arc::clone(&outbox)));
     machine.publish_to(Arc::clone(&publisher));
     let ballots = Arc::new(Ballots::new(&options.timing));
+    let send_errors = Arc::new(SendErrors::default());
     let network = Network {
+        send_errors: Arc::clone(&send_errors),
         transport: Arc::clone(&parts.transport),
         timing: options.timing.clone(),
         ballots: Arc::clone(&ballots),
@@ -206,6 +210,7 @@ pub async fn start(options: Options, parts: Parts) -> Result<Started, StartError
         removal: watch::Sender::new(None),
         transport: Arc::downgrade(&parts.transport),
         log_ends: LogEnds::default(),
+        send_errors,
         raft: raft.clone(),
         log,
         ballots,
@@ -232,7 +237,8 @@ fn start_tasks(options: &Options, parts: &Parts, shared: &Arc<Shared>, senders: 
     let raft = || shared.raft.clone();
     let tasks = &shared.tasks;
     tasks.spawn("leadership", leadership::follow(raft(), senders, Arc::clone(&shared.heartbeats)));
-    tasks.spawn("quorum", quorum_loss::step_down(raft(), options.timing.clone()));
+    let send_errors = Arc::clone(&shared.send_errors);
+    tasks.spawn("quorum", quorum_loss::step_down(raft(), options.timing.clone(), send_errors));
     let writer = Writer {
         raft: raft(),
         leadership: shared.leadership.clone(),

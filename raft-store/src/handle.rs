@@ -247,14 +247,17 @@ impl ClusterHandle {
         self.shared.has_quorum()
     }
 
-    /// Whether a leader has acknowledged this node within the lease.
+    /// Whether a leader has acknowledged this node within the lease, and this node keeps up with its log.
     pub fn is_acknowledged(&self) -> bool {
-        self.shared.heartbeats.is_acknowledged()
+        let heartbeats = &self.shared.heartbeats;
+        heartbeats.is_acknowledged() && !heartbeats.is_behind(self.view().index())
     }
 
-    /// The time since this node last heard from a leader; `None` if it never has.
+    /// The age of this node's state: the time since it last heard from a leader, or since it learned of an
+    /// entry that it still lacks. `None` if it has never heard from one.
     pub fn silence(&self) -> Option<Duration> {
-        self.shared.heartbeats.silence()
+        let heartbeats = &self.shared.heartbeats;
+        Some(heartbeats.silence()?.max(heartbeats.lag(self.view().index())))
     }
 
     pub fn node_id(&self) -> NodeId {

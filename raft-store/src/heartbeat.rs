@@ -3,6 +3,9 @@
 //!
 //! Reports also carry wall clocks and checksums. The median of the clocks limits jumps of log time. The
 //! checksums show a node that its state has diverged.
+//!
+//! Only a node that replicates is alive. One that does not stops reporting, and the leader ignores its reports.
+//! So it loses its lease and its work like a node that is down.
 
 mod reporter;
 
@@ -26,6 +29,7 @@ use crate::{
     last_leader::LastLeader,
     peer::{Heartbeat, HeartbeatReply, NodeFacts},
     ports::Clock,
+    replication::CommitHistory,
     timing::Timing,
 };
 
@@ -58,6 +62,10 @@ struct Inner {
     verdict: Verdict,
     /// The last acknowledgement of this node.
     last_leader: Option<LastLeader>,
+    /// It outlasts terms, so that a new leader knows at once which nodes are behind.
+    commits: CommitHistory,
+    /// The last append of a leader or the start of this node, on the monotonic clock.
+    appended: Duration,
 }
 
 struct Received {
@@ -120,7 +128,8 @@ impl Inner {
 impl Heartbeats {
     pub(crate) fn new(clock: Arc<dyn Clock>, timing: Timing) -> Self {
         let (lease, reports) = (watch::Sender::new(None), watch::Sender::new(false));
-        Self { clock, timing, inner: Mutex::default(), lease, reports }
+        let inner = Mutex::new(Inner { appended: clock.monotonic(), ..Inner::default() });
+        Self { clock, timing, inner, lease, reports }
     }
 
     /// Sets the voters that make majorities and medians.
@@ -269,6 +278,32 @@ impl Heartbeats {
             inner.received.values().filter(recent).map(|received| received.wall(now)),
             inner.voters.len(),
         )
+    }
+
+    /// Records the leader's commit index.
+    pub(crate) fn note_committed(&self, index: u64) {
+        self.lock().commits.record(self.clock.monotonic(), index, self.timing.lag_max());
+    }
+
+    /// Records that a leader has reached this node with an append, which may have no entries.
+    pub(crate) fn note_append(&self) {
+        self.lock().appended = self.clock.monotonic();
+    }
+
+    /// The least time for which a node at `index` has lacked a committed entry.
+    pub(crate) fn lag(&self, index: u64) -> Duration {
+        self.lock().commits.lag(self.clock.monotonic(), index)
+    }
+
+    pub(crate) fn is_behind(&self, index: u64) -> bool {
+        self.lag(index) > self.timing.lag_max() && !capstan_model::mutant!("lag-ignored")
+    }
+
+    /// Whether this follower, which has applied `index`, has stopped replicating. In an idle cluster it lacks
+    /// no entry, and only the missing appends show it.
+    fn is_stalled(&self, index: u64) -> bool {
+        let unreached = self.clock.monotonic().saturating_sub(self.lock().appended);
+        unreached > self.timing.lag_max() || self.is_behind(index)
     }
 
     pub(crate) fn verdict(&self) -> Verdict {

@@ -51,6 +51,7 @@ mod quorum_loss;
 mod raft_config;
 mod read_index;
 mod read_round;
+mod replication;
 mod rows;
 mod self_check;
 mod sequencer;

@@ -110,13 +110,18 @@ impl Shared {
 
     /// On the leader: the entries that each of its peers lacks.
     pub(crate) fn peer_lags(&self) -> BTreeMap<NodeId, u64> {
+        let (end, matched) = self.matched();
+        matched.into_iter().map(|(peer, index)| (peer, end.saturating_sub(index))).collect()
+    }
+
+    /// The last index of this node's log, and on the leader that of each peer.
+    pub(crate) fn matched(&self) -> (u64, BTreeMap<NodeId, u64>) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let end = metrics.last_log_index.unwrap_or(0);
         let peers =
             metrics.replication.iter().flatten().filter(|(node, _)| **node != self.incarnation.node.0);
-        let lag = |matched: u64| end.saturating_sub(matched);
-        peers.map(|(node, matched)| (NodeId(*node), lag(matched.map_or(0, |id| id.index)))).collect()
+        let matched = peers.map(|(node, matched)| (NodeId(*node), matched.map_or(0, |id| id.index)));
+        (metrics.last_log_index.unwrap_or(0), matched.collect())
     }
 
     /// All members, as their reports to this leader show them.

@@ -6,6 +6,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use crate::{
     ballots::{Ballots, Voter},
     peer::{Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport},
+    replication::SendErrors,
     runtime::ends_by_itself,
     snapshot::SnapshotHandle,
     timing::{SYNC_MAX, Timing},
@@ -39,6 +40,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     pub(crate) ballots: Arc<Ballots>,
+    pub(crate) send_errors: Arc<SendErrors>,
 }
 
 /// Sends openraft's messages to one follower on one channel.
@@ -48,6 +50,7 @@ pub(crate) struct PeerNetwork {
     transport: Arc<dyn Transport>,
     timing: Timing,
     ballots: Arc<Ballots>,
+    send_errors: Arc<SendErrors>,
 }
 
 impl Network {
@@ -58,6 +61,7 @@ impl Network {
             transport: Arc::clone(&self.transport),
             timing: self.timing.clone(),
             ballots: Arc::clone(&self.ballots),
+            send_errors: Arc::clone(&self.send_errors),
         }
     }
 }
@@ -86,6 +90,23 @@ impl PeerNetwork {
         (self.timing.election_max * 5).max(SYNC_MAX * 4)
     }
 
+    /// Makes a call, and keeps its error for the status. Heartbeats say nothing about the way of entries.
+    fn send(
+        &self,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<PeerReply, PeerError>> + Send + use<> {
+        let call = self.transport.call(self.to, self.channel, request, timeout);
+        let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.send_errors));
+        async move {
+            call.await.inspect_err(|error| {
+                if channel != Channel::Heartbeat {
+                    errors.set(to, error);
+                }
+            })
+        }
+    }
+
     fn call<A>(
         &self,
         request: PeerRequest,
@@ -94,7 +115,7 @@ impl PeerNetwork {
     where
         A: Message,
     {
-        let call = self.transport.call(self.to, self.channel, request, timeout);
+        let call = self.send(request, timeout);
         async move {
             match call.await.map_err(rpc_error)? {
                 PeerReply::Raft(bytes) => {
@@ -106,8 +127,7 @@ impl PeerNetwork {
     }
 
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
-        let request = PeerRequest::Snapshot(step);
-        match self.transport.call(self.to, Channel::Snapshot, request, self.timing.snapshot_step).await {
+        match self.send(PeerRequest::Snapshot(step), self.timing.snapshot_step).await {
             Ok(PeerReply::Snapshot(answer)) => Ok(answer),
             Ok(other) => Err(StreamingError::Network(NetworkError::from_string(unexpected(&other)))),
             Err(error) => Err(rpc_error(error).into()),
@@ -132,6 +152,7 @@ impl PeerNetwork {
                 let read = bytes.len() as u64;
                 failpoint!("snapshot: being sent");
                 self.snapshot_step(SnapshotStep::Chunk { transfer, file, offset, bytes }).await?;
+                self.send_errors.clear(self.to);
                 offset += read;
             }
         }
@@ -187,7 +208,24 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                     PeerRequest::Append(wire::encode(request)),
                     timeout,
                 );
-                async move { (previous, last, call.await) }
+                async move {
+                    let answer = call.await;
+                    match answer {
+                        Ok(AppendEntriesResponse::Success) if last != previous => {
+                            network.send_errors.clear(network.to);
+                        }
+                        // A heartbeat names the last entry that the follower has acknowledged.
+                        Ok(AppendEntriesResponse::Conflict) if network.channel == Channel::Heartbeat => {
+                            tracing::warn!(
+                                peer = network.to.0,
+                                "a peer has lost entries that it had acknowledged, as after a rollback of its \
+                                 disk: sending them again"
+                            );
+                        }
+                        _ => {}
+                    }
+                    (previous, last, answer)
+                }
             })
             .buffered(in_flight);
         let answers = answers.scan(false, move |ended, (previous, last, answer)| {

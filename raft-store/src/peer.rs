@@ -232,6 +232,7 @@ pub enum HeartbeatReply {
         /// The majority's checksum at the index that the heartbeat named.
         checksum: Option<(u64, u128)>,
     },
+    /// Also from a leader that cannot acknowledge yet: it has no quorum, or the sender is behind.
     NotLeader {
         /// The leader as far as the node knows.
         leader: Option<NodeId>,

@@ -21,6 +21,9 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, String> {
         // The default lets a restarted leader resume its term without a vote. It could use a log id a second
         // time if a power cut took its unsynced tail.
         enable_leader_restore: Some(false),
+        // A follower whose disk was rolled back gets its entries again, as it would from the next leader. The
+        // default repeats one refused append for ever. Until it has them its vote is unsafe, so sooner is better.
+        allow_log_reversion: Some(true),
         // Entries are batches; `snapshot_trigger` counts bytes.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: timing.log_kept,

@@ -239,6 +239,7 @@ impl Shared {
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
         let (sender, replicated) = (rpc.vote, rpc.prev_log_id);
+        self.heartbeats.note_append();
         let has_entries = !rpc.entries.is_empty();
         let mut appending = pin!(self.raft.append_entries(rpc));
         if has_entries {

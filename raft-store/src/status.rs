@@ -72,7 +72,7 @@ pub struct RaftStatus {
 pub struct Readiness {
     /// A leader is known, and has acknowledged this node within the lease.
     pub has_leader: bool,
-    /// It has applied the entries that it knows to be committed, except for the newest.
+    /// It has applied the entries that the leader has committed, except for the newest.
     pub caught_up: bool,
     /// Its incarnation is in the node table.
     pub joined: bool,
@@ -143,7 +143,8 @@ impl Shared {
         let view = self.publisher.view();
         Readiness {
             has_leader: status.leader_id.is_some() && self.heartbeats.is_acknowledged(),
-            caught_up: status.applied + CAUGHT_UP_WITHIN >= status.committed,
+            caught_up: status.applied + CAUGHT_UP_WITHIN >= status.committed
+                && !self.heartbeats.is_behind(status.applied),
             joined: view.state().sessions.of(self.incarnation).is_some(),
             clock_sane: self.heartbeats.clock_sane(),
             disk_ok: !self.sequencer.disk_nearly_full(),

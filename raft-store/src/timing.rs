@@ -123,6 +123,12 @@ impl Timing {
         Duration::from_millis(u64::try_from(tenths * 100).unwrap_or(u64::MAX))
     }
 
+    /// A node that lacks a committed entry for longer, or gets no append, counts as unreachable. It allows for
+    /// several slow syncs, and for an election.
+    pub fn lag_max(&self) -> Duration {
+        (SYNC_MAX * 5).max(self.election_max * 5)
+    }
+
     fn periods(&self) -> [(&'static str, Duration); 10] {
         [
             ("raft_heartbeat", self.raft_heartbeat),

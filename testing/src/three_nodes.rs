@@ -57,6 +57,8 @@ pub struct Net {
     told_not_empty: AtomicU64,
     /// The cut channels, on all links.
     muted: Mutex<BTreeSet<Channel>>,
+    /// The largest call that passes each link, in bytes. Answers always pass.
+    call_bytes_max: Mutex<BTreeMap<(NodeId, NodeId), usize>>,
     /// Incarnations that have a connection. It stays when one of them is removed.
     connected: Mutex<BTreeSet<[Incarnation; 2]>>,
 }
@@ -95,6 +97,11 @@ impl Net {
         self.cut.lock().expect("no holder panics").extend(links);
     }
 
+    /// Drops the calls from one node to another that have more bytes than this.
+    pub fn limit_calls(&self, from: u64, to: u64, bytes_max: usize) {
+        self.call_bytes_max.lock().expect("no holder panics").insert((NodeId(from), NodeId(to)), bytes_max);
+    }
+
     /// Cuts a channel on all links.
     pub fn mute(&self, channel: Channel) {
         self.muted.lock().expect("no holder panics").insert(channel);
@@ -113,6 +120,7 @@ impl Net {
     /// Restores all links.
     pub fn heal(&self) {
         self.cut.lock().expect("no holder panics").clear();
+        self.call_bytes_max.lock().expect("no holder panics").clear();
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
@@ -174,7 +182,9 @@ impl Transport for Wire {
             let unreachable = |reason: String| Err(PeerError::Unreachable { node: to, reason });
             let frame = postcard::to_stdvec(&request).expect("requests are serialisable").len();
             assert!(frame < FRAME_BYTES_MAX, "a frame of {frame} bytes");
-            if net.is_cut(from, to) || net.muted.lock().expect("no holder panics").contains(&channel) {
+            let bytes_max = net.call_bytes_max.lock().expect("no holder panics").get(&(from, to)).copied();
+            let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
+            if net.is_cut(from, to) || is_muted || bytes_max.is_some_and(|max| frame > max) {
                 tokio::time::sleep(deadline).await;
                 return Err(PeerError::NoAnswer { node: to, reason: "the link is cut".to_owned() });
             }
@@ -383,6 +393,11 @@ impl Cluster {
         let key = self.new_key();
         self.machines.insert(node, Machine { key, address });
         self.folders.insert(node, TempDir::new().expect("a folder"));
+    }
+
+    /// Replaces the folder of a stopped node with an earlier copy.
+    pub fn roll_back(&mut self, node: u64, copy: TempDir) {
+        self.folders.insert(node, copy);
     }
 
     /// Gives a stopped node another address.

@@ -27,4 +27,10 @@ impl ClusterHandle {
     pub fn peer_lags(&self) -> BTreeMap<NodeId, u64> {
         self.shared.peer_lags()
     }
+
+    /// On the leader: the peers that have lacked a committed entry for longer than
+    /// [`crate::timing::Timing::lag_max`], each with the cause.
+    pub fn stalled_peers(&self) -> BTreeMap<NodeId, String> {
+        self.shared.stalled_peers()
+    }
 }

@@ -32,8 +32,28 @@ impl Reporter {
         self.heartbeats.begun().await;
         let period = self.heartbeats.timing.node_heartbeat;
         let mut server = self.raft.server_metrics();
+        let mut was_stalled = false;
         loop {
-            let wait = if self.report(period).await { period } else { RETRY_PAUSE.min(period) };
+            let leader = self.raft.current_leader().await.map(NodeId);
+            if leader == Some(self.node) {
+                self.heartbeats.note_append();
+            }
+            let heartbeat = (self.describe)(self.heartbeats.clock.wall());
+            let is_stalled = leader != Some(self.node) && self.heartbeats.is_stalled(heartbeat.applied);
+            if is_stalled && !was_stalled {
+                tracing::warn!(
+                    address = &*heartbeat.facts.peer_address,
+                    applied = heartbeat.applied,
+                    "this node does not receive the log: check that a leader exists and can reach this \
+                     address, also with large packets (MTU)"
+                );
+            }
+            was_stalled = is_stalled;
+            let is_answered = match leader {
+                Some(leader) if !is_stalled => self.report(leader, heartbeat, period).await,
+                _ => false,
+            };
+            let wait = if is_answered { period } else { RETRY_PAUSE.min(period) };
             let wait = match wait {
                 wait if buggify!("buggify: a report is late") => wait + period / 4,
                 wait if buggify!("buggify: a report is early") => wait / 4,
@@ -48,10 +68,8 @@ impl Reporter {
     }
 
     /// Reports once. Returns whether a leader acknowledged it, so that the next report can wait for its time.
-    async fn report(&self, timeout: Duration) -> bool {
-        let Some(leader) = self.raft.current_leader().await.map(NodeId) else { return false };
+    async fn report(&self, leader: NodeId, heartbeat: Heartbeat, timeout: Duration) -> bool {
         let sent = self.heartbeats.clock.monotonic();
-        let heartbeat = (self.describe)(self.heartbeats.clock.wall());
         let (reported, wall) = (heartbeat.checksum, heartbeat.wall);
         let reply = if leader == self.node {
             Ok(PeerReply::Heartbeat((self.acknowledge)(heartbeat)))
@@ -64,6 +82,7 @@ impl Reporter {
                 Some((median, checksum, None))
             }
             Ok(PeerReply::Heartbeat(HeartbeatReply::AcknowledgedAt { median, checksum, committed })) => {
+                self.heartbeats.note_committed(committed);
                 Some((median, checksum, Some(committed)))
             }
             Ok(PeerReply::Heartbeat(HeartbeatReply::Refused { reason })) => {

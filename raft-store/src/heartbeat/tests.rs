@@ -205,3 +205,27 @@ fn a_member_is_steady_while_one_incarnation_reports_without_a_gap() {
     heartbeats.receive(Heartbeat { incarnation: restarted, disk_nearly_full: true, ..report(2, 5_000) });
     assert_eq!((seen(2).steady, seen(2).sound), (Duration::ZERO, false), "another incarnation, a full disk");
 }
+
+#[test]
+fn lag_is_the_age_of_the_oldest_missing_entry() {
+    let (clock, heartbeats) = heartbeats();
+    for committed in [10, 10, 20, 30, 40, 50, 60, 70] {
+        heartbeats.note_committed(committed);
+        clock.0.lock().unwrap().1 += SECOND;
+    }
+    heartbeats.start_term(5);
+    let lags = [9, 10, 20, 69, 70].map(|index| heartbeats.lag(index).as_secs());
+    assert_eq!(lags, [8, 6, 5, 1, 0]);
+    assert_eq!([19, 20].map(|index| heartbeats.is_behind(index)), [true, false]);
+}
+
+#[test]
+fn a_follower_is_stalled_without_appends_or_without_their_entries() {
+    let (clock, heartbeats) = heartbeats();
+    heartbeats.note_committed(10);
+    assert!(!heartbeats.is_stalled(9), "the entry is new");
+    clock.0.lock().unwrap().1 += 6 * SECOND;
+    assert!(heartbeats.is_stalled(10), "it lacks nothing, but no leader reaches it");
+    heartbeats.note_append();
+    assert_eq!([9, 10].map(|index| heartbeats.is_stalled(index)), [true, false]);
+}

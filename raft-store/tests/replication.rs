@@ -1,0 +1,89 @@
+//! Nodes that run and can send heartbeats, but do not get the log.
+
+#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
+
+use std::{process::Command, time::Duration};
+
+use capstan_model::ids::NodeId;
+use capstan_raft_store::{handle::ClusterHandle, timing::Timing};
+use capstan_testing::three_nodes::{Cluster, put, revision, until};
+
+/// Heartbeats of all kinds are smaller.
+const MTU: usize = 1_000;
+
+/// A cluster, its leader and a follower.
+async fn start() -> (Cluster, u64, u64) {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    (cluster, leader, if leader == 3 { 2 } else { 3 })
+}
+
+/// Whether the leader takes a node for unreachable. The placement of all work follows from this.
+fn is_unreachable(leader: &ClusterHandle, node: u64) -> bool {
+    let seen = leader.heartbeats().into_iter().find(|seen| seen.incarnation.node == NodeId(node));
+    seen.unwrap().silence > Duration::from_secs(3)
+}
+
+#[tokio::test]
+async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not_admitted() {
+    let (mut cluster, leader, follower) = start().await;
+    let (leading, following) = (cluster.node(leader).clone(), cluster.node(follower).clone());
+    cluster.net.limit_calls(leader, follower, MTU);
+    put(&leading, "a", 2 * MTU).await.unwrap();
+    until("it is not ready", || !following.readiness().caught_up).await;
+    assert!(!following.is_acknowledged());
+    assert!(following.silence() > Some(Timing::default().lag_max()));
+    until("the leader takes it for unreachable", || is_unreachable(&leading, follower)).await;
+    let stalled = leading.stalled_peers();
+    assert!(stalled.len() == 1 && stalled[&NodeId(follower)].contains("no answer"), "{stalled:?}");
+
+    drop(following);
+    cluster.stop(follower).await;
+    cluster.up(follower).await;
+    let following = cluster.node(follower).clone();
+    let before = leading.heartbeats();
+    let silence = before.iter().map(|seen| seen.silence).max().unwrap() + Duration::from_secs(2);
+    until("it stays unreachable", || leading.heartbeats().iter().any(|seen| seen.silence > silence)).await;
+    assert_eq!(*following.lease().borrow(), None);
+
+    cluster.net.heal();
+    until("it is ready", || following.readiness().is_ready()).await;
+    assert!(leading.stalled_peers().is_empty());
+}
+
+#[tokio::test]
+async fn a_follower_behind_a_closed_port_is_unreachable_even_in_an_idle_cluster() {
+    let (cluster, leader, follower) = start().await;
+    cluster.net.limit_calls(leader, follower, 0);
+    until("the leader takes it for unreachable", || is_unreachable(cluster.node(leader), follower)).await;
+    cluster.net.heal();
+    until("it reports again", || !is_unreachable(cluster.node(leader), follower)).await;
+}
+
+#[tokio::test]
+async fn a_leader_that_can_send_only_small_messages_steps_down() {
+    let (cluster, leader, _) = start().await;
+    let leading = cluster.node(leader);
+    let term = leading.status().term;
+    (1..=3).for_each(|to| cluster.net.limit_calls(leader, to, MTU));
+    put(leading, "a", 2 * MTU).await.unwrap_err();
+    until("its term ends", || leading.status().term > term).await;
+}
+
+#[tokio::test]
+async fn a_follower_whose_disk_was_rolled_back_catches_up_under_the_same_leader() {
+    let (mut cluster, leader, follower) = start().await;
+    let snapshot = tempfile::tempdir().unwrap();
+    // Nothing writes in an idle cluster, so the copy is consistent. It has the newest boot count.
+    revision(cluster.node(follower), "a").await;
+    let copied = Command::new("cp").arg("-aT").args([cluster.folder(follower), snapshot.path()]).status();
+    assert!(copied.unwrap().success());
+    let written = put(cluster.node(follower), "a", 10).await.unwrap();
+    until("it has acknowledged the entry", || cluster.node(leader).peer_lags()[&NodeId(follower)] == 0).await;
+    cluster.stop(follower).await;
+    cluster.roll_back(follower, snapshot);
+    cluster.up(follower).await;
+    until("it is ready", || cluster.node(follower).readiness().is_ready()).await;
+    assert_eq!(revision(cluster.node(follower), "a").await, Some(written));
+    assert_eq!(cluster.leader().await, leader);
+}
