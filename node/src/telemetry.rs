@@ -24,8 +24,10 @@ use crate::config::{LogFormat, LogSettings};
 
 const MEMORY: Metric = Metric::gauge("process_resident_memory_bytes", &[], "Memory of the process in RAM");
 const FILES: Metric = Metric::gauge("process_open_fds", &[], "Open files and connections of the process");
-const PROCESSOR: Metric = Metric::gauge("process_cpu_seconds", &[], "Processor time of the process");
-pub(crate) const METRICS: &[Metric] = &[MEMORY, FILES, PROCESSOR];
+const CPU: Metric = Metric::counter("process_cpu_seconds_total", &[], "CPU time of the process");
+const CPU_GAUGE: Metric =
+    Metric::gauge("process_cpu_seconds", &[], "CPU time of the process, under its name in earlier releases");
+pub(crate) const METRICS: &[Metric] = &[MEMORY, FILES, CPU, CPU_GAUGE];
 
 /// Upper bounds of the buckets of metrics that end in `_seconds`: from the time of a local call to the time
 /// limit of a client.
@@ -106,17 +108,20 @@ impl Metrics {
             // One of them is this directory itself.
             FILES.as_gauge(&[]).set(descriptors.count().saturating_sub(1) as f64);
         }
-        if let Ok(spent) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
-            let seconds = spent.tv_sec() as f64 + spent.tv_nsec() as f64 / 1e9;
-            PROCESSOR.as_gauge(&[]).set(seconds);
-        }
     }
 }
 
 impl MetricsPage for Metrics {
     fn render(&self) -> String {
         self.sample_process();
-        self.recorder.render()
+        let Ok(spent) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) else {
+            return self.recorder.render();
+        };
+        let seconds = spent.tv_sec() as f64 + spent.tv_nsec() as f64 / 1e9;
+        CPU_GAUGE.as_gauge(&[]).set(seconds);
+        // The recorder's counters are integers, and whole seconds are too coarse for a rate.
+        let Metric { name, help, .. } = CPU;
+        format!("{}# HELP {name} {help}\n# TYPE {name} counter\n{name} {seconds}\n", self.recorder.render())
     }
 }
 
@@ -164,6 +169,8 @@ mod tests {
         assert_eq!(value("capstan_test_seconds_bucket{le=\"0.005\"}"), 1.0);
         assert!(value("process_resident_memory_bytes") > 1e6);
         assert!(value("process_open_fds") >= 3.0);
-        assert!(value("process_cpu_seconds") > 0.0);
+        assert!(value("process_cpu_seconds ") > 0.0);
+        assert_eq!(value("process_cpu_seconds_total "), value("process_cpu_seconds "));
+        assert!(text.contains("\n# TYPE process_cpu_seconds_total counter\n"), "{text}");
     }
 }
