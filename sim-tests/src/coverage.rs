@@ -35,6 +35,7 @@ const RARE: &[&str] = &[
     "a guardian ends the instances of a node that stays away",
     "a restart gives a node no more time",
     "a silent cell announces a restart",
+    "a disk is rolled back",
 ];
 
 /// How often a sweep reached a place.
@@ -97,6 +98,7 @@ impl Coverage {
 const EXPECTED: &[&str] = &[
     "one node is the only link between two halves",
     "the doctor examines a healthy cluster",
+    "a disk is rolled back",
     "batch given up before it was appended",
     "client refused because a disk is nearly full",
     "a connection breaks while calls wait for answers",

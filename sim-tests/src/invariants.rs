@@ -33,6 +33,7 @@ mod nothing_before_its_version;
 mod old_programs_stop;
 mod on_sound_disks;
 mod positions_in_order;
+pub(crate) mod ready_nodes_replicate;
 mod requests_end;
 mod requests_keep_their_specs;
 mod sound_disks_read_true;

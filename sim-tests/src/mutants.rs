@@ -200,6 +200,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("acknowledged-without-quorum", "A leader without a quorum acknowledges heartbeats."),
         ("given-up-acknowledged", "A leader acknowledges an incarnation that it is about to declare lost."),
         ("lost-incarnation-acknowledged", "A leader acknowledges an incarnation that was declared lost."),
+        ("lag-ignored", "A node that lacks committed entries stays ready, and keeps its lease."),
         ("lease-end-taken-for-stop", "A process that ends with its lease counts as stopped."),
     ]),
     (Area::Takeover, &[

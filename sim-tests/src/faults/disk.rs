@@ -22,8 +22,8 @@ use crate::{
 /// replaces a damaged state or snapshot by itself, and the run waits for that. With other damage it may stop
 /// and refuse to start, and the run does not wait for it.
 ///
-/// Two kinds of damage are left out, because a node cannot detect them: an old log and vote under a state
-/// that is not newer, and a whole directory that returns within the incarnation in which it was copied.
+/// One kind of damage is left out, because a node cannot detect it: an old log and vote under a state that is
+/// not newer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum DiskFault {
@@ -51,6 +51,9 @@ pub enum DiskFault {
     Wiped(Target),
     /// The directory of an earlier incarnation returns.
     Restored(Target),
+    /// The directory returns to a copy of the running incarnation, as after the rollback of a virtual machine.
+    /// No node can refuse it, so it must catch up.
+    RolledBack(Target),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -71,6 +74,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Disk(DiskFault::StaleState(draw.target()))),
     Kind::new(|draw| Fault::Disk(DiskFault::Wiped(draw.target()))),
     Kind::new(|draw| Fault::Disk(DiskFault::Restored(draw.target()))),
+    Kind::new(|draw| Fault::Disk(DiskFault::RolledBack(draw.target()))),
     Kind::new(|draw| {
         let [first, second] = [(); 2].map(|()| draw.rng.random_range(0..=SYNC_MAX.as_millis() as u64));
         Fault::Disk(DiskFault::SlowStorage(first, second))
@@ -149,6 +153,7 @@ impl DiskFault {
             Self::StaleState(target) => strike.stale_state(target).await,
             Self::Wiped(target) => strike.wipe(target),
             Self::Restored(target) => strike.restore(target).await,
+            Self::RolledBack(target) => strike.roll_back(target).await,
         }
     }
 }
@@ -287,6 +292,35 @@ impl Strike {
         machines.disk(node).restore(copy);
         self.world.boot(node);
         machines.end_with_this_incarnation(node);
+    }
+
+    /// Puts a copy of a directory back if all other nodes have the entries and the term that the node forgets.
+    /// Raft promises nothing if it forgets an entry or a vote that a majority still depends on.
+    async fn roll_back(&self, target: Target) {
+        let node = self.resolve(target);
+        let machines = &self.world.machines;
+        // A node that has a handle has stored its boot count.
+        let copied = machines.handle(node).and(machines.incarnation_of(node));
+        let copy = machines.disk(node).copy();
+        tokio::time::sleep(self.lasts).await;
+        let is_same = copied.is_some() && machines.incarnation_of(node) == copied;
+        let Some(last) = machines.handle(node).filter(|_| is_same).map(|handle| handle.status()) else {
+            return;
+        };
+        let has_all = |other| {
+            machines.handle(other).map(|handle| handle.status()).is_some_and(|status| {
+                let is_led = status.leader_id.is_some_and(|leader| leader.0 != node);
+                is_led && status.term == last.term && status.applied >= last.last_log.max(status.last_log)
+            })
+        };
+        if !self.others(node).all(has_all) || !self.may_damage(node) {
+            return;
+        }
+        self.reaches(node, "a disk is rolled back");
+        machines.hurt(node);
+        machines.strike(node, Loss::Process);
+        machines.disk(node).restore(copy);
+        self.world.boot(node);
     }
 
     /// The boot count of `node` that `other` knows.

@@ -66,6 +66,10 @@ pub enum NetworkFault {
     OtherCluster(Target),
     /// Clients and a node cannot reach each other.
     ClientsApart(Target),
+    /// A firewall drops calls to the peer port of a node. Its own calls get answers, and clients reach it.
+    PortClosed(Target),
+    /// Messages between a node and the other nodes are lost if they have more bytes than this.
+    Mtu(Target, usize),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -94,6 +98,10 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Network(NetworkFault::WrongPeer(draw.target(), draw.target()))),
     Kind::new(|draw| Fault::Network(NetworkFault::OtherCluster(draw.target()))),
     Kind::new(|draw| Fault::Network(NetworkFault::ClientsApart(draw.target()))),
+    Kind::silencing(|draw| Fault::Network(NetworkFault::PortClosed(draw.target()))),
+    Kind::silencing(|draw| {
+        Fault::Network(NetworkFault::Mtu(draw.target(), draw.rng.random_range(250..1_500)))
+    }),
 ];
 
 /// The shortest and the longest delay of a message in [`NetworkFault::Spikes`].
@@ -103,6 +111,10 @@ const OVERTAKEN: (Duration, Duration) = (Duration::from_millis(1), Duration::fro
 
 impl NetworkFault {
     pub(super) async fn carry_out(self, strike: Strike) {
+        // A node may look healthy for this long, so shorter faults of these kinds would show nothing.
+        let timing = strike.world.timing();
+        let is_partial = matches!(self, Self::PortClosed(_) | Self::Mtu(..));
+        let longer = if is_partial { timing.lease + timing.lag_max() } else { Duration::ZERO };
         let rules = match self {
             Self::Isolate(target) => strike.isolate(strike.resolve(target)),
             Self::Mute(target) => strike.mute(strike.resolve(target)),
@@ -149,8 +161,14 @@ impl NetworkFault {
             }
             Self::OtherCluster(target) => strike.misroute(strike.resolve(target), Stranger::OtherCluster),
             Self::ClientsApart(target) => apart(&[CLIENTS], &[strike.resolve(target)]),
+            Self::PortClosed(target) => vec![Rule::PortClosed(strike.resolve(target))],
+            Self::Mtu(target, bytes) => {
+                let node = strike.resolve(target);
+                let both = |other| [Rule::Mtu(node, other, bytes), Rule::Mtu(other, node, bytes)];
+                strike.others(node).flat_map(both).collect()
+            }
         };
-        strike.during(rules, Duration::ZERO).await;
+        strike.during(rules, longer).await;
     }
 }
 

@@ -24,6 +24,10 @@ pub enum Rule {
     Clog(Place, Place),
     /// The node accepts connections, but takes no calls before this ends. Its own calls get answers.
     HalfOpen(Place),
+    /// Calls of other nodes to this one are lost. Its own calls get answers.
+    PortClosed(Place),
+    /// Messages from the first place to the second are lost if they have more bytes than this.
+    Mtu(Place, Place, usize),
     /// A message is lost.
     Loss(f64),
     /// The answer to a client or to a forwarded batch is lost, though the call had its effect.
@@ -153,6 +157,10 @@ impl Rules {
                     is_lost |= (*a, *b) == link && way.channel == Some(*channel);
                 }
                 Rule::Clog(..) | Rule::HalfOpen(_) => fate.is_held |= rule.is_holding(way),
+                Rule::PortClosed(node) => {
+                    is_lost |= way.to == *node && way.leg == Leg::Call && way.channel.is_some();
+                }
+                Rule::Mtu(a, b, bytes) => is_lost |= (*a, *b) == link && way.bytes > *bytes,
                 Rule::Loss(p) => is_lost |= rng.random_bool(*p),
                 Rule::AnswerLoss(p) => is_lost |= rng.random_bool(*p) && way.is_outcome(),
                 Rule::Duplicate(p) => fate.copies += u32::from(rng.random_bool(*p)),

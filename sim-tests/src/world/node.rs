@@ -45,6 +45,7 @@ use super::{
 use crate::{
     disk::Loss,
     guardian::{SimDrivers, SimExecutor},
+    invariants::ready_nodes_replicate,
     net::{Job, Place, Services},
     oracle::{self, Observation},
     repeatable::Repeatable,
@@ -122,6 +123,12 @@ impl NodeParts {
         }
         handle.begin_reports();
         runtime::spawn(lease::follow(handle.lease(), Arc::clone(&executor)));
+        runtime::spawn(ready_nodes_replicate::watch(
+            Arc::clone(&self.machines.oracle),
+            handle.clone(),
+            Arc::clone(&self.clock) as _,
+            self.ground.timing.clone(),
+        ));
         let authorities = Arc::new(RandomAuthorities(Arc::clone(&entropy)));
         let cells = &self.ground.cells;
         let cell = CellTools {
