@@ -35,6 +35,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer. Run capstan cluster doctor."
 
+      - alert: CapstanNodeStalled
+        # A node that is down has its own alert.
+        expr: max by (peer) (capstan_peer_stalled) == 1 unless on () min(up{job="capstan"}) == 0
+        for: 2m
+        labels:
+          severity: warning
+          problem: silent_node
+        annotations:
+          summary: "Node {{ $labels.peer }} does not replicate the log. Run capstan cluster doctor."
+
       - alert: CapstanTooFewVoters
         # If a cluster has had a single node for two weeks, its operator wants only one.
         expr: >-
@@ -145,6 +155,15 @@ groups:
           problem: auth_off
         annotations:
           summary: Anybody who reaches Capstan can run programs. Run capstan cluster doctor.
+
+      - alert: CapstanWorkIsAdmin
+        expr: capstan_work_is_admin == 1
+        for: 1h
+        labels:
+          severity: warning
+          problem: work_is_admin
+        annotations:
+          summary: "Work can read the keys of {{ $labels.instance }}. Run capstan cluster doctor."
 
       - alert: CapstanPlainHttp
         expr: increase(capstan_http_plain_calls_total[1d]) > 0 and on () max(capstan_cluster_version) >= 2

@@ -5,7 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_client::{CallError, Client, cluster::ClusterStatus};
+use capstan_client::{
+    CallError, Client,
+    cluster::{ClusterStatus, NodeView},
+    doctor,
+};
 use tokio::task::JoinSet;
 
 use crate::{
@@ -33,9 +37,26 @@ impl HasStatus for ClusterStatus {
     }
 }
 
-/// The status of each node.
+/// The status of each node. Nodes that do not answer here are asked through one that does: a firewall, a load
+/// balancer or a certificate may let this machine reach only that one.
 pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<Answer>, Failure> {
-    of_all_nodes(options, |client| async move { client.cluster_status().await }).await
+    let mut answers = of_all_nodes(options, |client| async move { client.cluster_status().await }).await?;
+    let statuses = statuses_of(&answers);
+    let Some(best) = doctor::best(&statuses) else { return Ok(answers) };
+    let missing = best.nodes.iter().filter(|node| statuses.iter().all(|status| status.node_id != node.id));
+    let missing: BTreeMap<u64, String> = missing.map(|node| (node.id, node.http.clone())).collect();
+    let through = answers.iter().find(|answer| answer.result.is_ok() && answer.node_id == Some(best.node_id));
+    let Some(through) = through.filter(|_| !missing.is_empty()) else { return Ok(answers) };
+    // The first release lacks this call. After any error the nodes keep the errors of their own calls.
+    let views = options.client_of(&through.address)?.nodes().await.unwrap_or_default();
+    for NodeView { id, status, .. } in views {
+        if let (Some(address), Some(status)) = (missing.get(&id), status) {
+            answers.retain(|answer| answer.node_id != Some(id));
+            let place = answers.partition_point(|answer| answer.node_id < Some(id));
+            answers.insert(place, Answer { address: address.clone(), node_id: Some(id), result: Ok(status) });
+        }
+    }
+    Ok(answers)
 }
 
 /// Makes a call to all nodes. The answers are in the order of the ids.

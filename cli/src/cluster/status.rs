@@ -83,6 +83,10 @@ fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Con
     let all = newest.voters.len();
     let verdict = if answered * 2 > all {
         console.painted(Shade::Good, "a majority")
+    } else if statuses.iter().any(|status| status.ready || status.diagnosis.as_ref().is_some_and(|it| it.led))
+    {
+        // A leader with a majority behind it has acknowledged a node within its lease.
+        console.painted(Shade::Busy, "the others could not be checked")
     } else {
         console.painted(Shade::Bad, "no majority")
     };
@@ -194,6 +198,9 @@ fn remarks(answers: &[Answer]) -> Vec<String> {
         match &answer.result {
             Ok(status) => {
                 remarks.extend(status.not_ready.iter().map(|reason| format!("{who}: not ready: {reason}")));
+                let errors =
+                    status.members.iter().filter_map(|it| Some((it.id, it.replication_error.as_ref()?)));
+                remarks.extend(errors.map(|(id, error)| format!("node {id}: does not replicate: {error}")));
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
             Err(error) => remarks.push(format!("{who}: no answer: {}", answers::reason(error))),

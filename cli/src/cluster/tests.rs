@@ -168,7 +168,7 @@ async fn the_doctor_exits_with_0_only_if_all_is_well() {
         let nodes = json!([{
             "id": 2, "address": "", "http": "", "incarnation": 3, "last_seen_ms": null, "clock_skew_ms": skew_ms,
         }]);
-        vec![ok(STATUS, status(3, "follower", &nodes))]
+        vec![ok(STATUS, status(2, "follower", &nodes))]
     };
     let well = run(&node(follower(-2)).await, &["cluster", "doctor"]).await;
     assert_eq!((&*well.out, well.exit), ("no problem found at 1 node\n", Exit::Done), "{}", well.err);
@@ -181,6 +181,56 @@ async fn the_doctor_exits_with_0_only_if_all_is_well() {
 1 problem found at 1 node
 ";
     assert_eq!((&*ran.out, &*ran.err, ran.exit), (expected, "", Exit::Refused));
+}
+
+#[tokio::test]
+async fn nodes_that_cannot_be_called_are_asked_through_another_or_named_as_unchecked() {
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        nodes.push(json!({
+            "id": id, "address": "", "http": unused_address().await, "incarnation": 1, "last_seen_ms": 0,
+            "clock_skew_ms": 0,
+        }));
+    }
+    let of = |id: u64| {
+        let state = if id == 1 { "leader" } else { "follower" };
+        let mut status: Value = serde_json::from_str(&status(id, state, &json!(nodes))).unwrap();
+        (status["ready"], status["not_ready"], status["alarms"]) = (json!(true), json!([]), json!([]));
+        if id == 1 {
+            status["nodes"][2]["draining"] = json!(true);
+        }
+        status
+    };
+    let views = [1, 2, 3].map(|id| json!({ "id": id, "status": of(id), "error": null }));
+    let own = ok(STATUS, of(2).to_string());
+    let relays = node(vec![own.clone(), ok("GET /cluster/v1/nodes", json!(views).to_string())]).await;
+    let ran = run(&relays, &["cluster", "doctor"]).await;
+    assert_eq!((&*ran.out, &*ran.err, ran.exit), ("no problem found at 3 nodes\n", "", Exit::Done));
+    let ran = run(&relays, &["cluster", "status"]).await;
+    assert!(ran.out.contains("3 of 3 answered, a majority") && !ran.out.contains('!'), "{}", ran.out);
+    let ran = run(&relays, &["node", "ls"]).await;
+    assert!(ran.out.contains("draining"), "only the leader knows it: {}", ran.out);
+
+    let alone = node(vec![own]).await;
+    let ran = run(&alone, &["cluster", "doctor"]).await;
+    assert!(ran.out.starts_with("! nodes 1 and 3 could not be checked\n"), "{}", ran.out);
+    assert_eq!(ran.exit, Exit::Refused);
+    let ran = run(&alone, &["cluster", "status"]).await;
+    assert!(ran.out.contains("1 of 3 answered, the others could not be checked"), "{}", ran.out);
+}
+
+#[tokio::test]
+async fn the_status_and_the_list_of_nodes_say_why_a_node_does_not_replicate() {
+    let mut shown: Value = serde_json::from_str(&status(1, "leader", &json!([]))).unwrap();
+    shown["members"] = json!([{
+        "id": 4, "address": "a:1", "role": "any", "votes": false, "no_vote_reason": "it has not started",
+        "replication_error": "connection refused",
+    }]);
+    let leader = node(vec![ok(STATUS, shown.to_string())]).await;
+    let ran = run(&leader, &["cluster", "status"]).await;
+    assert!(ran.out.contains("! node 4: does not replicate: connection refused\n"), "{}", ran.out);
+    let ran = run(&leader, &["node", "ls"]).await;
+    assert!(ran.out.ends_with(" connection refused\n"), "{}", ran.out);
 }
 
 #[tokio::test]

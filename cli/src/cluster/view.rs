@@ -9,10 +9,11 @@ use crate::{failure::Failure, options::CallOptions};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The status that the leader reports, because it alone receives heartbeats. If it does not answer, that of
-/// another node.
+/// The status that the leader reports, because it alone receives heartbeats. If it answers neither
+/// directly nor through another node, that of the other node.
 pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Failure> {
-    let status = options.client()?.cluster_status().await?;
+    let reachable = options.client()?;
+    let status = reachable.cluster_status().await?;
     if status.leader_id == Some(status.node_id) {
         return Ok(status);
     }
@@ -22,7 +23,12 @@ pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Fa
         Some(client) => client.cluster_status().await.ok(),
         None => None,
     };
-    Ok(by_leader.unwrap_or(status))
+    if let Some(by_leader) = by_leader.filter(|other| Some(other.node_id) == status.leader_id) {
+        return Ok(by_leader);
+    }
+    let views = reachable.nodes().await.unwrap_or_default();
+    let by_leader = views.into_iter().find(|view| Some(view.id) == status.leader_id);
+    Ok(by_leader.and_then(|view| view.status).unwrap_or(status))
 }
 
 /// Looks at the status until `is_done` returns true or `patience` is over. Returns whether it is done.

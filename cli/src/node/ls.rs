@@ -24,6 +24,8 @@ struct Listed {
     state: &'static str,
     votes: bool,
     no_vote_reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replication_error: Option<String>,
 }
 
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -50,6 +52,7 @@ fn listed(status: &ClusterStatus) -> Vec<Listed> {
             state: if status.leader_id == Some(id) { "leads" } else { state(node, member) },
             votes: status.voters.contains(&id),
             no_vote_reason: member.and_then(|member| member.no_vote_reason.clone()),
+            replication_error: member.and_then(|member| member.replication_error.clone()),
         }
     };
     ids.into_iter().map(of).collect()
@@ -60,6 +63,7 @@ fn state(node: Option<&NodeStatus>, member: Option<&MemberStatus>) -> &'static s
         (_, Some(MemberStatus { role: MemberRole::Leaving, .. })) => "leaving",
         (None, _) => "joining",
         (Some(node), _) if node.lost => "lost",
+        (_, Some(MemberStatus { replication_error: Some(_), .. })) => "behind",
         (Some(node), _) if node.draining => "draining",
         (Some(_), _) => "up",
     }
@@ -70,7 +74,7 @@ fn table(nodes: &[Listed]) -> Table {
     for node in nodes {
         let shade = match node.state {
             "leads" => Shade::Good,
-            "lost" => Shade::Bad,
+            "lost" | "behind" => Shade::Bad,
             "up" => Shade::Plain,
             _ => Shade::Busy,
         };
@@ -80,7 +84,9 @@ fn table(nodes: &[Listed]) -> Table {
             Cell::maybe(Some(&node.http).filter(|http| !http.is_empty())),
             Cell::text(node.state).shaded(shade),
             Cell::text(if node.votes { "yes" } else { "no" }),
-            Cell::text(node.no_vote_reason.as_deref().unwrap_or_default()),
+            Cell::text(
+                node.replication_error.as_deref().or(node.no_vote_reason.as_deref()).unwrap_or_default(),
+            ),
         ]);
     }
     table

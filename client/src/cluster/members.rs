@@ -25,6 +25,9 @@ pub struct MemberStatus {
     /// Only the leader knows this.
     #[serde(default)]
     pub is_blocked: bool,
+    /// Why the node's log is seconds or more behind; left out if it is not. Only the leader knows this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_error: Option<String>,
 }
 
 /// The role that an operator chose for a member.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Finding, Problem, list, seen::Seen};
+use super::{Finding, Problem, list, named, seen::Seen};
 use crate::{cluster::CertificateStatus, words};
 
 /// The time that an operator may need to get a new certificate.
@@ -13,7 +13,12 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
         let certificate = facts.certificate.as_ref()?;
         expires(node, certificate, seen)
     });
-    auth_off(seen).into_iter().chain(certificates).chain(plain_http(seen)).collect()
+    auth_off(seen)
+        .into_iter()
+        .chain(work_is_admin(seen))
+        .chain(certificates)
+        .chain(plain_http(seen))
+        .collect()
 }
 
 fn auth_off(seen: &Seen<'_>) -> Option<Finding> {
@@ -24,6 +29,19 @@ fn auth_off(seen: &Seen<'_>) -> Option<Finding> {
             "anybody who reaches a node can run programs on all of them",
             "calls need no token, and other machines can reach the nodes",
             "capstan auth require",
+        )
+    })
+}
+
+fn work_is_admin(seen: &Seen<'_>) -> Option<Finding> {
+    // In a development cluster every process of the machine is an admin anyway.
+    let nodes = seen.nodes_where(|facts| facts.work_is_admin && (facts.auth_required || !seen.is_local()));
+    (!nodes.is_empty()).then(|| {
+        Finding::new(
+            Problem::WorkIsAdmin,
+            format!("jobs, tasks and instances can read the keys of {}", named(&nodes)),
+            "they run as the user of the node, or cell.allow_root lets them run as root",
+            format!("on {}, as root: capstan isolate", named(&nodes)),
         )
     })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{Finding, Problem, named, seen::Seen};
 use crate::{
     cluster::{DiskSpace, NextVersion},
+    input::search::quoted,
     words,
 };
 
@@ -61,7 +62,8 @@ fn disk(node: u64, disk: &DiskSpace, is_local: bool) -> Option<Finding> {
     );
     let next = format!(
         "on node {node}, find what fills the disk: \
-         du -xh --max-depth=3 \"$(df --output=target '{path}' | tail -1)\" | sort -h | tail"
+         du -xh --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
+        quoted(path)
     );
     Some(Finding::new(Problem::DiskFills, problem, evidence, next))
 }

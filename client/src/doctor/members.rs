@@ -1,13 +1,14 @@
 //! The leader, the voters and silent nodes.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Finding, Problem, list, named,
     seen::{self, Seen},
 };
 use crate::{
-    cluster::{MemberRole, NodeStatus},
+    cluster::{MemberRole, MemberStatus, NodeStatus},
+    input::search::quoted,
     words,
 };
 
@@ -20,10 +21,53 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
         return vec![if has_majority { no_leader(seen, &up) } else { no_majority(&up, &down) }];
     }
     let is_last_loss = up.len() == majority;
-    let silent = seen.best.nodes.iter().filter_map(|node| silent_node(seen, node, is_last_loss));
+    let stalled = seen.best.members.iter().filter_map(|member| Some((member.id, stalled(seen, member)?)));
+    let silent =
+        seen.best.nodes.iter().filter_map(|node| Some((node.id, silent_node(seen, node, is_last_loss)?)));
+    // One finding for each node. That of a stalled node comes last and replaces the other: it has the cause.
+    let failed: BTreeMap<u64, Finding> = silent.chain(stalled).collect();
+    let unchecked = unchecked(seen, &failed);
     let numbers = || too_few(seen).or_else(|| even(voters)).or_else(|| one_zone(seen));
     let numbers = (!seen.is_local()).then(numbers).flatten();
-    silent.chain(numbers).chain(blocked(seen)).collect()
+    failed.into_values().chain(unchecked).chain(numbers).chain(blocked(seen)).collect()
+}
+
+/// A member that does not get the log, although it runs or has never reported.
+fn stalled(seen: &Seen<'_>, member: &MemberStatus) -> Option<Finding> {
+    let MemberStatus { id, address, .. } = member;
+    let evidence = member.replication_error.as_ref()?;
+    let check = format!(
+        "open the peer port (8741) between node {id} and the others, and check that large packets (MTU) reach \
+         {}",
+        quoted(address)
+    );
+    let (problem, next) = if seen.node(*id).is_none() {
+        (
+            format!("node {id} has joined, but does not replicate the log"),
+            format!("start node {id}, {check}; to give it up: capstan node remove {id} --lost"),
+        )
+    } else if seen.answered(*id) {
+        (
+            format!("node {id} runs, but does not replicate the log"),
+            format!("{check}; if its data directory is a copy: capstan node invite --replaces {id}"),
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::new(Problem::SilentNode, problem, evidence, next))
+}
+
+/// The nodes that did not answer, and have no other finding.
+fn unchecked(seen: &Seen<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
+    let ids = seen.best.nodes.iter().map(|node| node.id);
+    let ids: Vec<u64> = ids.filter(|id| !seen.answered(*id) && !failed.contains_key(id)).collect();
+    let first = ids.first()?;
+    Some(Finding::new(
+        Problem::UncheckedNode,
+        format!("{} could not be checked", named(&ids)),
+        "a node that does not send its status may have problems that no other node shows",
+        format!("on node {first}: capstan cluster doctor"),
+    ))
 }
 
 fn no_majority(up: &[u64], down: &[u64]) -> Finding {
@@ -78,6 +122,10 @@ fn silent_node(seen: &Seen<'_>, node: &NodeStatus, is_last_loss: bool) -> Option
         format!("node {id} is down")
     };
     let member = seen.best.members.iter().find(|member| member.id == id);
+    let evidence = match member.and_then(|member| member.replication_error.as_ref()) {
+        Some(error) => format!("{evidence}; {error}"),
+        None => evidence,
+    };
     let next = if member.is_some_and(|member| member.role == MemberRole::Leaving) {
         format!("capstan node remove {id} --lost")
     } else if seen.has_members() {

@@ -41,7 +41,7 @@ pub enum Problem {
     EvenVoters,
     /// All voters are in one zone, although there are others.
     OneZone,
-    /// A node is down, or does not reach the leader.
+    /// A node is down, does not reach the leader, or does not replicate the log.
     SilentNode,
     /// A node that is needed as a voter is not fit to vote.
     BlockedVoter,
@@ -77,6 +77,10 @@ pub enum Problem {
     WaitingRequests,
     /// No cell has room for some instances.
     UnplacedInstances,
+    /// The status of a node could not be read, so it may have problems that no other node shows.
+    UncheckedNode,
+    /// Jobs, tasks and instances can read the keys and tokens of their node.
+    WorkIsAdmin,
     /// Any other alarm of a node, also one about a problem that this version of the client does not know.
     #[serde(other)]
     Alarm,
@@ -121,7 +125,12 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
 
 /// The findings of a second look whose problems the first one had found too.
 pub fn lasting(first: &[Finding], mut second: Vec<Finding>) -> Vec<Finding> {
-    second.retain(|finding| first.iter().any(|before| before.code == finding.code));
+    // While a node fails, one of these turns into another.
+    let kind = |finding: &Finding| match finding.code {
+        Problem::NoMajority | Problem::NoLeader | Problem::UncheckedNode => Problem::SilentNode,
+        code => code,
+    };
+    second.retain(|finding| first.iter().any(|before| kind(before) == kind(finding)));
     second
 }
 

@@ -108,6 +108,7 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
             let mut learner = all[0].nodes[2].clone();
             (learner.id, learner.zone) = (4, Some("b".to_owned()));
             all[0].nodes.push(learner);
+            all.push(status(4, 3));
         },
         Problem::OneZone,
         "capstan node invite --replaces 2",
@@ -142,6 +143,33 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         |all| all[0].nodes[1].last_seen_ms = Some(9_000),
         Problem::SilentNode,
         "open the peer port (8741) between node 2 and the others",
+    ),
+    (
+        |all| all[0].members[2].replication_error = Some("its log ends at entry 4 of 9".to_owned()),
+        Problem::SilentNode,
+        "large packets (MTU) reach a:1; if its data directory is a copy: capstan node invite --replaces 3",
+    ),
+    // It has joined with an address that the leader cannot reach.
+    (
+        |all| {
+            let mut member = all[0].members[2].clone();
+            (member.id, member.replication_error) = (4, Some("connection refused".to_owned()));
+            all[0].members.push(member);
+        },
+        Problem::SilentNode,
+        "to give it up: capstan node remove 4 --lost",
+    ),
+    // One node answers, and the leader hears the others.
+    (|all| all.truncate(1), Problem::UncheckedNode, "on node 2: capstan cluster doctor"),
+    (|all| drop(all.drain(..1)), Problem::UncheckedNode, "on node 1: capstan cluster doctor"),
+    // The others may make backups.
+    (
+        |all| {
+            all.drain(..2);
+            facts(&mut all[0]).backups = None;
+        },
+        Problem::UncheckedNode,
+        "on node 1: capstan cluster doctor",
     ),
     // Another node has begun to lead since.
     (
@@ -199,6 +227,11 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         },
         Problem::CertificateExpires,
         "on node 2, put a new certificate into /etc/capstan/tls.pem",
+    ),
+    (
+        |all| facts(&mut all[1]).work_is_admin = true,
+        Problem::WorkIsAdmin,
+        "on node 2, as root: capstan isolate",
     ),
     (|all| facts(&mut all[0]).auth_required = false, Problem::AuthOff, "capstan auth require"),
     (
@@ -284,12 +317,6 @@ fn healthy_clusters_cause_no_findings() {
         assert_eq!(found(&healthy(count)), vec![], "{count} voters");
     }
     let changes: &[(&str, Plant)] = &[
-        ("one node answers, and the leader hears the others", |all| all.truncate(1)),
-        ("only followers answer", |all| drop(all.drain(..1))),
-        ("only one follower answers, and others may make backups", |all| {
-            all.drain(..2);
-            facts(&mut all[0]).backups = None;
-        }),
         ("nodes of the first release", |all| {
             for status in all {
                 (status.diagnosis, status.version, status.members) = (None, None, vec![]);
@@ -309,6 +336,7 @@ fn healthy_clusters_cause_no_findings() {
             learner.id = 4;
             all[0].nodes.push(learner);
             all[0].learners = vec![4];
+            all.push(status(4, 3));
         }),
         ("a single node, as its operator founded it", |all| {
             *all = healthy(1);
@@ -322,7 +350,7 @@ fn healthy_clusters_cause_no_findings() {
             for status in all {
                 status.nodes.iter_mut().for_each(|node| node.http = format!("127.0.0.1:864{}", node.id));
                 (facts(status).auth_required, facts(status).backups) = (false, None);
-                facts(status).fsync_ms = Some(900);
+                (facts(status).fsync_ms, facts(status).work_is_admin) = (Some(900), true);
                 facts(status).disk.as_mut().unwrap().full_in_hours = Some(9);
             }
         }),
@@ -333,6 +361,16 @@ fn healthy_clusters_cause_no_findings() {
         assert_eq!(found(&all), vec![], "{what}");
     }
     assert_eq!(found(&[]), vec![]);
+}
+
+#[test]
+fn a_node_that_fails_between_two_polls_is_a_lasting_problem() {
+    let mut all = healthy(3);
+    all.pop();
+    let first = found(&all);
+    all[0].nodes[2].last_seen_ms = Some(6_000);
+    let codes: Vec<Problem> = lasting(&first, found(&all)).iter().map(|finding| finding.code).collect();
+    assert_eq!((first[0].code, codes), (Problem::UncheckedNode, vec![Problem::SilentNode]));
 }
 
 #[test]
@@ -370,7 +408,7 @@ fn the_alerts_follow_the_findings() {
     let known: BTreeSet<String> = PLANTED.iter().map(|(_, problem, _)| code(problem)).collect();
     let known: BTreeSet<&str> = known.iter().map(String::as_str).collect();
     let without_alert: Vec<&str> = known.difference(&labels).copied().collect();
-    // No metric has the zones, and a blocked voter shows as a missing one.
-    assert_eq!(without_alert, ["blocked_voter", "one_zone"]);
+    // No metric has the zones, a blocked voter shows as a missing one, and Prometheus scrapes every node.
+    assert_eq!(without_alert, ["blocked_voter", "one_zone", "unchecked_node"]);
     assert_eq!(labels.difference(&known).collect::<Vec<_>>(), Vec::<&&str>::new());
 }

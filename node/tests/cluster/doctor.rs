@@ -42,7 +42,8 @@ impl Doctor {
         assert_eq!(ran.code == 0, found.is_empty(), "{ran:?}");
         let text = |finding: &Value, key: &str| finding[key].as_str().unwrap().to_owned();
         let all = found.iter().map(|finding| (text(finding, "code"), text(finding, "next")));
-        all.filter(|(code, _)| !self.ignored.contains(&code.as_str())).collect()
+        // The nodes of all tests let work run as root.
+        all.filter(|(code, _)| code != "work_is_admin" && !self.ignored.contains(&code.as_str())).collect()
     }
 
     /// Waits until the doctor finds exactly these problems, each with a next step that has this text.

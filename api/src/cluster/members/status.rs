@@ -31,10 +31,12 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
     let leads = cluster.leadership().borrow().is_some();
     let seen = if leads { cluster.seen_members() } else { BTreeMap::new() };
     let planned = leads.then(|| plan::plan(state, cluster.node_id(), &raft, &seen));
+    let mut stalled = cluster.stalled_peers();
     let members = state.members.present();
     let shown = members.map(|(node, member)| {
         let is_blocked = planned.as_ref().is_some_and(|planned| is_blocked(node, planned, seen.get(&node)));
-        MemberStatus { is_blocked, ..shown(state, node, member, &raft, planned.as_ref()) }
+        let replication_error = stalled.remove(&node);
+        MemberStatus { is_blocked, replication_error, ..shown(state, node, member, &raft, planned.as_ref()) }
     });
     shown.collect()
 }
@@ -74,6 +76,7 @@ fn shown(
         votes,
         no_vote_reason: if votes { None } else { no_vote_reason(node, member.role, record, planned) },
         is_blocked: false,
+        replication_error: None,
     }
 }
 
@@ -89,7 +92,7 @@ fn no_vote_reason(
     let reason = match (role, record) {
         (Role::Learner, _) => "it joined as a learner",
         (Role::Leaving, _) => "it is leaving the cluster",
-        (Role::Any, None) => "it has not started yet",
+        (Role::Any, None) => "it has not started or caught up yet",
         (Role::Any, Some(record)) if record.lost => "it does not answer",
         (Role::Any, Some(record)) if !record.is_available() => "it is drained or stopping",
         (Role::Any, Some(_)) => match planned? {
@@ -134,7 +137,7 @@ mod tests {
         let cases = [
             (Role::Learner, Some(&up), None, Some("it joined as a learner")),
             (Role::Leaving, Some(&up), None, Some("it is leaving the cluster")),
-            (Role::Any, None, None, Some("it has not started yet")),
+            (Role::Any, None, None, Some("it has not started or caught up yet")),
             (Role::Any, Some(&lost), None, Some("it does not answer")),
             (Role::Any, Some(&drained), None, Some("it is drained or stopping")),
             // Other nodes than the leader do not know the reason.

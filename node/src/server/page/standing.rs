@@ -30,6 +30,11 @@ const LAST_LOG: Metric = Metric::gauge("capstan_raft_last_log", &[], "Last entry
 const APPLIED: Metric = Metric::gauge("capstan_raft_applied", &[], "Last entry that this node has applied");
 const LAG: Metric =
     Metric::gauge("capstan_peer_lag_entries", &["peer"], "Entries that a peer of this leader lacks, else 0");
+const STALLED: Metric = Metric::gauge(
+    "capstan_peer_stalled",
+    &["peer"],
+    "1 if a peer of this leader has lacked a committed entry for seconds, else 0",
+);
 const SKEW: Metric = Metric::gauge(
     "capstan_clock_skew_seconds",
     &[],
@@ -46,10 +51,29 @@ const DIFFERS: Metric = Metric::gauge(
 );
 const BUGS: Metric =
     Metric::counter("capstan_bugs_total", &[], "Commands that have failed at this node because of a bug");
+const WORK_IS_ADMIN: Metric = Metric::gauge(
+    "capstan_work_is_admin",
+    &[],
+    "1 if jobs, tasks or instances can read the keys of this node, else 0",
+);
 const ALARMS: Metric = Metric::gauge("capstan_alarms", &[], "Alarms of this node, as its status has them");
 
-pub(super) const OF_NODE: &[Metric] =
-    &[IS_LEADER, IS_VOTER, TERM, LAST_LOG, APPLIED, LAG, SKEW, DISK_FREE, DISK_SIZE, DIFFERS, BUGS, ALARMS];
+pub(super) const OF_NODE: &[Metric] = &[
+    IS_LEADER,
+    IS_VOTER,
+    TERM,
+    LAST_LOG,
+    APPLIED,
+    LAG,
+    STALLED,
+    SKEW,
+    DISK_FREE,
+    DISK_SIZE,
+    DIFFERS,
+    BUGS,
+    ALARMS,
+    WORK_IS_ADMIN,
+];
 
 pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &RaftStatus) {
     let flag = |metric: Metric, holds: bool| metric.as_gauge(&[]).set(f64::from(u8::from(holds)));
@@ -87,11 +111,15 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     TERM.as_gauge(&[]).set(raft.term as f64);
     LAST_LOG.as_gauge(&[]).set(raft.last_log as f64);
     APPLIED.as_gauge(&[]).set(raft.applied as f64);
-    let lags = cluster.peer_lags();
+    let (lags, stalled) = (cluster.peer_lags(), cluster.stalled_peers());
     // All nodes that ever joined, since a gauge keeps its last value.
-    for peer in state.nodes.keys().filter(|peer| **peer != raft.node_id) {
-        let lag = lags.get(peer).copied().unwrap_or(0);
+    let present = state.members.present().map(|(peer, _)| peer);
+    let peers =
+        state.nodes.keys().copied().chain(present).chain(state.members.removed().map(|(peer, _)| peer));
+    for peer in peers.filter(|peer| *peer != raft.node_id) {
+        let lag = lags.get(&peer).copied().unwrap_or(0);
         LAG.as_gauge(&[&peer.to_string()]).set(lag as f64);
+        STALLED.as_gauge(&[&peer.to_string()]).set(f64::from(u8::from(stalled.contains_key(&peer))));
     }
     if let Some(skew_ms) = raft.clock_skew_ms {
         SKEW.as_gauge(&[]).set(skew_ms as f64 / 1e3);
@@ -103,5 +131,6 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     let differs = !cluster.readiness().state_agrees;
     DIFFERS.as_gauge(&[]).set(f64::from(u8::from(differs)));
     BUGS.as_counter(&[]).absolute(raft.bugs);
+    WORK_IS_ADMIN.as_gauge(&[]).set(f64::from(u8::from(health.machine().work_is_admin)));
     ALARMS.as_gauge(&[]).set(health.alarms().len() as f64);
 }
