@@ -85,6 +85,15 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} fills within 3 days. Run capstan cluster doctor."
 
+      - alert: CapstanStateNearlyFull
+        expr: sum without (part) (capstan_state_bytes) >= 0.8 * capstan_state_budget_bytes
+        for: 5m
+        labels:
+          severity: warning
+          problem: state_nearly_full
+        annotations:
+          summary: The state of Capstan takes 80 % of its memory budget or more. Run capstan cluster doctor.
+
       - alert: CapstanSlowDisk
         expr: rate(capstan_log_fsync_seconds_sum[10m]) / rate(capstan_log_fsync_seconds_count[10m]) > 0.2
         for: 10m
@@ -164,6 +173,15 @@ groups:
           problem: work_is_admin
         annotations:
           summary: "Work can read the keys of {{ $labels.instance }}. Run capstan cluster doctor."
+
+      - alert: CapstanMonitoringReadsRequests
+        expr: max(capstan_unconfined_tokens) > 0
+        for: 1h
+        labels:
+          severity: warning
+          problem: monitoring_reads_requests
+        annotations:
+          summary: Tokens for monitoring can read and start requests. Run capstan cluster doctor.
 
       - alert: CapstanPlainHttp
         expr: increase(capstan_http_plain_calls_total[1d]) > 0 and on () max(capstan_cluster_version) >= 2

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_client::cluster::{Diagnosis, Waiting};
+use capstan_client::cluster::{Diagnosis, StateBudget, Waiting};
 use capstan_model::{
     lrp::actual::Phase,
     nodes::Nodes,
@@ -33,11 +33,24 @@ pub(super) fn of(api: &Inner, state: &State) -> Diagnosis {
         waiting_requests: waiting_requests(state, api.parts.clock.wall()),
         unplaced_instances: unplaced_instances(state),
         fsync_ms,
+        state_budget: state_budget(state),
+        unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
         diverged: !readiness.state_agrees,
         bugs: cluster.status().bugs,
         plain_http: api.plain_callers.recent().iter().map(ToString::to_string).collect(),
         ..api.parts.health.machine()
     }
+}
+
+fn state_budget(state: &State) -> Option<StateBudget> {
+    let (budget, parts) = (state.budget()?, state.usage().largest());
+    Some(StateBudget {
+        used_bytes: state.usage().total(),
+        budget_bytes: budget.bytes,
+        node: budget.node.0,
+        parts: parts.iter().map(|(part, bytes)| (part.name().to_owned(), *bytes)).collect(),
+        remedy: parts.iter().find_map(|(part, _)| part.remedy()).map(str::to_owned),
+    })
 }
 
 /// Whether the operators want only one voter. `nodes` includes removed nodes.

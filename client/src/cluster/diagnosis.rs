@@ -1,5 +1,7 @@
 //! The facts in a node's status from which `capstan cluster doctor` finds problems.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{doctor::Problem, spin_cycle::UtcTime};
@@ -28,6 +30,10 @@ pub struct Diagnosis {
     pub disk: Option<DiskSpace>,
     /// The usual time of an fsync of the Raft log, in milliseconds; null before the first one.
     pub fsync_ms: Option<u64>,
+    /// The memory that the cluster state takes, and its limit; null before cluster version 4.
+    pub state_budget: Option<StateBudget>,
+    /// The number of tokens with only the roles `metrics` and `endpoints` that may read and start requests.
+    pub unconfined_tokens: u64,
     /// Whether the node's state differs from that of the majority.
     pub diverged: bool,
     /// The number of commands that have failed because of a bug since the node started.
@@ -92,6 +98,22 @@ pub struct DiskSpace {
     /// The hours until the disk is full, if it fills as in the last hours; null if it does not fill, or if
     /// the node started less than an hour ago.
     pub full_in_hours: Option<u64>,
+}
+
+/// The estimated memory of the cluster state, and its limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct StateBudget {
+    /// The bytes that the state takes.
+    pub used_bytes: u64,
+    /// From this size on, the cluster refuses writes that add to the state.
+    pub budget_bytes: u64,
+    /// The id of the node with the least memory, which sets the budget.
+    pub node: u64,
+    /// The bytes of each part of the state, such as `variables`.
+    pub parts: BTreeMap<String, u64>,
+    /// What makes the largest part smaller; null if users can shrink none.
+    pub remedy: Option<String>,
 }
 
 /// A certificate that an operator provides.

@@ -27,7 +27,7 @@ pub use capstan_types::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules,
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use course::Course;
 pub use diagnosis::{
-    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, Waiting,
+    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, StateBudget, Waiting,
 };
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};
 pub use events::{

@@ -16,6 +16,7 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
     auth_off(seen)
         .into_iter()
         .chain(work_is_admin(seen))
+        .chain(unconfined(seen))
         .chain(certificates)
         .chain(plain_http(seen))
         .collect()
@@ -42,6 +43,18 @@ fn work_is_admin(seen: &Seen<'_>) -> Option<Finding> {
             format!("jobs, tasks and instances can read the keys of {}", named(&nodes)),
             "they run as the user of the node, or cell.allow_root lets them run as root",
             format!("on {}, as root: capstan isolate", named(&nodes)),
+        )
+    })
+}
+
+fn unconfined(seen: &Seen<'_>) -> Option<Finding> {
+    let count = seen.best.diagnosis.as_ref()?.unconfined_tokens;
+    (count > 0).then(|| {
+        Finding::new(
+            Problem::MonitoringReadsRequests,
+            "tokens for monitoring and proxies can read and start requests",
+            format!("tokens with only the roles metrics and endpoints: {count}"),
+            "capstan auth set --confine-monitoring true",
         )
     })
 }

@@ -1,10 +1,10 @@
 //! Clocks, disks and software.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use super::{Finding, Problem, named, seen::Seen};
 use crate::{
-    cluster::{DiskSpace, NextVersion},
+    cluster::{DiskSpace, NextVersion, StateBudget},
     input::search::quoted,
     words,
 };
@@ -15,6 +15,8 @@ const SKEW_MS_MAX: u64 = 1_000;
 const FULL_IN_HOURS: u64 = 72;
 /// The free space at which a disk needs attention, as a multiple of the reserve.
 const RESERVES_MIN: u64 = 2;
+/// The share of its budget from which the state needs attention.
+const STATE_PERCENT_MAX: u64 = 80;
 /// A usual disk syncs within a few milliseconds.
 const FSYNC_MS_MAX: u64 = 200;
 
@@ -24,7 +26,27 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
     let disks = seen.diagnoses().filter_map(|(node, facts)| disk(node, facts.disk.as_ref()?, is_local));
     let slow = seen.diagnoses().filter(|_| !is_local);
     let slow = slow.filter_map(|(node, facts)| slow_disk(node, facts.fsync_ms?));
-    clocks(seen).chain(disks).chain(slow).chain(differs(seen)).chain(bug(seen)).chain(version(seen)).collect()
+    let of_cluster = [state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
+    clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
+}
+
+fn state_nearly_full(seen: &Seen<'_>) -> Option<Finding> {
+    let StateBudget { used_bytes, budget_bytes, node, parts, remedy } =
+        seen.best.diagnosis.as_ref()?.state_budget.as_ref()?;
+    let problem = match used_bytes.saturating_mul(100).checked_div(*budget_bytes)? {
+        100.. => "the cluster state has reached its budget, so writes that add to it are refused".to_owned(),
+        percent @ STATE_PERCENT_MAX.. => format!("the cluster state takes {percent} % of its budget"),
+        _ => return None,
+    };
+    let mut parts: Vec<_> = parts.iter().collect();
+    parts.sort_by_key(|(_, bytes)| Reverse(**bytes));
+    let largest: Vec<_> =
+        parts.iter().take(3).map(|(part, bytes)| format!("{part} {}", words::size(**bytes))).collect();
+    let evidence =
+        format!("{} of {}: {}", words::size(*used_bytes), words::size(*budget_bytes), largest.join(", "));
+    let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
+    let next = format!("{remedy}give node {node} more memory and restart it");
+    Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next))
 }
 
 fn clocks(seen: &Seen<'_>) -> impl Iterator<Item = Finding> {

@@ -81,6 +81,10 @@ pub enum Problem {
     UncheckedNode,
     /// Jobs, tasks and instances can read the keys and tokens of their node.
     WorkIsAdmin,
+    /// The cluster state has reached its memory budget, or is close to it.
+    StateNearlyFull,
+    /// Tokens with only the roles `metrics` and `endpoints` may read and start requests.
+    MonitoringReadsRequests,
     /// Any other alarm of a node, also one about a problem that this version of the client does not know.
     #[serde(other)]
     Alarm,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cluster::{
     AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, MemberRole, NextVersion,
-    Role, Waiting,
+    Role, StateBudget, Waiting,
 };
 
 const NOW: &str = "2026-11-20T14:17:00Z";
@@ -53,6 +53,13 @@ fn status(id: u64, count: u64) -> ClusterStatus {
             full_in_hours: Some(900),
         }),
         fsync_ms: Some(2),
+        state_budget: Some(StateBudget {
+            used_bytes: 79 * GIB,
+            budget_bytes: 100 * GIB,
+            node: 2,
+            parts: [("variables".to_owned(), 79 * GIB)].into(),
+            remedy: Some("delete variables".to_owned()),
+        }),
         backups: Some(BackupStatus {
             directory: "/srv/backup".to_owned(),
             every_seconds: 3_600,
@@ -202,6 +209,16 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "on node 2, find what fills the disk: du ",
     ),
     (|all| facts(&mut all[2]).fsync_ms = Some(640), Problem::SlowDisk, "capstan node invite --replaces 3"),
+    (
+        |all| facts(&mut all[0]).state_budget.as_mut().unwrap().used_bytes = 80 * GIB,
+        Problem::StateNearlyFull,
+        "delete variables, or give node 2 more memory",
+    ),
+    (
+        |all| facts(&mut all[0]).unconfined_tokens = 1,
+        Problem::MonitoringReadsRequests,
+        "capstan auth set --confine-monitoring true",
+    ),
     (|all| facts(&mut all[1]).diverged = true, Problem::StateDiffers, "capstan node invite --replaces 2"),
     (
         |all| all.iter_mut().for_each(|status| facts(status).bugs = 1),

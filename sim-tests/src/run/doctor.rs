@@ -63,6 +63,8 @@ fn is_on_purpose(world: &World, problem: Problem) -> bool {
     match problem {
         // Only some clusters require tokens, and no node makes backups by itself.
         Problem::AuthOff | Problem::NoBackups => true,
+        // Clients create tokens with any roles, also in clusters that began with an older version.
+        Problem::MonitoringReadsRequests => true,
         // Some LRPs need more than a cell has.
         Problem::UnplacedInstances => true,
         // The average still includes the slow fsyncs of a fault.

@@ -1,7 +1,7 @@
 //! The metrics of the members, and of this node among them. The alerts in `deploy/monitoring` use them.
 
 use capstan_api::{metrics::Metric, ports::NodeHealth};
-use capstan_model::{state::State, workflow::request::RequestState};
+use capstan_model::{budget::Part, state::State, workflow::request::RequestState};
 use capstan_raft_store::handle::{ClusterHandle, RaftStatus, Role};
 
 use crate::server::health::Health;
@@ -19,9 +19,22 @@ const BLOCKERS: Metric = Metric::gauge(
     &["reason"],
     "Nodes that keep the cluster from its next version: unsupported, held",
 );
+const STATE: Metric =
+    Metric::gauge("capstan_state_bytes", &["part"], "Estimated memory of each part of the cluster state");
+const BUDGET: Metric = Metric::gauge(
+    "capstan_state_budget_bytes",
+    &[],
+    "Size of the state from which the cluster refuses growth; absent before cluster version 4",
+);
+const UNCONFINED: Metric = Metric::gauge(
+    "capstan_unconfined_tokens",
+    &[],
+    "Tokens with only the roles metrics and endpoints that may read and start requests",
+);
 
 /// The same on every node.
-pub(super) const OF_CLUSTER: &[Metric] = &[VERSION, HELD, AUTH, MEMBERS, NODES, WAITING, BLOCKERS];
+pub(super) const OF_CLUSTER: &[Metric] =
+    &[VERSION, HELD, AUTH, MEMBERS, NODES, WAITING, BLOCKERS, STATE, BUDGET, UNCONFINED];
 
 const IS_LEADER: Metric = Metric::gauge("capstan_raft_is_leader", &[], "1 if this node leads, else 0");
 const IS_VOTER: Metric = Metric::gauge("capstan_raft_is_voter", &[], "1 if this node votes, else 0");
@@ -80,6 +93,13 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     VERSION.as_gauge(&[]).set(f64::from(state.version()));
     flag(HELD, state.is_held());
     flag(AUTH, state.auth.policy().required);
+    UNCONFINED.as_gauge(&[]).set(state.auth.unconfined_tokens().count() as f64);
+    for part in Part::ALL {
+        STATE.as_gauge(&[part.name()]).set(state.usage().of(part) as f64);
+    }
+    if let Some(budget) = state.budget() {
+        BUDGET.as_gauge(&[]).set(budget.bytes as f64);
+    }
     for (role, count) in [("voter", raft.voters.len()), ("learner", raft.learners.len())] {
         MEMBERS.as_gauge(&[role]).set(count as f64);
     }
