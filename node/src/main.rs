@@ -114,10 +114,18 @@ fn run_server(args: ServerArgs) -> ExitCode {
         Err(error) => return report(&error, EXIT_CONFIG),
     };
     if check_only {
-        if let Err(error) = server::check(config.clone()) {
-            return report(&error, EXIT_CONFIG);
+        let errors = match server::check(config.clone()) {
+            Ok(errors) => errors,
+            Err(error) => return report(&error, EXIT_CONFIG),
+        };
+        for error in &errors {
+            // Standard error may be closed.
+            let _ = writeln!(io::stderr(), "capstan: {error}");
         }
         match config.start {
+            _ if !errors.is_empty() => {
+                println!("the settings are valid, but the node will not start with these files");
+            }
             Start::Node(node) => println!("the configuration of node {node} is fine"),
             Start::Found => println!("the configuration is fine: the node founds a cluster"),
             Start::Join(_) => println!("the configuration is fine: the node joins a cluster"),

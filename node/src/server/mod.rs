@@ -124,15 +124,15 @@ pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines)
 
 /// For `--check`: reads the files and resolves the names that a start needs, and changes nothing.
 ///
+/// Returns the errors in the specs and the plugins. They keep a node from starting, but version 0.2.0 passed
+/// the check with any content in these directories, and scripts rely on its exit code.
+///
 /// # Errors
-/// All problems at once, also those in spite of which a node starts.
-pub fn check(mut config: Config) -> Result<(), ConfigError> {
+/// All other problems at once, also those in spite of which a node starts.
+pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let settings = config.settings.clone();
-    let find_plugins = |directory| plugin::find(directory, &mut JobTypes::built_in());
     let errors = [
         addresses::resolve(&mut config).err(),
-        OwnSpecs::load(settings.specs.directory).err().map(Into::into),
-        settings.jobs.directory.as_deref().map(find_plugins).and_then(Result::err).map(Into::into),
         if let Start::Restore(restoration) = &config.start {
             restoring::check(restoration).err()
         } else {
@@ -144,7 +144,13 @@ pub fn check(mut config: Config) -> Result<(), ConfigError> {
         certificate.and_then(|(certificate, key)| OwnCertificate::new(certificate, key).check().err());
     let errors = errors.iter().flatten().map(ToString::to_string);
     let problems: Vec<_> = errors.chain(certificate).chain(config.doubts).collect();
-    if problems.is_empty() { Ok(()) } else { Err(ConfigError::Wrong(problems)) }
+    if !problems.is_empty() {
+        return Err(ConfigError::Wrong(problems));
+    }
+    let specs = OwnSpecs::load(settings.specs.directory).err().map(ServerError::Specs);
+    let plugins =
+        settings.jobs.directory.and_then(|jobs| plugin::find(&jobs, &mut JobTypes::built_in()).err());
+    Ok(specs.into_iter().chain(plugins.map(ServerError::Jobs)).collect())
 }
 
 fn log_start(config: &Config) {

@@ -126,13 +126,13 @@ fn a_check_reads_what_the_node_would_read() {
     }
     std::fs::write(directory.path().join("specs/a.yaml"), "sequences: [").unwrap();
     std::fs::copy("/bin/true", directory.path().join("jobs/noop")).unwrap();
-    for (flags, expected) in [
-        ("--found --specs specs", "a.yaml"),
-        ("--found --jobs jobs", "a built-in type has the same name"),
-        ("--found --http-certificate specs/a.yaml --http-key specs/a.yaml", "has no certificate in PEM"),
-        ("--found --cell-address lo", "is a network interface"),
-        ("--restore backups", "has no backup"),
-        ("--restore specs/a.yaml", "it is not a backup"),
+    for (flags, exit_code, expected) in [
+        ("--found --specs specs", 0, "a.yaml"),
+        ("--found --jobs jobs", 0, "a built-in type has the same name"),
+        ("--found --http-certificate specs/a.yaml --http-key specs/a.yaml", 78, "has no certificate in PEM"),
+        ("--found --cell-address lo", 78, "is a network interface"),
+        ("--restore backups", 78, "has no backup"),
+        ("--restore specs/a.yaml", 78, "it is not a backup"),
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_capstan"));
         command
@@ -140,7 +140,8 @@ fn a_check_reads_what_the_node_would_read() {
             .args(flags.split(' '));
         let output = command.current_dir(directory.path()).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(78) && said.contains(expected), "{flags}: {said}");
+        assert!(output.status.code() == Some(exit_code) && said.contains(expected), "{flags}: {said}");
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("fine"), "{flags}");
     }
 }
 
