@@ -6,8 +6,8 @@
 //! the next one stands only after the pause. And replicated entries restart the election timeouts too.
 //!
 //! So the leader ends its term. openraft has no call for that, and ignores a request to stand for election.
-//! But a leader without a quorum grants its vote like any other node. So this module sends it a vote request
-//! for the next term in the name of another node. (With a vote for itself, it would stay a leader without
+//! But a leader grants its vote in a transfer of leadership. So this module sends it such a vote request for
+//! the next term in the name of another node. (With a vote for itself, it would stay a leader without
 //! followers.)
 //!
 //! The same goes for a leader whose heartbeats reach a quorum while its entries do not, as with a wrong MTU.
@@ -78,6 +78,12 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
         if let Err(error) = end_term(&raft, term).await {
             tracing::debug!(%error, "leadership was not given up");
         }
+        if is_stuck {
+            // This node has the longest log and its vote requests are small, so it would win again.
+            raft.runtime_config().elect(false);
+            tokio::time::sleep(silence_max).await;
+            raft.runtime_config().elect(true);
+        }
     }
 }
 
@@ -91,7 +97,9 @@ async fn end_term(raft: &Raft, term: u64) -> Result<(), Box<dyn std::error::Erro
         })
         .await?;
     if let Some(other) = other {
-        raft.vote(VoteRequest::new(Vote::new(term + 1, other), last)).await?;
+        // Without this flag a leader refuses the request while a quorum answers its heartbeats.
+        let request = VoteRequest::new(Vote::new(term + 1, other), last);
+        raft.vote(VoteRequest { leadership_transfer: true, ..request }).await?;
     }
     Ok(())
 }

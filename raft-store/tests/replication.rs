@@ -62,12 +62,13 @@ async fn a_follower_behind_a_closed_port_is_unreachable_even_in_an_idle_cluster(
 
 #[tokio::test]
 async fn a_leader_that_can_send_only_small_messages_steps_down() {
-    let (cluster, leader, _) = start().await;
+    let (cluster, leader, follower) = start().await;
     let leading = cluster.node(leader);
-    let term = leading.status().term;
     (1..=3).for_each(|to| cluster.net.limit_calls(leader, to, MTU));
     put(leading, "a", 2 * MTU).await.unwrap_err();
-    until("its term ends", || leading.status().term > term).await;
+    let leads = |node: u64| node != leader && cluster.node(node).leadership().borrow().is_some();
+    until("another node leads", || (1..=3).any(leads)).await;
+    put(cluster.node(follower), "b", 2 * MTU).await.unwrap();
 }
 
 #[tokio::test]
