@@ -36,7 +36,7 @@ use capstan_raft_store::{
 };
 use futures::future::BoxFuture;
 use tempfile::TempDir;
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 /// The largest frame between two nodes, in bytes.
 const FRAME_BYTES_MAX: usize = 16 << 20;
@@ -59,6 +59,7 @@ pub struct Net {
     muted: Mutex<BTreeSet<Channel>>,
     /// The largest call that passes each link, in bytes. Answers always pass.
     call_bytes_max: Mutex<BTreeMap<(NodeId, NodeId), usize>>,
+    healed: Notify,
     /// Incarnations that have a connection. It stays when one of them is removed.
     connected: Mutex<BTreeSet<[Incarnation; 2]>>,
 }
@@ -121,6 +122,7 @@ impl Net {
     pub fn heal(&self) {
         self.cut.lock().expect("no holder panics").clear();
         self.call_bytes_max.lock().expect("no holder panics").clear();
+        self.healed.notify_waiters();
     }
 
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
@@ -185,7 +187,8 @@ impl Transport for Wire {
             let bytes_max = net.call_bytes_max.lock().expect("no holder panics").get(&(from, to)).copied();
             let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
             if net.is_cut(from, to) || is_muted || bytes_max.is_some_and(|max| frame > max) {
-                tokio::time::sleep(deadline).await;
+                // A lost call ends when the link returns. Otherwise its deadline would race with those of a test.
+                let _ = tokio::time::timeout(deadline, net.healed.notified()).await;
                 return Err(PeerError::NoAnswer { node: to, reason: "the link is cut".to_owned() });
             }
             let here = wire.here();
