@@ -112,7 +112,10 @@ fn silent_node(seen: &Seen<'_>, node: &NodeStatus, is_last_loss: bool) -> Option
             return None;
         }
         let problem = format!("node {id} answers calls, but does not reach the leader");
-        let next = format!("open the peer port (8741) between node {id} and the others");
+        let next = format!(
+            "open the peer port (8741) between node {id} and the others; if a copy of its data directory has \
+             run, stop both: capstan node invite --replaces {id}"
+        );
         return Some(Finding::new(Problem::SilentNode, problem, evidence, next));
     }
     let is_voter = seen.best.voters.contains(&id);
@@ -129,7 +132,10 @@ fn silent_node(seen: &Seen<'_>, node: &NodeStatus, is_last_loss: bool) -> Option
     let next = if member.is_some_and(|member| member.role == MemberRole::Leaving) {
         format!("capstan node remove {id} --lost")
     } else if seen.has_members() {
-        format!("start node {id}; if its disk is lost: capstan node invite --replaces {id}")
+        format!(
+            "if node {id} runs, check the firewall and the MTU on its way; else start node {id}; if its disk is \
+             lost: capstan node invite --replaces {id}"
+        )
     } else {
         format!(
             "start node {id}; if its disk is lost: capstan cluster finalize --without {id}, and then \
