@@ -4,9 +4,12 @@
 
 use std::{process::Command, time::Duration};
 
-use capstan_model::ids::NodeId;
+use capstan_model::{ids::NodeId, versions::NEWEST};
 use capstan_raft_store::{handle::ClusterHandle, timing::Timing};
-use capstan_testing::three_nodes::{Cluster, put, revision, until};
+use capstan_testing::{
+    raise,
+    three_nodes::{Cluster, put, revision, until},
+};
 
 /// Heartbeats of all kinds are smaller.
 const MTU: usize = 1_000;
@@ -28,6 +31,9 @@ fn is_unreachable(leader: &ClusterHandle, node: u64) -> bool {
 async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not_admitted() {
     let (mut cluster, leader, follower) = start().await;
     let (leading, following) = (cluster.node(leader).clone(), cluster.node(follower).clone());
+    // At the first version a leader does not tell its commit index, and only the end of the lease shows it.
+    raise(&leading, None).await;
+    until("it has the version", || following.view().state().version() == NEWEST).await;
     cluster.net.limit_calls(leader, follower, MTU);
     put(&leading, "a", 2 * MTU).await.unwrap();
     until("it is not ready", || !following.readiness().caught_up).await;
