@@ -25,6 +25,8 @@ x-node: &node
   cap_drop: [ALL]
   # With these the node runs jobs as another user. Jobs get none of them.
   cap_add: [SETUID, SETGID, CHOWN, KILL, DAC_OVERRIDE, FOWNER]
+  # With no-new-privileges, only root gets them. The entrypoint switches to the user 8641 at once.
+  user: root
   security_opt: ["no-new-privileges:true"]
   read_only: true
   tmpfs: ["/tmp:size=256m,mode=1777"]
