@@ -147,6 +147,10 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
         timing.snapshot_bytes = 1 << rng.random_range(11..14);
         timing.log_kept = rng.random_range(0..4);
     }
+    if moment == Moment::Growth {
+        // The learner stays within `Timing::lag_max`, so only the steward's own check keeps it from voting.
+        timing.election_max = Duration::from_secs(4);
+    }
     // The shortest time that `Timing::check` allows.
     let needed = (timing.ack_age_max + timing.lease + timing.kill).mul_f64(1.1 / 0.9);
     timing.owner_lost_after = Duration::from_millis(needed.as_millis() as u64 + 2);

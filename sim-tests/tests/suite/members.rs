@@ -77,8 +77,8 @@ fn a_node_that_founds_a_cluster_alone_gets_two_others_at_once() {
 
 #[test]
 fn nodes_that_all_move_at_once_find_each_other_at_any_address() {
-    // The founder stays the only voter, so it leads without the others. In this seed it does so before it has
-    // asked them for the members.
+    // The founder stays the only voter, so it leads without the others. In about one seed of ten it does so
+    // before it has asked them for the members.
     let members = MembersLoad {
         operators: 1,
         think_max: Duration::from_secs(1),
@@ -87,11 +87,11 @@ fn nodes_that_all_move_at_once_find_each_other_at_any_address() {
         learner_odds: 1.0,
         is_calm: true,
     };
-    let moved = |named: Target| {
+    let moved = |named: Target, seed: u64| {
         let fault = Fault::Members(MembersFault::AllMove(named));
         let moves = Planned { at: Duration::from_secs(40), lasts: Duration::from_secs(1), fault };
         let safety = Duration::from_secs(60);
-        let plan = Plan { nodes: 1, safety, members: members.clone(), schedule: vec![moves], ..quiet(67) };
+        let plan = Plan { nodes: 1, safety, members: members.clone(), schedule: vec![moves], ..quiet(seed) };
         let told = Rc::new(Cell::new((0, 0)));
         let telling = Rc::clone(&told);
         let report = run_with(&plan, |world: World, _: Workload| async move {
@@ -104,10 +104,12 @@ fn nodes_that_all_move_at_once_find_each_other_at_any_address() {
         assert_eq!(told.get(), (3, 1), "{report}");
         report
     };
-    assert_well(&moved(Target::Leader));
-    assert_well(&moved(Target::Follower(0)));
     mutants::plant(Some(mutants::find("moved-members-not-sought").expect("it is in the table")));
-    assert!(!moved(Target::Follower(0)).violations.is_empty(), "the learners found the leader all the same");
+    let seed = (63..163).find(|seed| !moved(Target::Follower(0), *seed).violations.is_empty());
+    let seed = seed.expect("without the search, the learners miss the leader in some seed");
+    mutants::plant(None);
+    assert_well(&moved(Target::Leader, seed));
+    assert_well(&moved(Target::Follower(0), seed));
 }
 
 #[test]
