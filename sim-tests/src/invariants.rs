@@ -9,7 +9,7 @@ mod cells_report_truly;
 mod chain;
 mod committed_agreement;
 mod committed_is_kept;
-mod convergence_leaves_nothing;
+pub(crate) mod convergence_leaves_nothing;
 mod cursors_are_honoured;
 mod election_safety;
 mod ends_are_true;

@@ -39,8 +39,7 @@ impl Invariant for ConvergenceLeavesNothing {
                 self.gives_up(committed)
             }
             Observation::Settled { state, .. } => {
-                let mut away = state.nodes.keys().filter(|node| away_until(state, **node).is_some());
-                away.next().map_or(Ok(()), |node| Err(format!("node {node} is still away")))
+                away(state).map_or(Ok(()), |node| Err(format!("node {node} is still away")))
             }
             _ => Ok(()),
         }
@@ -83,6 +82,11 @@ fn leaves_drained_cells(committed: &Committed) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// A node that the cluster still waits for.
+pub(crate) fn away(state: &State) -> Option<NodeId> {
+    state.nodes.keys().copied().find(|node| away_until(state, *node).is_some())
 }
 
 /// The time until which the cluster waits for a node that restarts.

@@ -15,7 +15,7 @@ use crate::{
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
-    invariants::{instances_match_desires, updates_end},
+    invariants::{convergence_leaves_nothing, instances_match_desires, updates_end},
     lrps::{Lrps, cleaner},
     members_load,
     net::Place,
@@ -307,6 +307,7 @@ pub(crate) async fn settle(world: &World) {
         let is_settled = state.requests.is_empty()
             && running.is_empty()
             && are_back
+            && convergence_leaves_nothing::away(&state).is_none()
             && instances_match_desires::difference(&state, &units).is_none()
             && updates_end::unfinished(&state).is_none();
         if is_settled || start.elapsed() > SETTLED_WITHIN {
