@@ -125,6 +125,8 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
 fn with_little_memory(plan: Plan) -> Plan {
     Plan {
         budget: BudgetLoad { kib: Some(512) },
+        // A healed majority would have to accept new variables while the state is still full.
+        heal: Heal::All,
         load: Load { clients: 1, think_max: Duration::from_millis(500), ..plan.load },
         requests: RequestLoad { clients: 0, ..plan.requests },
         ..plan

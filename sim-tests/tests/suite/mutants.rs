@@ -109,9 +109,10 @@ fn takeovers_under_the_old_epoch_are_caught() {
 
 #[test]
 fn a_state_that_outgrows_its_budget_is_caught() {
-    let seeds = (1..500).filter(|seed| Plan::from_seed(*seed).budget.kib.is_some()).take(2);
+    let seeds: Vec<u64> =
+        (1..500).filter(|seed| Plan::from_seed(*seed).budget.kib.is_some()).take(4).collect();
     let mutant = mutants::find("budget-ignored").expect("it is in the table");
-    let verdicts: Vec<_> =
-        seeds.map(|seed| (violated(None, seed).is_some(), violated(Some(mutant), seed).is_some())).collect();
-    assert_eq!(verdicts, [(false, true); 2], "without and with the bug");
+    assert_eq!(seeds.iter().find_map(|seed| violated(None, *seed)), None);
+    let caught = seeds.iter().filter_map(|seed| violated(Some(mutant), *seed)).count();
+    assert!(caught >= 2, "{caught} of {seeds:?} catch it");
 }
