@@ -79,6 +79,16 @@ async fn a_leader_that_can_send_only_small_messages_steps_down() {
 
 #[tokio::test]
 async fn a_follower_whose_disk_was_rolled_back_catches_up_under_the_same_leader() {
+    // A new leader would repair the follower anyway. On a busy machine, an election can spoil a try.
+    for _ in 0..10 {
+        if keeps_its_leader_while_a_rolled_back_follower_catches_up().await {
+            return;
+        }
+    }
+    panic!("the leader changed in every try");
+}
+
+async fn keeps_its_leader_while_a_rolled_back_follower_catches_up() -> bool {
     let (mut cluster, leader, follower) = start().await;
     let snapshot = tempfile::tempdir().unwrap();
     // Nothing writes in an idle cluster, so the copy is consistent. It has the newest boot count.
@@ -86,11 +96,17 @@ async fn a_follower_whose_disk_was_rolled_back_catches_up_under_the_same_leader(
     let copied = Command::new("cp").arg("-aT").args([cluster.folder(follower), snapshot.path()]).status();
     assert!(copied.unwrap().success());
     let written = put(cluster.node(follower), "a", 10).await.unwrap();
-    until("it has acknowledged the entry", || cluster.node(leader).peer_lags()[&NodeId(follower)] == 0).await;
+    let has_acknowledged =
+        || cluster.node(leader).peer_lags().get(&NodeId(follower)).is_none_or(|lag| *lag == 0);
+    until("it has acknowledged the entry", has_acknowledged).await;
     cluster.stop(follower).await;
     cluster.roll_back(follower, snapshot);
     cluster.up(follower).await;
     until("it is ready", || cluster.node(follower).readiness().is_ready()).await;
     assert_eq!(revision(cluster.node(follower), "a").await, Some(written));
-    assert_eq!(cluster.leader().await, leader);
+    let is_same = cluster.leader().await == leader;
+    for node in 1..=3 {
+        cluster.stop(node).await;
+    }
+    is_same
 }

@@ -42,7 +42,7 @@ const KEYED: &str = "/cluster/v1/variables/keyed";
 const KEY: [(&str, &str); 1] = [("Idempotency-Key", "once")];
 
 /// Calls that are not compared, with the reason.
-const LEFT_OUT: [(&str, &str); 18] = [
+const LEFT_OUT: [(&str, &str); 19] = [
     ("/ready", "the nodes are others"),
     ("/metrics", "the nodes are others"),
     ("/cluster/v1/status", "the nodes are others"),
@@ -57,6 +57,7 @@ const LEFT_OUT: [(&str, &str); 18] = [
     ("/cluster/v1/endpoints/{service}", "nothing runs before the release"),
     ("/api/v1/status/running", "nothing runs before the release"),
     ("/v1/actual_lrps/{process_guid}/index/{index}/logs", "a backup has no output of instances"),
+    ("/v1/tasks/{task_guid}/logs", "a backup has no output of tasks"),
     ("/cluster/v1/events", "a backup has no events"),
     ("/v1/events", "a backup has no events"),
     ("/cluster/v1/requests/export", "a stream of the requests that other calls show"),
@@ -236,17 +237,20 @@ async fn answer(node: SocketAddr, path: &str) -> Value {
 async fn answers_as_before(node: SocketAddr, old: &Old, answers: &[(String, Value)]) {
     let (mut expected, mut others) = (BTreeMap::new(), Vec::new());
     let same = until("the answers of the old cluster", async || {
-        (expected, others) = (BTreeMap::new(), Vec::new());
+        let mut found = Vec::new();
+        expected.clear();
         for (path, was) in answers {
             let mut differences = Vec::new();
             compare(was, &answer(node, path).await, path, &mut differences);
             for difference in differences {
                 match reason(old, &difference) {
                     Some(reason) => *expected.entry(reason).or_insert(0) += 1,
-                    None => others.push(difference),
+                    None => found.push(difference),
                 }
             }
         }
+        // Only a whole round replaces the last one, which the message of a timeout shows.
+        others = found;
         others.is_empty().then_some(())
     });
     let in_time = timeout(SETTLED_WITHIN, same).await.is_ok();
