@@ -92,8 +92,10 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     let is_full = |store: &SpecStore, count: usize, bytes: u64| {
         store.versions.len() > count || store.text_bytes() > bytes
     };
+    // Users cannot delete old versions, so these must not fill the state.
+    let bytes_kept = state.budget().map_or(u64::MAX, |budget| budget.bytes / 8).min(TEXT_BYTES_KEPT);
     let mut dropped = Vec::new();
-    if !is_full(&store, VERSIONS_KEPT, TEXT_BYTES_KEPT) {
+    if !is_full(&store, VERSIONS_KEPT, bytes_kept) {
         return Ok(dropped);
     }
     let mut needed: BTreeSet<SpecsId> = state.requests.iter().filter_map(|live| live.created.specs).collect();
@@ -101,7 +103,7 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     let oldest_first: Vec<_> = store.versions().cloned().collect();
     let mut scratch = RowSink::new(state.index());
     for version in oldest_first {
-        if !is_full(&store, VERSIONS_KEPT, TEXT_BYTES_KEPT) {
+        if !is_full(&store, VERSIONS_KEPT, bytes_kept) {
             break;
         }
         let newest = store.version(version.id).map(|newest| newest.number);

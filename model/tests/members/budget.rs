@@ -114,6 +114,18 @@ fn a_full_state_refuses_growth_and_nothing_else() {
 }
 
 #[test]
+fn smaller_specs_make_room_in_a_state_that_old_specs_fill() {
+    let mut world = World::with_budgets();
+    world.reply(push(&"#".repeat(MIB as usize))).unwrap();
+    assert!(matches!(world.reply(put("new", 1)), Err(Rejection::StateFull(_))));
+
+    let files = vec![SpecFile { path: "a.yaml".into(), text: "sequences: {}".into() }];
+    let expected = world.replica.state.specs.current_id();
+    world.reply(Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: "ann".into() }))).unwrap();
+    world.reply(put("new", 1)).unwrap();
+}
+
+#[test]
 fn deleting_returns_all_that_was_used() {
     let mut world = World::with_budgets();
     let stored = world.fill();
