@@ -448,7 +448,7 @@ async fn a_node_that_cannot_make_the_configured_networks_exits_with_78() {
 #[tokio::test]
 async fn a_node_that_cannot_limit_instances_logs_it_once_and_its_cell_shows_it() {
     if !geteuid().is_root() {
-        return capstan_testing::skip("only root can start a node as a user without control groups");
+        return capstan_testing::skip("only root can start a node as a user without cgroups");
     }
     let (folder, program) = open_folder();
     let log = std::fs::File::create(folder.path().join("log")).unwrap();

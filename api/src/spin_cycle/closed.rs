@@ -8,7 +8,7 @@ use crate::service::Inner;
 
 /// The usual time until the cluster admits a new incarnation.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
-/// The longest time that a node takes to stop.
+/// The longest time that a node takes to stop, without the grace time of its instances.
 const STOPPED_AFTER: Duration = Duration::from_secs(35);
 /// The wait after a refusal by a drained node, which only an operator can undrain.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);

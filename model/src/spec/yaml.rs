@@ -68,7 +68,7 @@ pub(super) struct Repeated {
     pub(super) key: String,
 }
 
-/// Reads a text. Keys are strings, as in Spin Cycle, so `8` and `010` differ.
+/// Parses YAML. Keys are strings, as in Spin Cycle, so `8` and `010` differ.
 pub(super) fn read(text: &str) -> Result<Read<'_>, Malformed> {
     let (document, second) = match yaml::only_document(text) {
         Ok(document) => (document, None),

@@ -26,7 +26,7 @@ pub fn budget() -> Option<Budget> {
     }
 }
 
-/// The bytes that the aliases of a text expand to, up to its first syntax error. Does not expand them.
+/// The bytes that the aliases of a file expand to, up to its first syntax error. Does not expand them.
 pub fn alias_bytes(text: &str) -> usize {
     let mut anchored = BTreeMap::new();
     // The anchor of each open list or mapping, and the size of the text before it.
