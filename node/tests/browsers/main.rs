@@ -109,7 +109,9 @@ impl Changes {
         lrps.sort();
         let requests =
             cluster.requests(&RequestFilter::default(), ReadOptions::default()).await.unwrap().len();
-        let tokens = cluster.tokens().await.unwrap().into_iter().map(|token| token.name).collect();
+        // Soon after tokens become required, the node creates one for its own jobs.
+        let tokens = cluster.tokens().await.unwrap().into_iter().map(|token| token.name);
+        let tokens = tokens.filter(|name| name != "node 1").collect();
         let is_drained = cluster.cluster_status().await.unwrap().nodes.iter().any(|node| node.draining);
         Self { lrps, requests, tokens, is_drained }
     }
