@@ -61,7 +61,7 @@ check_deny() {
 # Runs these checks of cargo-deny on all three workspaces.
 deny_all() {
   local manifest
-  for manifest in "$ROOT/Cargo.toml" "$ROOT/sim-tests/Cargo.toml" "$ROOT/fuzz/fuzzer/Cargo.toml"; do
+  for manifest in "$ROOT/Cargo.toml" "$ROOT/sim-tests/Cargo.toml" "$ROOT/tools/fuzz/fuzzer/Cargo.toml"; do
     echo "$manifest: $*"
     cargo-deny --manifest-path "$manifest" --workspace --log-level error --config "$ROOT/deny.toml" check "$@"
   done

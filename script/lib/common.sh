@@ -46,7 +46,7 @@ cargo_sim() {
 cargo_fuzzer() {
   local target=${CARGO_TARGET_DIR:+$(target_dir)/fuzzer} host
   host=$(cd "$ROOT" && rustc -vV | sed -n 's/^host: //p')
-  (cd "$ROOT/fuzz/fuzzer" &&
+  (cd "$ROOT/tools/fuzz/fuzzer" &&
     env --unset=RUSTFLAGS CARGO_BUILD_TARGET="$host" ${target:+CARGO_TARGET_DIR="$target"} cargo "$@")
 }
 

@@ -18,14 +18,14 @@ build_fuzzer() {
     sed -n 's/.*"executable":"\([^"]*\/capstan-fuzzer\)".*/\1/p')
   [[ -x $FUZZER ]] || die "the fuzzer did not build"
   FINDS=$(dirname "$FUZZER")/finds
-  mapfile -t FUZZ_TARGETS < <(cd "$ROOT/fuzz/corpus" && printf '%s\n' *)
+  mapfile -t FUZZ_TARGETS < <(cd "$ROOT/tools/fuzz/corpus" && printf '%s\n' *)
 }
 
 # Prints the targets that $1 means: all, or one by its name.
 targets_of() {
   if [[ $1 == all ]]; then
     printf '%s\n' "${FUZZ_TARGETS[@]}"
-  elif [[ -d $ROOT/fuzz/corpus/$1 ]]; then
+  elif [[ -d $ROOT/tools/fuzz/corpus/$1 ]]; then
     printf '%s\n' "$1"
   else
     die "there is no target called $1; the targets are: ${FUZZ_TARGETS[*]}"
@@ -56,12 +56,12 @@ fuzz_one() {
   local name=$1 found=$FINDS/found/$1 fresh=$FINDS/fresh/$1 broken=$FINDS/broken/$1 log=$FINDS/$1.log outcome=ok
   rm -rf "$fresh"
   mkdir -p "$found" "$fresh" "$broken"
-  local dictionary=$ROOT/fuzz/dictionaries/$name.dict sample options=()
+  local dictionary=$ROOT/tools/fuzz/dictionaries/$name.dict sample options=()
   [[ ! -f $dictionary ]] || options+=(-dict="$dictionary")
   sample=$(find "$found" -type f | shuf -n "$FUZZ_SAMPLE" | paste -sd,)
   [[ -z $sample ]] || options+=(-seed_inputs="$sample")
   fuzzer "$name" -max_total_time="$2" -print_final_stats=1 -artifact_prefix="$broken/" "${options[@]}" \
-    "$fresh" "$ROOT/fuzz/corpus/$name" >"$log" 2>&1 || outcome=FAILED
+    "$fresh" "$ROOT/tools/fuzz/corpus/$name" >"$log" 2>&1 || outcome=FAILED
   keep_finds "$fresh" "$found"
   printf '%-16s %12s %9s %6s  %s\n' "$name" "$(stat_of number_of_executed_units "$log")" \
     "$(stat_of average_exec_per_sec "$log")" "$(stat_of new_units_added "$log")" "$outcome"
@@ -108,7 +108,7 @@ merge() {
   for name in $(targets_of "$1"); do
     mkdir -p "$FINDS/found/$name"
     say "$name"
-    fuzzer "$name" -set_cover_merge=1 -use_counters=0 "$ROOT/fuzz/corpus/$name" "$FINDS/found/$name" 2>&1 |
+    fuzzer "$name" -set_cover_merge=1 -use_counters=0 "$ROOT/tools/fuzz/corpus/$name" "$FINDS/found/$name" 2>&1 |
       grep '^MERGE-OUTER:.* new files' >&2 || die "libFuzzer could not merge the inputs of $name"
   done
 }

@@ -1,4 +1,4 @@
-//! Every build opens the data directories of released versions. `compat/README.md` describes the files, and
+//! Every build opens the data directories of released versions. `tools/compat/README.md` describes the files, and
 //! `freeze` makes them.
 
 use std::{
@@ -367,5 +367,5 @@ fn answers(version: u32) -> Vec<Recorded> {
 
 /// The folder with the data of a version.
 pub(crate) fn stored(version: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat").join(version.to_string())
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/compat").join(version.to_string())
 }

@@ -32,7 +32,7 @@ use crate::guardian::SimExecutor;
 
 const NODES: RangeInclusive<u64> = 1..=3;
 /// The requests of `bench requests`.
-const SPECS: &str = include_str!("../../../bench/src/requests.yaml");
+const SPECS: &str = include_str!("../../../tools/bench/src/requests.yaml");
 /// As long as the values of `bench writes`.
 const VALUE: &[u8] = &[b'v'; 256];
 

@@ -13,7 +13,7 @@ use capstan_sim_tests::{
 };
 
 /// The crates with planted bugs, beside the simulator.
-const CRATES: [&str; 5] = ["model", "raft-store", "api", "node", "backup"];
+const CRATES: [&str; 5] = ["crates/model", "raft-store", "api", "node", "crates/backup"];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("the folder is there") {

@@ -417,7 +417,7 @@ fn an_alarm_is_named_if_nothing_else_shows_its_problem() {
 /// Each alert has the label `problem` with the code of the finding that explains it.
 #[test]
 fn the_alerts_follow_the_findings() {
-    let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring/alerts.yaml");
+    let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/monitoring/alerts.yaml");
     let alerts = fs::read_to_string(alerts).unwrap();
     let labels: BTreeSet<&str> =
         alerts.lines().filter_map(|line| line.trim().strip_prefix("problem: ")).collect();

@@ -49,7 +49,7 @@ struct Mutant {
 fn files() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = vec![("base.yaml".to_owned(), include_str!("base.yaml").to_owned())];
-    for entry in fs::read_dir(root.join("../examples/specs")).unwrap() {
+    for entry in fs::read_dir(root.join("../../examples/specs")).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         files.push((name, fs::read_to_string(path).unwrap()));
