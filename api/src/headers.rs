@@ -1,10 +1,10 @@
 //! Headers that Capstan defines, and conditions of writes.
 
-use capstan_client::{IDEMPOTENCY_HEADER, INDEX_HEADER};
 use capstan_model::{
     command::{Condition, Idempotency, IdempotencyScope},
     spec_store::SpecsId,
 };
+use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER};
 use http::{
     HeaderMap, HeaderName, HeaderValue,
     header::{IF_MATCH, IF_NONE_MATCH},
@@ -15,7 +15,7 @@ use crate::{call::Head, error::InputError};
 
 /// The log index of the state that an answer shows. In a call, the least index to wait for.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");
-/// Where the next page of a list begins; see [`capstan_client::NEXT_HEADER`].
+/// Where the next page of a list begins; see [`capstan_types::NEXT_HEADER`].
 pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 /// The version of the specs that a request was built from. A header, because Spin Cycle defines the body.
 const SPECS: HeaderName = HeaderName::from_static("x-capstan-specs");

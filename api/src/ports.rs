@@ -6,7 +6,6 @@ mod output;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use capstan_client::cluster::{ClusterStatus, Diagnosis};
 use capstan_model::{
     ids::{JobId, NodeId, RequestId, TryNo},
     members::Authority,
@@ -14,6 +13,7 @@ use capstan_model::{
     time::Timestamp,
     workflow::graph::{CreateCall, Created},
 };
+use capstan_types::cluster::{ClusterStatus, Diagnosis};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use capstan_client::spin_cycle::UtcTime;
 use capstan_model::time::Timestamp;
+use capstan_types::spin_cycle::UtcTime;
 use percent_encoding::percent_decode_str;
 
 use crate::{

@@ -8,12 +8,12 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use capstan_client::cluster::ClusterStatus;
 use capstan_model::{auth::Credential, buggify, settings::PlainHttp, sometimes, state::State};
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency, View},
     ports::{Clock, Entropy},
 };
+use capstan_types::cluster::ClusterStatus;
 use futures::{FutureExt, Stream, StreamExt};
 use http::{
     HeaderValue, Request, Response,

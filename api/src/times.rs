@@ -1,7 +1,7 @@
 //! Times of the model in wire types, and back.
 
-use capstan_client::spin_cycle::UtcTime;
 use capstan_model::time::Timestamp;
+use capstan_types::spin_cycle::UtcTime;
 
 pub(crate) fn utc(at: Timestamp) -> UtcTime {
     UtcTime::from_unix_nanos(at.0)

@@ -1,10 +1,10 @@
 //! `/cluster/v1/approvals`: the jobs of all requests that wait for an approval.
 
-use capstan_client::cluster::{ApprovalList, PendingApproval};
 use capstan_model::{
     state::State,
     workflow::{approval::ApprovalPlace, request::LiveRequest, view::Awaiting},
 };
+use capstan_types::cluster::{ApprovalList, PendingApproval};
 use http::StatusCode;
 
 use crate::{

@@ -1,10 +1,10 @@
 //! `/cluster/v1/audit`: the records of changes, newest first.
 
-use capstan_client::cluster::{AuditPage, AuditRecord};
 use capstan_model::auth::{
     Operation,
     audit::{self, Record, Wanted},
 };
+use capstan_types::cluster::{AuditPage, AuditRecord};
 use http::StatusCode;
 
 use crate::{

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use capstan_client::cluster::{AuthChange, AuthStatus, CallerStatus};
 use capstan_model::{
     auth::{AuthCommand, AuthPolicy, Caller, Credential, PolicyChange},
     command::Command,
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
+use capstan_types::cluster::{AuthChange, AuthStatus, CallerStatus};
 use http::StatusCode;
 
 use crate::{

@@ -3,7 +3,7 @@
 //!
 //! Its types have no place for secrets, so no text has to be cleaned of them.
 
-use capstan_client::cluster::NodeBundle;
+use capstan_types::cluster::NodeBundle;
 use http::StatusCode;
 
 use super::{settings, status};

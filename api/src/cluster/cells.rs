@@ -1,9 +1,5 @@
 //! `/cluster/v1/cells`: the capacity of cells and its use. `/v1/cells` has only the capacity.
 
-use capstan_client::{
-    cluster::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited},
-    receptor::CellCapacity,
-};
 use capstan_model::{
     ids::NodeId,
     lrp::{
@@ -13,6 +9,10 @@ use capstan_model::{
         restart::Restart,
     },
     state::State,
+};
+use capstan_types::{
+    cluster::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited},
+    receptor::CellCapacity,
 };
 use http::StatusCode;
 

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_client::cluster::{Diagnosis, StateBudget, Waiting};
 use capstan_model::{
     lrp::actual::Phase,
     nodes::Nodes,
@@ -11,6 +10,7 @@ use capstan_model::{
     time::Timestamp,
     workflow::request::{LiveRequest, RequestState},
 };
+use capstan_types::cluster::{Diagnosis, StateBudget, Waiting};
 
 use crate::service::Inner;
 

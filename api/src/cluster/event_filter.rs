@@ -1,12 +1,12 @@
 //! The filters of `/cluster/v1/events`, for streams and for past events.
 
-use capstan_client::cluster::EVENT_KINDS;
 use capstan_model::{
     history::{JobNews, PublicEvent, RequestNews, TaskNews},
     ids::{NodeId, RequestId},
     lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
 };
+use capstan_types::cluster::EVENT_KINDS;
 
 use crate::{error::InputError, query};
 

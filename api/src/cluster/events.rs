@@ -1,12 +1,5 @@
 //! `/cluster/v1/events`: all events in one order, as server-sent events. `past_events` lists past ones.
 
-use capstan_client::{
-    cluster::{
-        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, TaskEvent,
-        VariableEvent,
-    },
-    spin_cycle::UtcTime,
-};
 use capstan_model::{
     history::{
         JobNews, JobTry, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, TaskHead, TaskNews,
@@ -18,6 +11,13 @@ use capstan_model::{
         rollout::{UpdateNews, UpdateStep},
     },
     workflow::{job::JobState, request::RequestState},
+};
+use capstan_types::{
+    cluster::{
+        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, TaskEvent,
+        VariableEvent,
+    },
+    spin_cycle::UtcTime,
 };
 use http::{HeaderMap, header::ACCEPT};
 use serde::Serialize;

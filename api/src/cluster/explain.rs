@@ -1,9 +1,6 @@
 //! `/cluster/v1/lrps/{process_guid}/explain`: the reasons for the placement of instances, and the resources
 //! that they use. Plans an auction, and does not propose it.
 
-use capstan_client::cluster::{
-    CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict,
-};
 use capstan_model::{
     auction::{self, Auction, Item, Reason, Work},
     lrp::{
@@ -15,6 +12,9 @@ use capstan_model::{
         tag::ModificationTag,
     },
     state::State,
+};
+use capstan_types::cluster::{
+    CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict,
 };
 use http::StatusCode;
 

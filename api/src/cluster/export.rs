@@ -4,13 +4,13 @@
 //! are left out.
 
 use bytes::Bytes;
-use capstan_client::cluster::ExportedRequest;
 use capstan_model::{
     archive::{self as model, Filter, Page, Place},
     auth::Operation,
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{

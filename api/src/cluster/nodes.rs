@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use capstan_client::cluster::{NodeDrain, NodeLead, NodeView};
 use capstan_model::{command::Command, ids::NodeId, state::State, versions};
 use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::{NodeDrain, NodeLead, NodeView};
 use futures::future::join_all;
 use http::StatusCode;
 

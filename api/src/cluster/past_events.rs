@@ -1,12 +1,12 @@
 //! `/cluster/v1/events` with `Accept: application/json`: past events, the newest first.
 
-use capstan_client::cluster::{EventPage, PastEvent};
 pub(crate) use capstan_model::history::EventPlace;
 use capstan_model::{
     history::{self, Causes, EventId, PublicEvent, Recorded},
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::{EventPage, PastEvent};
 use http::StatusCode;
 use serde_json::Value;
 

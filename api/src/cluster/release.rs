@@ -1,8 +1,8 @@
 //! `/cluster/v1/release`: lets a restored cluster run work.
 
-use capstan_client::cluster::ClusterRelease;
 use capstan_model::command::Command;
 use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::ClusterRelease;
 use http::StatusCode;
 
 use crate::{

@@ -1,10 +1,6 @@
 //! `/cluster/v1/auth/sessions`: tokens for browsers. The caller of a token gets a one-time code, which a
 //! browser exchanges for a session.
 
-use capstan_client::{
-    cluster::{SessionCode, SessionCreate, SessionCreated},
-    spin_cycle::UtcTime,
-};
 use capstan_model::{
     auth::{
         AuthCommand, Credential,
@@ -16,6 +12,10 @@ use capstan_model::{
     state::State,
 };
 use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
+use capstan_types::{
+    cluster::{SessionCode, SessionCreate, SessionCreated},
+    spin_cycle::UtcTime,
+};
 use http::StatusCode;
 
 use crate::{

@@ -3,9 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use capstan_client::cluster::{
-    SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
-};
 use capstan_model::{
     command::Command,
     reply::Answer as Reply,
@@ -16,6 +13,9 @@ use capstan_model::{
 use capstan_raft_store::{
     handle::{Committed, ProposeOptions, View},
     runtime,
+};
+use capstan_types::cluster::{
+    SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
 };
 use http::{HeaderValue, StatusCode, header::ETAG};
 

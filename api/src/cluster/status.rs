@@ -1,8 +1,8 @@
 //! `/cluster/v1/status`: the cluster as this node sees it. The answer needs no other node.
 
-use capstan_client::cluster::{ClusterStatus, NodeStatus, Role, StateChecksum};
 use capstan_model::{ids::NodeId, nodes::NodeRecord, state::State};
 use capstan_raft_store::handle::{self, RaftStatus, SeenNode};
+use capstan_types::cluster::{ClusterStatus, NodeStatus, Role, StateChecksum};
 use http::StatusCode;
 
 use super::{diagnosis, health, members, specs};

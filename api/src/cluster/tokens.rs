@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use capstan_client::cluster::{TokenCreate, TokenCreated, TokenEntry, TokenList};
 use capstan_model::{
     auth::{
         Auth, AuthCommand, CreateToken,
@@ -13,6 +12,7 @@ use capstan_model::{
     reply::Answer as Reply,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::{TokenCreate, TokenCreated, TokenEntry, TokenList};
 use http::StatusCode;
 
 use crate::{

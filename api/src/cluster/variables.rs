@@ -1,7 +1,6 @@
 //! `/cluster/v1/variables`: named values of any bytes.
 
 use bytes::Bytes;
-use capstan_client::cluster::{VariableEntry, VariableList, VariablePut};
 use capstan_model::{
     command::Command,
     ids::VariableName,
@@ -9,6 +8,7 @@ use capstan_model::{
     variables::{Variable, Variables},
 };
 use capstan_raft_store::handle::Committed;
+use capstan_types::cluster::{VariableEntry, VariableList, VariablePut};
 use http::{StatusCode, header::ETAG};
 
 use super::refused;

@@ -10,11 +10,11 @@ mod wanted;
 
 use std::sync::Arc;
 
-use capstan_client::cluster::{self, EndpointList, EndpointLists};
 use capstan_model::{
     auth::Operation,
     lrp::endpoints::{Endpoint, List, Table},
 };
+use capstan_types::cluster::{self, EndpointList, EndpointLists};
 use http::StatusCode;
 use tokio::time::sleep;
 

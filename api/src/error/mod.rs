@@ -5,12 +5,12 @@ mod table;
 
 use std::time::Duration;
 
-use capstan_client::cluster::ErrorBody;
 use capstan_model::{auth::NotAuthenticated, rejection::Rejection, rows::LoadError};
 use capstan_raft_store::{
     backup::BackupFailure,
     handle::{ProposeError, ReadError},
 };
+use capstan_types::cluster::ErrorBody;
 use http::{
     HeaderValue, StatusCode,
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},

@@ -7,7 +7,7 @@ mod schemas;
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use bytes::Bytes;
-use capstan_client::INDEX_HEADER;
+use capstan_types::INDEX_HEADER;
 use http::StatusCode;
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};

@@ -1,6 +1,6 @@
 //! The schemas of the document, made from wire types.
 
-use capstan_client::{
+use capstan_types::{
     cluster, receptor,
     spin_cycle::{FrameworkError, HandlerError},
 };

@@ -1,11 +1,11 @@
 //! The output of instances, as nodes exchange it. Nodes of all releases read these types, so released fields
 //! and variants never change.
 
-use capstan_client::receptor as wire;
 use capstan_model::{
     lrp::{actual::ActualKey, guid::Guid},
     time::Timestamp,
 };
+use capstan_types::receptor as wire;
 use serde::{Deserialize, Serialize};
 
 /// Selects lines that the instances of one index of an LRP, or a task, wrote on a cell.

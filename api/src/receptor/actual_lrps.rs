@@ -1,6 +1,5 @@
 //! `/v1/actual_lrps`: the instances of LRPs, one record for each index.
 
-use capstan_client::receptor::ActualLrp;
 use capstan_model::{
     command::Command,
     lrp::{
@@ -8,6 +7,7 @@ use capstan_model::{
         command::LrpCommand,
     },
 };
+use capstan_types::receptor::ActualLrp;
 use http::StatusCode;
 
 use super::{answer, at_index, draw, error::Refusal, page::Wanted, propose, shapes};

@@ -1,6 +1,6 @@
 //! Answers in the Receptor's shapes: compact JSON without a newline, and the plain texts of Go's router.
 
-use capstan_client::receptor::ErrorBody;
+use capstan_types::receptor::ErrorBody;
 use http::{
     HeaderValue, StatusCode,
     header::{ALLOW, X_CONTENT_TYPE_OPTIONS},

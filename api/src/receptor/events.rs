@@ -1,12 +1,12 @@
 //! `GET /v1/events`: the events of LRPs, as server-sent events.
 
-use capstan_client::{
-    receptor::{self as wire, ActualLrpChange, ActualLrpEvent, DesiredLrpChange, DesiredLrpEvent},
-    spin_cycle::UtcTime,
-};
 use capstan_model::{
     history::{PublicEvent, Recorded},
     lrp::event::LrpEvent,
+};
+use capstan_types::{
+    receptor::{self as wire, ActualLrpChange, ActualLrpEvent, DesiredLrpChange, DesiredLrpEvent},
+    spin_cycle::UtcTime,
 };
 use serde::Serialize;
 

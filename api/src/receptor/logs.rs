@@ -8,13 +8,13 @@ mod wanted;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_client::receptor as wire;
 use capstan_model::{
     ids::NodeId,
     lrp::actual::{ActualKey, Presence},
     state::State,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::receptor as wire;
 use futures::FutureExt;
 use http::StatusCode;
 use tokio::time::{Instant, sleep};

@@ -1,7 +1,7 @@
 //! Modification tags on the wire: a UUID and a number.
 
-use capstan_client::receptor;
 use capstan_model::lrp::tag::ModificationTag;
+use capstan_types::receptor;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 
 use super::error::Refusal;

@@ -1,6 +1,6 @@
 //! `/v1/version`: the version of Capstan.
 
-use capstan_client::receptor::Version;
+use capstan_types::receptor::Version;
 use http::StatusCode;
 
 use super::answer;

@@ -1,6 +1,13 @@
 //! Capstan's own calls, and the calls of supervisors, load balancers and monitoring.
 
-use capstan_client::{
+use capstan_model::{
+    auth::Operation::{
+        Administer, Metrics, Read, ReadRequests, Start, Stop, WriteCluster, WriteSpecs, WriteVariables,
+    },
+    spec_store::VERSION_BYTES_MAX,
+    variables::VALUE_BYTES_MAX,
+};
+use capstan_types::{
     cluster::{
         ApprovalList, AuditPage, AuthChange, AuthStatus, CellDetail, CellStatus, ClusterRelease,
         ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
@@ -11,13 +18,6 @@ use capstan_client::{
         VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
-};
-use capstan_model::{
-    auth::Operation::{
-        Administer, Metrics, Read, ReadRequests, Start, Stop, WriteCluster, WriteSpecs, WriteVariables,
-    },
-    spec_store::VERSION_BYTES_MAX,
-    variables::VALUE_BYTES_MAX,
 };
 use schemars::{Schema, SchemaGenerator, json_schema};
 

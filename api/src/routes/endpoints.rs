@@ -1,7 +1,7 @@
 //! The calls about healthy endpoints. Any node answers them from its own state, also without a leader.
 
-use capstan_client::cluster::{EndpointList, EndpointLists};
 use capstan_model::auth::Operation::Endpoints;
+use capstan_types::cluster::{EndpointList, EndpointLists};
 
 use super::{Content::Json, Route, get, parameters::OF_ENDPOINTS};
 use crate::{

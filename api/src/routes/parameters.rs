@@ -1,7 +1,7 @@
 //! The parameters of calls: segments of paths, parameters of queries, and headers.
 
-use capstan_client::{IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster::EVENT_KINDS};
 use capstan_model::auth::Operation;
+use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster::EVENT_KINDS};
 use serde_json::{Value, json};
 
 /// A name in braces in the path of a route.

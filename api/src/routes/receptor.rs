@@ -1,11 +1,11 @@
 //! The calls of Diego's Receptor. The methods of a path keep its order, because the header `Allow` lists
 //! them.
 
-use capstan_client::receptor::{
+use capstan_model::auth::Operation::{Read, WriteLrps};
+use capstan_types::receptor::{
     ActualLrp, ActualLrpChange, ActualLrpEvent, Cell, DesiredLrp, DesiredLrpChange, DesiredLrpCreate,
     DesiredLrpEvent, DesiredLrpUpdate, OutputLine, Task, TaskCreate, Version,
 };
-use capstan_model::auth::Operation::{Read, WriteLrps};
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 use super::{

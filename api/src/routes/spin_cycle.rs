@@ -1,10 +1,10 @@
 //! The calls of Spin Cycle 2.1.1. The methods of a path keep its order, because the header `Allow` lists
 //! them.
 
-use capstan_client::spin_cycle::{
+use capstan_model::auth::Operation::{ReadRequests, Start, Stop};
+use capstan_types::spin_cycle::{
     CreateRequest, JobChain, JobLogEntry, Request, RequestListEntry, RunningStatus,
 };
-use capstan_model::auth::Operation::{ReadRequests, Start, Stop};
 
 use super::{
     Content::{Empty, Text},

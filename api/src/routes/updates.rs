@@ -1,7 +1,7 @@
 //! The calls that update long-running processes to new versions.
 
-use capstan_client::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions};
 use capstan_model::auth::Operation::{Read, WriteLrps};
+use capstan_types::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions};
 
 use super::{
     Content, Route, get, json,

@@ -1,7 +1,7 @@
 //! Errors in Spin Cycle's two shapes. [`crate::error`] has their status codes.
 
-use capstan_client::spin_cycle::{FrameworkError, HandlerError};
 use capstan_model::rejection::Rejection;
+use capstan_types::spin_cycle::{FrameworkError, HandlerError};
 use http::StatusCode;
 
 use super::json;

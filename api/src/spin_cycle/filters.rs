@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use capstan_client::spin_cycle::{RequestFilter, State, UtcTime};
 use capstan_model::{
     archive::{Filter, Page, Place},
     workflow::request::RequestState,
 };
+use capstan_types::spin_cycle::{RequestFilter, State, UtcTime};
 
 use crate::{
     error::InputError,
@@ -91,7 +91,7 @@ fn page(after: Option<Place>, limit: Option<u64>, offset: Option<u64>) -> Page {
 
 fn place(text: &str) -> Result<Place, InputError> {
     text.parse().map_err(|error| {
-        let (shown, header) = (quoted(&excerpt(text)), capstan_client::NEXT_HEADER);
+        let (shown, header) = (quoted(&excerpt(text)), capstan_types::NEXT_HEADER);
         refused("after", format!("{shown}: {error}, as the {header} of the page before has it"))
     })
 }

@@ -1,7 +1,7 @@
 //! `GET /api/v1/request-list`: the types of requests, with their args.
 
-use capstan_client::spin_cycle::{RequestArg, RequestListEntry};
 use capstan_model::spec::{ListedArg, ListedRequest, Specs};
+use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use http::StatusCode;
 use serde_json::Value;
 

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_client::spin_cycle::{JobStatus, RunningStatus};
 use capstan_model::{
     ids::{JobId, NodeId, RequestId},
     workflow::{
@@ -14,6 +13,7 @@ use capstan_model::{
         request::{LiveRequest, RequestState},
     },
 };
+use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 
 use super::{requests, shapes};
 use crate::{answer::Answer, call::Head, error::ApiError, query, read, service::Inner, times::unix_nanos};

@@ -1,6 +1,5 @@
 //! Turns the model's requests, chains and logs into wire types.
 
-use capstan_client::spin_cycle as wire;
 use capstan_model::{
     archive::JobLog,
     ids::Incarnation,
@@ -16,6 +15,7 @@ use capstan_model::{
         view::{RequestDetail, RequestSummary},
     },
 };
+use capstan_types::spin_cycle as wire;
 use serde_json::{Map, Value};
 
 use crate::times::{unix_nanos, utc};

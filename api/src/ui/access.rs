@@ -2,12 +2,12 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use capstan_client::cluster::AuditPage;
 use capstan_model::{
     auth::{Acl, Operation, audit as model, token::TokenId},
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::AuditPage;
 use capstan_ui::{
     page::Page,
     pages::access::{self as ui, Access, Audit, NewToken, ROWS_MAX, Records, Right, Tokens, View as Screen},

@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use capstan_client::{
-    doctor::{self, Finding},
-    is_on_this_machine,
-    spin_cycle::UtcTime,
-};
 use capstan_model::{auth::Operation, settings::PlainHttp, state::State};
 use capstan_raft_store::runtime;
+use capstan_types::{
+    cluster::is_loopback,
+    doctor::{self, Finding},
+    spin_cycle::UtcTime,
+};
 use capstan_ui::{document::Around, pages::cluster::behind};
 use tokio::time::Instant;
 
@@ -118,7 +118,7 @@ pub(super) fn others(reading: &Reading, state: &State) -> Vec<(u64, String)> {
     let own = reading.api.parts.cluster.node_id();
     let others = state.nodes.iter().filter(|(id, _)| **id != own && !state.is_gone(**id));
     let address = |address: &str| {
-        let is_plain = is_on_this_machine(address) || state.settings.plain_http() == PlainHttp::Anywhere;
+        let is_plain = is_loopback(address) || state.settings.plain_http() == PlainHttp::Anywhere;
         format!("{}://{address}", if is_plain { "http" } else { "https" })
     };
     others.map(|(id, record)| (id.0, address(&record.http_address))).collect()

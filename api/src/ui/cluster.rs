@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::{cluster::ClusterStatus, doctor};
 use capstan_model::{
     auction::{Item, after_drain},
     auth::Operation,
@@ -12,6 +11,7 @@ use capstan_model::{
     nodes::NodeRecord,
     state::State,
 };
+use capstan_types::{cluster::ClusterStatus, doctor};
 use capstan_ui::{
     page::Page,
     pages::cluster::{

@@ -7,11 +7,11 @@ mod steps;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use capstan_client::{cluster::PastEvent, input::when, spin_cycle::UtcTime};
 use capstan_model::{
     archive as model, history::EventId, ids::RequestId, rows::LoadError, workflow::view::RequestSummary,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::{cluster::PastEvent, input::when, spin_cycle::UtcTime};
 use capstan_ui::{
     page::Page,
     pages::events::{self as ui, Args, Events, Filters, Found, Place, ROWS_MAX, Types},

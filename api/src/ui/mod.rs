@@ -33,12 +33,12 @@ mod variables;
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_client::spin_cycle::UtcTime;
 use capstan_model::{
     auth::{Acl, Caller, Operation, authorise},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::spin_cycle::UtcTime;
 use capstan_ui::{assets, changes::Sent, document, page::Page, pages::problem};
 use http::{
     HeaderValue, StatusCode,

@@ -2,10 +2,6 @@
 
 use std::sync::Arc;
 
-use capstan_client::{
-    cluster::{CellDetail, ClusterStatus, EventPage},
-    doctor,
-};
 use capstan_model::{
     auth::Operation,
     ids::{Incarnation, NodeId},
@@ -13,6 +9,10 @@ use capstan_model::{
     workflow::{request::LiveRequest, view::RequestSummary},
 };
 use capstan_raft_store::handle::View;
+use capstan_types::{
+    cluster::{CellDetail, ClusterStatus, EventPage},
+    doctor,
+};
 use capstan_ui::{
     page::Page,
     pages::{

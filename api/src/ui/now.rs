@@ -5,11 +5,6 @@
 
 use std::{borrow::Cow, cmp::Reverse, sync::Arc, time::Duration};
 
-use capstan_client::{
-    cluster::{ClusterStatus, UpdateStage},
-    doctor::{self, Finding, Problem},
-    input::when,
-};
 use capstan_model::{
     archive::{self as model, Filter},
     auth::Operation,
@@ -22,6 +17,11 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::View;
+use capstan_types::{
+    cluster::{ClusterStatus, UpdateStage},
+    doctor::{self, Finding, Problem},
+    input::when,
+};
 use capstan_ui::{
     page::Page,
     pages::{

@@ -5,7 +5,6 @@ mod past;
 
 use std::ops::Range;
 
-use capstan_client::receptor::{ActualLrp, OutputLine};
 use capstan_model::{
     auction::work::AGAIN_AFTER,
     auth::Operation,
@@ -18,6 +17,7 @@ use capstan_model::{
     time::Timestamp,
     versions::UPDATES,
 };
+use capstan_types::receptor::{ActualLrp, OutputLine};
 use capstan_ui::{
     page::Page,
     pages::process::{self as ui, Crashing, Past, Process, VERSIONS_MAX, Version},
@@ -139,7 +139,7 @@ fn reachable(state: &State, guid: &ProcessGuid, indices: &Range<u32>) -> Vec<Act
 
 #[cfg(test)]
 mod tests {
-    use capstan_client::{receptor::OutputStream, spin_cycle::UtcTime};
+    use capstan_types::{receptor::OutputStream, spin_cycle::UtcTime};
 
     use super::*;
 

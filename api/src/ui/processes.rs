@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-use capstan_client::{cluster::LrpSummary, receptor::TaskState};
 use capstan_model::{
     state::State,
     task::{Phase, Task},
 };
+use capstan_types::{cluster::LrpSummary, receptor::TaskState};
 use capstan_ui::{
     page::Page,
     pages::processes::{self as ui, Filter, ListedTask, Processes, ROWS_MAX},

@@ -2,10 +2,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_client::{
-    cluster::{EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
-    spin_cycle::{RequestArg, UtcTime},
-};
 use capstan_model::{
     archive as model,
     auth::{
@@ -17,6 +13,10 @@ use capstan_model::{
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::{
+    cluster::{EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
+    spin_cycle::{RequestArg, UtcTime},
+};
 use capstan_ui::{
     page::Page,
     pages::request::{self as ui, Address, END_LINES_MAX, Gone, Shown, View as Screen},

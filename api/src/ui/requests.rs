@@ -6,10 +6,6 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use capstan_client::{
-    input::search::{Search, search_word},
-    spin_cycle::UtcTime,
-};
 use capstan_model::{
     archive::{self as model, Filter, Place},
     auth::Operation,
@@ -18,6 +14,10 @@ use capstan_model::{
     workflow::view::RequestSummary,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::{
+    input::search::{Search, search_word},
+    spin_cycle::UtcTime,
+};
 use capstan_ui::{
     page::Page,
     pages::requests::{self as ui, List, ROWS_MAX, Requests, Startable},

@@ -7,11 +7,11 @@ use std::{
     sync::Arc,
 };
 
-use capstan_client::cluster::SpecsVersion;
 use capstan_model::{
     auth::{Acl, Operation},
     spec_store::{SpecStore, VersionRecord},
 };
+use capstan_types::cluster::SpecsVersion;
 use capstan_ui::{
     page::Page,
     pages::specs::{self as ui, ChangedFile, Difference, RequestType, SpecFile, Specs, Version, VersionFile},

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_client::cluster::{LrpSummary, LrpUpdate};
 use capstan_model::{
     lrp::{
         desired::Desired,
@@ -11,6 +10,7 @@ use capstan_model::{
     state::State,
     time::Timestamp,
 };
+use capstan_types::cluster::{LrpSummary, LrpUpdate};
 
 use crate::cluster::lrps::versions;
 

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use capstan_client::cluster::PastEvent;
 use capstan_model::{
     auth::Operation,
     history::{PublicEvent, VariableNews},
@@ -10,6 +9,7 @@ use capstan_model::{
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::PastEvent;
 use capstan_ui::{
     page::Page,
     pages::variables::{self as ui, ROWS_MAX, Variable, Variables},

@@ -1,9 +1,9 @@
 //! Long lists: by pages, piece by piece, and as exports.
 
 use bytes::Bytes;
-use capstan_client::{NEXT_HEADER, cluster::ExportedRequest};
 use capstan_model::{command::Command, settings::Setting, workflow::request::RequestState};
 use capstan_raft_store::handle::ProposeOptions;
+use capstan_types::{NEXT_HEADER, cluster::ExportedRequest};
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
 use serde_json::Value;

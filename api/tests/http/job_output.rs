@@ -10,7 +10,6 @@ use capstan_api::{
     AnswerBody,
     ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput},
 };
-use capstan_client::cluster::JobOutputLine;
 use capstan_model::{
     command::{Command, NodeJoined},
     ids::{DiskId, Incarnation, JobId, NodeId, TryNo},
@@ -23,6 +22,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::ProposeOptions;
+use capstan_types::cluster::JobOutputLine;
 use futures::{
     StreamExt,
     future::{self, BoxFuture},

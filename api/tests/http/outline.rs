@@ -1,7 +1,6 @@
 //! Outlines of requests and their tries, in both versions of a cluster.
 
 use bytes::Bytes;
-use capstan_client::cluster::{JobTry, OutlineItem, RequestOutline};
 use capstan_model::{
     command::Command,
     time::Timestamp,
@@ -12,6 +11,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::ProposeOptions;
+use capstan_types::cluster::{JobTry, OutlineItem, RequestOutline};
 use http::{
     Request, StatusCode,
     header::{CONTENT_TYPE, IF_NONE_MATCH},

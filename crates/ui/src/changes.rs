@@ -146,7 +146,7 @@ fn hash(markup: &Markup) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use capstan_client::spin_cycle::UtcTime;
+    use capstan_types::spin_cycle::UtcTime;
 
     use super::*;
     use crate::{

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use capstan_ui::{
     document::{Around, document},
     page::{Block, Page, Row, Section},

@@ -1,10 +1,23 @@
-//! LRPs, tasks and actions as callers send and read them: the JSON of Diego's Receptor of November 2015, byte
-//! for byte. Only `manifest` has members that Diego does not have.
+//! The wire types: the JSON that the server, the client, the CLI and the web UI share.
 //!
-//! The client, the API, the command line and manifests share these types. They have no rules: the model
-//! checks the values and turns them into its stored types.
+//! * [`cluster`]: the JSON under `/cluster/v1`.
+//! * [`spin_cycle`]: the JSON under `/api/v1`, byte for byte that of Spin Cycle 2.1.1.
+//! * [`receptor`]: the JSON under `/v1`, byte for byte that of Diego's Receptor of November 2015. Its LRPs,
+//!   tasks and actions are also at the root of this crate, beside [`LrpManifest`], which adds fields to them.
+//! * [`doctor`]: finds the problems of a cluster in the status of its nodes.
+//! * [`input`]: parses strings that people type, such as `2h` or `state:FAIL`.
+//! * [`words`]: formats times, durations, sizes and values for people.
+//!
+//! This crate does no IO. The model validates the values, and converts them to its stored types.
 
 #![warn(missing_docs)]
+
+pub mod cluster;
+pub mod doctor;
+pub mod input;
+pub mod receptor;
+pub mod spin_cycle;
+pub mod words;
 
 mod action;
 mod egress;
@@ -25,6 +38,17 @@ pub use self::{
     names::member_names,
     task::{Task, TaskCreate, TaskState},
 };
+
+/// The header with the log index of the state that an answer shows. In a call, the index that the node must
+/// have applied before it answers.
+pub const INDEX_HEADER: &str = "X-Capstan-Index";
+
+/// The header with the value of `after` for the next page of a list; absent on the last page.
+pub const NEXT_HEADER: &str = "X-Capstan-Next";
+
+/// The header that makes a write safe to repeat: a call with the same key and body gets the first answer
+/// again.
+pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";
 
 /// Reads `null` as an empty list or map, for `#[serde(deserialize_with)]`.
 ///

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use capstan_client::cluster::{LrpApplied, LrpRevert};
 use capstan_model::{
     command::Command,
     ids::RequestId,
@@ -17,6 +16,7 @@ use capstan_model::{
     reply::Answer as Reply,
 };
 use capstan_raft_store::handle::Committed;
+use capstan_types::cluster::{LrpApplied, LrpRevert};
 use http::{StatusCode, header::ETAG};
 
 use super::{manifest, plan};

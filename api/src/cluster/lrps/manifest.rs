@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_model::spec::did_you_mean;
+use capstan_types::{
     cluster::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names},
     receptor::DesiredLrpCreate,
 };
-use capstan_model::spec::did_you_mean;
 use serde_json::value::RawValue;
 
 use crate::{

@@ -11,7 +11,6 @@ pub(crate) mod versions;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_client::cluster::{InstanceUse, LrpSummary};
 use capstan_model::{
     ids::NodeId,
     lrp::{
@@ -24,6 +23,7 @@ use capstan_model::{
     time::Timestamp,
     versions::MEMBERS,
 };
+use capstan_types::cluster::{InstanceUse, LrpSummary};
 use futures::future::join_all;
 use http::{HeaderValue, StatusCode};
 

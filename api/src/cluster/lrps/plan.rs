@@ -1,6 +1,5 @@
 //! `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that a manifest would have now.
 
-use capstan_client::cluster::LrpPlan;
 use capstan_model::{
     lrp::{command::Apply, rollout},
     rejection::Rejection,
@@ -8,6 +7,7 @@ use capstan_model::{
     versions,
 };
 use capstan_raft_store::handle::ProposeError;
+use capstan_types::cluster::LrpPlan;
 use http::StatusCode;
 
 use crate::{

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use capstan_client::cluster::{FailedVersion, LrpUpdate, LrpVersion, LrpVersions, UpdateStage};
 use capstan_model::{
     lrp::{
         desired::Desired,
@@ -11,6 +10,7 @@ use capstan_model::{
     },
     state::State,
 };
+use capstan_types::cluster::{FailedVersion, LrpUpdate, LrpVersion, LrpVersions, UpdateStage};
 use http::{StatusCode, header::ETAG};
 
 use super::changes::process_guid;

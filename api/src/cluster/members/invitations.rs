@@ -1,6 +1,5 @@
 //! `/cluster/v1/invitations`: tokens with which machines join. Only the answer to a creation has the token.
 
-use capstan_client::cluster::{InvitationCreate, InvitationCreated};
 use capstan_model::{
     command::Command,
     ids::NodeId,
@@ -13,6 +12,7 @@ use capstan_raft_store::{
     handle::{Committed, Consistency},
     ports::Entropy,
 };
+use capstan_types::cluster::{InvitationCreate, InvitationCreated};
 use http::StatusCode;
 
 use super::{address, error::Refusal};

@@ -3,7 +3,6 @@
 //! A node that runs first hands over its work and its vote. The leader's steward then removes it. A lost node
 //! is removed at once.
 
-use capstan_client::cluster::NodeRemoval;
 use capstan_model::{
     command::Command,
     ids::NodeId,
@@ -12,6 +11,7 @@ use capstan_model::{
     state::State,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::NodeRemoval;
 use http::StatusCode;
 
 use super::{check_version, error::Refusal};

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_client::cluster::{MemberRole, MemberStatus, NextVersion};
 use capstan_model::{
     ids::NodeId,
     members::{
@@ -14,6 +13,7 @@ use capstan_model::{
     versions::Upgrade,
 };
 use capstan_raft_store::handle::ClusterHandle;
+use capstan_types::cluster::{MemberRole, MemberStatus, NextVersion};
 
 use super::address;
 use crate::times::utc;

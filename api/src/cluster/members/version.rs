@@ -1,12 +1,12 @@
 //! `PUT /cluster/v1/version`: finalizes or holds the next version of the cluster.
 
-use capstan_client::cluster::{VersionChange, VersionChanged};
 use capstan_model::{
     ids::NodeId,
     state::State,
     versions::{self, Upgrade, Wish},
 };
 use capstan_raft_store::runtime;
+use capstan_types::cluster::{VersionChange, VersionChanged};
 use http::StatusCode;
 
 use super::error::Refusal;

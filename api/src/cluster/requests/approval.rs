@@ -1,6 +1,5 @@
 //! `POST /cluster/v1/requests/{id}/jobs/{job}/approve` and `/reject`.
 
-use capstan_client::cluster::Decide;
 use capstan_model::{
     auth::Operation,
     command::Command,
@@ -9,6 +8,7 @@ use capstan_model::{
     workflow::{command::DecideApproval, request::LiveRequest},
 };
 use capstan_raft_store::handle::Consistency;
+use capstan_types::cluster::Decide;
 
 use super::{change, error::Refusal, not_live};
 use crate::{

@@ -13,11 +13,11 @@ pub(crate) mod tries;
 mod plan;
 mod shapes;
 
-use capstan_client::cluster::RequestDetail;
 use capstan_model::{
     archive, command::Command, ids::RequestId, rejection::Rejection, reply::Answer as Reply, rows::LoadError,
 };
 use capstan_raft_store::handle::{Consistency, ProposeOptions, View};
+use capstan_types::cluster::RequestDetail;
 use http::StatusCode;
 use serde::Serialize;
 

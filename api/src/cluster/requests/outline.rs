@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::cluster::{JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
 use capstan_model::{
     archive,
     ids::{RequestId, TryNo},
@@ -17,6 +16,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::{JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
 
 use crate::{spin_cycle::shapes::values, times::utc};
 

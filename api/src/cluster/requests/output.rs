@@ -11,9 +11,9 @@ mod tries;
 mod wanted;
 
 use bytes::Bytes;
-use capstan_client::cluster::JobOutputLine;
 use capstan_model::ids::{JobId, RequestId, TryNo};
 use capstan_raft_store::handle::{Consistency, View};
+use capstan_types::cluster::JobOutputLine;
 use http::StatusCode;
 
 use self::{

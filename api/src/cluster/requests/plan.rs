@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_client::cluster::{PlannedJob, RequestPlan};
 use capstan_model::workflow::{
     chain::{JobPlace, ValidChain},
     command::RequestArg,
@@ -11,6 +10,7 @@ use capstan_model::workflow::{
     request_retry::{Finished, RequestRetry},
     terms::Terms,
 };
+use capstan_types::cluster::{PlannedJob, RequestPlan};
 
 use crate::spin_cycle::shapes::{arg, values};
 

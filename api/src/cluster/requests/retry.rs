@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_client::cluster::RetryRequest;
 use capstan_model::{
     archive,
     auth::{Acl, Operation},
@@ -15,6 +14,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::{CLIENT_DEADLINE, Consistency, ProposeError, ProposeOptions, View};
+use capstan_types::cluster::RetryRequest;
 use http::{HeaderValue, StatusCode, header::LOCATION};
 use tokio::time::Instant;
 

@@ -1,6 +1,5 @@
 //! Turns the model's requests into wire types.
 
-use capstan_client::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
 use capstan_model::{
     archive::Extras,
     ids::{JobId, TryNo},
@@ -11,6 +10,7 @@ use capstan_model::{
         view::{self, Awaiting},
     },
 };
+use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
 
 use crate::times::utc;
 

@@ -1,12 +1,12 @@
 //! `GET /cluster/v1/requests/{id}/tries`: when each try ran, and how it ended.
 
-use capstan_client::cluster::JobTry;
 use capstan_model::{
     archive::{self, Try},
     ids::RequestId,
     rows::LoadError,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::JobTry;
 
 use crate::times::utc;
 

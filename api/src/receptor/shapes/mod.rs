@@ -4,7 +4,6 @@ mod task;
 
 use std::collections::BTreeMap;
 
-use capstan_client::receptor as wire;
 use capstan_model::{
     ids::NodeId,
     lrp::{
@@ -13,6 +12,7 @@ use capstan_model::{
         desired::Desired,
     },
 };
+use capstan_types::receptor as wire;
 
 pub(super) use self::task::task;
 use super::tag;

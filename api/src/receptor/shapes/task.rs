@@ -1,5 +1,5 @@
-use capstan_client::receptor as wire;
 use capstan_model::task::{Phase, Task};
+use capstan_types::receptor as wire;
 
 use super::cell_id;
 use crate::times::unix_nanos;

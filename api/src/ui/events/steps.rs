@@ -7,7 +7,6 @@ use std::{
     sync::Arc,
 };
 
-use capstan_client::cluster::PastEvent;
 use capstan_model::{
     archive,
     history::{JobNews, PublicEvent},
@@ -18,6 +17,7 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::PastEvent;
 use serde_json::Value;
 
 use crate::ui::listed;

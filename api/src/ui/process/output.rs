@@ -1,7 +1,7 @@
 //! The newest output of an index, from the cells on which its instances have run.
 
-use capstan_client::receptor::OutputLine;
 use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
+use capstan_types::receptor::OutputLine;
 use capstan_ui::pages::process::{InstanceStep, Output, Past};
 
 use super::Reading;

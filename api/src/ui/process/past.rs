@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use capstan_client::spin_cycle::UtcTime;
 use capstan_model::{
     history::{self, EventId, EventPlace, PublicEvent, Recorded},
     lrp::{
@@ -24,6 +23,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::spin_cycle::UtcTime;
 use capstan_ui::pages::process::{InstanceNews, InstanceStep, Past};
 
 use super::Reading;

@@ -14,7 +14,7 @@ mod header;
 mod icons;
 mod notices;
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use maud::{DOCTYPE, Markup, html};
 
 use crate::{assets, page::Page};

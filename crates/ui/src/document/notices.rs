@@ -1,7 +1,7 @@
 //! The notices about the node and the cluster: no leader, a node that is behind or does not answer, and
 //! problems.
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 use serde_json::{Value, json};
 

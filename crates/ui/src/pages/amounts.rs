@@ -1,6 +1,6 @@
 //! Amounts with few digits: an open page gets only the changes that matter.
 
-use capstan_client::cluster::DiskSpace;
+use capstan_types::cluster::DiskSpace;
 use maud::{Markup, html};
 
 use crate::parts::{Look, bar};

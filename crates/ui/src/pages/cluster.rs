@@ -8,7 +8,7 @@ mod votes;
 
 use std::time::Duration;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{CellStatus, ClusterStatus, NextVersion, NodeView},
     doctor::{self, Finding, Problem},
     spin_cycle::UtcTime,

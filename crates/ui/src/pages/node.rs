@@ -4,7 +4,7 @@ mod facts;
 #[cfg(test)]
 mod tests;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{CellDetail, CellRestart, CellStatus, ClusterStatus, HostedInstance, NodeView, PastEvent},
     spin_cycle::UtcTime,
 };

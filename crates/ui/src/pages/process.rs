@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_client::{
+use capstan_types::{
     cluster::{CellStatus, LrpExplanation, UpdateStage},
     receptor::{ActualLrp, ActualLrpState, DesiredLrp, OutputLine},
     spin_cycle::UtcTime,

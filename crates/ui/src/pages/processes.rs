@@ -5,7 +5,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{LrpSummary, LrpUpdate},
     receptor::TaskState,
     spin_cycle::UtcTime,

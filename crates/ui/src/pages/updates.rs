@@ -1,6 +1,6 @@
 //! The last update of a process in words, and the buttons that change it. Several pages show both.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{FailedVersion, LrpUpdate, UpdateStage},
     spin_cycle::UtcTime,
 };

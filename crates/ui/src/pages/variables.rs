@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{PastEvent, VariableEntry, VariableList},
     input::search::quoted,
     words::size,

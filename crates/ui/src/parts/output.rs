@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! Times and durations. The server writes UTC. The script of the page shows the zone that the user chose, and
 //! counts the times that still grow or shrink.
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 
 const SECOND: u64 = 1_000;

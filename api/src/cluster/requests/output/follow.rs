@@ -1,7 +1,7 @@
 //! Follows the output of a job: the lines of its tries, while they are written.
 
 use bytes::Bytes;
-use capstan_client::cluster::JobOutputLine;
+use capstan_types::cluster::JobOutputLine;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 

@@ -2,8 +2,8 @@
 
 use std::mem;
 
-use capstan_client::{cluster::JobOutputLine, receptor::OutputStream as Stream, spin_cycle::UtcTime};
 use capstan_model::workflow::output::{Kept, Output, cut_character_bytes, cut_mark};
+use capstan_types::{cluster::JobOutputLine, receptor::OutputStream as Stream, spin_cycle::UtcTime};
 
 use crate::{
     ports::{JobOutputPiece, JobOutputPlace, OutputStream},

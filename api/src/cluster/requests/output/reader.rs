@@ -2,13 +2,13 @@
 
 use std::{mem, sync::Arc};
 
-use capstan_client::{cluster::JobOutputLine, receptor::OutputStream};
 use capstan_model::{
     archive as model,
     ids::{JobId, NodeId, RequestId, TryNo},
     versions,
 };
 use capstan_raft_store::handle::{ClusterHandle, View};
+use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
 
 use super::{
     lines::Lines,

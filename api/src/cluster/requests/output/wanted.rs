@@ -1,7 +1,7 @@
 //! The selection of lines in a query: `?try=&tail=&stream=&follow`.
 
-use capstan_client::{cluster::JobOutputLine, receptor::OutputStream};
 use capstan_model::ids::TryNo;
+use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
 
 use super::reader::APPEARS_LATER;
 use crate::{error::InputError, output_query, query};

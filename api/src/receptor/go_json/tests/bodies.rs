@@ -1,6 +1,5 @@
 //! Reads and checks bodies as callers send them.
 
-use capstan_client::receptor::{DesiredLrpCreate, DesiredLrpUpdate};
 use capstan_model::{
     lrp::{
         action::{Action, Kind},
@@ -8,6 +7,7 @@ use capstan_model::{
     },
     task,
 };
+use capstan_types::receptor::{DesiredLrpCreate, DesiredLrpUpdate};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The changes that callers made, the newest first. As on other pages, the address names the first record, so
 //! later ones do not move the rows.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{AuditPage, AuditRecord},
     input::search::quoted,
 };

@@ -6,7 +6,7 @@ mod audit;
 mod tests;
 mod tokens;
 
-use capstan_client::{cluster::AuthStatus, spin_cycle::UtcTime};
+use capstan_types::{cluster::AuthStatus, spin_cycle::UtcTime};
 use maud::{Markup, html};
 use serde_json::json;
 

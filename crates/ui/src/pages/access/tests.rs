@@ -1,4 +1,4 @@
-use capstan_client::cluster::{AuditPage, AuditRecord, CallerStatus, TokenEntry, TokenList};
+use capstan_types::cluster::{AuditPage, AuditRecord, CallerStatus, TokenEntry, TokenList};
 
 use super::*;
 use crate::pages::requests::samples::{ODD, at, compare};

@@ -1,6 +1,6 @@
 //! The tokens of the cluster, and the form of a new one.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{TokenCreate, TokenEntry, TokenList},
     spin_cycle::UtcTime,
 };

@@ -1,6 +1,6 @@
 //! A node, as it sees itself and as the leader sees it.
 
-use capstan_client::cluster::{
+use capstan_types::cluster::{
     CellState, CellStatus, ClusterStatus, MemberRole, MemberStatus, NodeStatus, NodeView,
 };
 use maud::{Markup, html};

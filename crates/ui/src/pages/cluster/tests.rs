@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use capstan_client::cluster::NodeStatus;
+use capstan_types::cluster::NodeStatus;
 use serde_json::{Value, json};
 
 use super::{drain::Staying, *};

@@ -1,6 +1,6 @@
 //! The voters that answer, and how many more may fail.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{ClusterStatus, NodeView, Role},
     doctor,
 };

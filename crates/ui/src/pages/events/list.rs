@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::PastEvent,
     spin_cycle::UtcTime,
     words::events::{Effect, Part, Sentence},

@@ -7,7 +7,7 @@ pub(super) mod list;
 #[cfg(test)]
 mod tests;
 
-use capstan_client::{cluster::EventPage, input::search::quoted, spin_cycle::UtcTime};
+use capstan_types::{cluster::EventPage, input::search::quoted, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 pub use self::list::{Args, Types, block};

@@ -1,4 +1,4 @@
-use capstan_client::cluster::{EVENT_KINDS, PastEvent};
+use capstan_types::cluster::{EVENT_KINDS, PastEvent};
 use serde_json::{Value, json};
 
 use super::*;

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobTry, OutlineItem, WaitReason},
     spin_cycle::UtcTime,
 };

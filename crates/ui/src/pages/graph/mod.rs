@@ -17,7 +17,7 @@ mod text;
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobTry, RequestOutline},
     spin_cycle::UtcTime,
 };

@@ -13,7 +13,7 @@ use std::{
     hash::Hash,
 };
 
-use capstan_client::cluster::{OutlineItem, RequestOutline};
+use capstan_types::cluster::{OutlineItem, RequestOutline};
 
 use super::tally::Tally;
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::cluster::OutlineItem;
+use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::tally::{job_of, look_of, word};

@@ -1,6 +1,6 @@
 //! The jobs of some steps, counted by how they look.
 
-use capstan_client::cluster::OutlineItem;
+use capstan_types::cluster::OutlineItem;
 
 use crate::{
     pages::request::steps::{is_group, look},

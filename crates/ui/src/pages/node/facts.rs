@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{ClusterStatus, Diagnosis},
     spin_cycle::UtcTime,
     words,

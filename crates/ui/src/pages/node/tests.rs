@@ -1,4 +1,4 @@
-use capstan_client::{cluster::CellState, spin_cycle::State};
+use capstan_types::{cluster::CellState, spin_cycle::State};
 use serde_json::json;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! A notice for each problem or approval that needs a person.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{LrpSummary, PendingApproval},
     doctor::Finding,
     spin_cycle::UtcTime,

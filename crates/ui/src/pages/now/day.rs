@@ -1,6 +1,6 @@
 //! The requests that ended in the last day: one line, and a bar for each hour.
 
-use capstan_client::spin_cycle::UtcTime;
+use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 
 use crate::{

@@ -6,7 +6,7 @@ mod day;
 #[cfg(test)]
 mod tests;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{LrpSummary, LrpUpdate, PendingApproval},
     doctor::{Finding, Problem},
     input::search::quoted,

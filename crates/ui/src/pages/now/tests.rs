@@ -1,4 +1,4 @@
-use capstan_client::{cluster::UpdateStage, spin_cycle::State};
+use capstan_types::{cluster::UpdateStage, spin_cycle::State};
 
 use super::*;
 use crate::pages::{

@@ -1,6 +1,6 @@
 //! The instances of a process. An index has two rows while its instance moves to another cell.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{ExplainedRecord, InstanceUse, LrpExplanation},
     receptor::{ActualLrp, ActualLrpState},
 };

@@ -1,6 +1,6 @@
 //! The output of an index. It continues after a restart of the instance, with a line at that place.
 
-use capstan_client::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
+use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 use super::{Process, past::InstanceStep};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_client::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
+use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 /// The seconds of one unit of a lane. The lane moves once in this time, so an open page rarely changes.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::{cluster::ExplainedRecord, receptor::ActualLrpState};
+use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState};
 use maud::{Markup, html};
 
 use super::{Crashing, Move, Process, instances::replace, moment, moving, versions};

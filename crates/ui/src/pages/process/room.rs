@@ -1,6 +1,6 @@
 //! The cells, and whether each has room for one more instance.
 
-use capstan_client::cluster::{CellStatus, CellVerdict, ExplainedDesire, OneMore, Verdict};
+use capstan_types::cluster::{CellStatus, CellVerdict, ExplainedDesire, OneMore, Verdict};
 use maud::{Markup, html};
 
 use super::{Process, waits_for_room};

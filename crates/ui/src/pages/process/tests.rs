@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{
         CellIsolation, CellState, CellVerdict, ExplainedDesire, ExplainedRecord, InstanceUse, OneMore,
         Verdict,

@@ -1,6 +1,6 @@
 //! The versions of a process with their differences, and the progress of its last update.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{LrpUpdate, LrpVersion, LrpVersions, UpdateStage},
     spin_cycle::UtcTime,
     words::differences::{self, Difference},
@@ -151,7 +151,7 @@ fn row(shown: &Process, update: &LrpUpdate, version: &Version) -> Row {
 
 #[cfg(test)]
 mod tests {
-    use capstan_client::{
+    use capstan_types::{
         cluster::{ExplainedRecord, FailedVersion},
         receptor::ActualLrpState,
     };

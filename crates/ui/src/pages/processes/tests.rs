@@ -1,4 +1,4 @@
-use capstan_client::cluster::UpdateStage;
+use capstan_types::cluster::UpdateStage;
 
 use super::*;
 use crate::pages::{

@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet, fmt, mem};
 
-use capstan_client::receptor::OutputStream;
+use capstan_types::receptor::OutputStream;
 
 /// The longest id in an address. Ids of jobs have four characters.
 const ID_BYTES_MAX: usize = 32;

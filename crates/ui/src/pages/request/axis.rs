@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use capstan_client::{cluster::JobTry, spin_cycle::UtcTime};
+use capstan_types::{cluster::JobTry, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 use crate::parts::{clock, duration, ms_between};

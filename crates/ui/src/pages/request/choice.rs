@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use capstan_client::cluster::OutlineItem;
+use capstan_types::cluster::OutlineItem;
 
 use super::{
     address::Address,

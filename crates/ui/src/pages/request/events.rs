@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::PastEvent,
     words::events::{Part, Sentence},
 };

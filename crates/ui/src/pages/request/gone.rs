@@ -1,6 +1,6 @@
 //! The page of a request that the cluster does not have.
 
-use capstan_client::{input::search::search_word, spin_cycle::UtcTime};
+use capstan_types::{input::search::search_word, spin_cycle::UtcTime};
 use maud::html;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! The top of the page: the name of the request, its progress, and its buttons.
 
-use capstan_client::{cluster::RequestDetail, spin_cycle::UtcTime};
+use capstan_types::{cluster::RequestDetail, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 use super::{

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use capstan_client::cluster::JobTry;
+use capstan_types::cluster::JobTry;
 use maud::{Markup, html};
 
 use super::{

@@ -31,7 +31,7 @@ mod timeline;
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{EventPage, JobOutputLine, JobTry, RequestDetail, RequestOutline},
     spin_cycle::{RequestArg, UtcTime},
 };

@@ -1,7 +1,7 @@
 //! The output of all jobs, by the end of their tries. Those that still run come last, where the reader sees
 //! their new lines.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobOutputLine, JobTry},
     spin_cycle::UtcTime,
 };

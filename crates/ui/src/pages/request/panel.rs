@@ -1,6 +1,6 @@
 //! The open job: its tries with their output, its args, who decided about it, and why it does not run.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{ApprovalDecision, JobOutputLine, JobTry},
     receptor::OutputStream,
     spin_cycle::UtcTime,

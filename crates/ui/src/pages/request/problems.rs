@@ -1,6 +1,6 @@
 //! The problems that need a person: failures, approvals, a pause, and a request that no node runs.
 
-use capstan_client::{
+use capstan_types::{
     cluster::{AwaitedApproval, JobTry, RequestDetail},
     spin_cycle::UtcTime,
 };

@@ -1,6 +1,6 @@
 //! The preview of a retry: the jobs that it keeps and runs.
 
-use capstan_client::cluster::OutlineItem;
+use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::{

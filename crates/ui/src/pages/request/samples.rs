@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobTry, OutlineItem, RequestDetail, RequestOutline},
     spin_cycle::UtcTime,
 };

@@ -1,6 +1,6 @@
 //! The args of a request, and the spec from which it was built.
 
-use capstan_client::{
+use capstan_types::{
     spin_cycle::{ArgKind, RequestArg},
     words::plain,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use capstan_client::{
+use capstan_types::{
     cluster::{OutlineItem, RequestOutline},
     input::search::start_command,
     spin_cycle::{ArgKind, RequestArg},

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobTry, JobWait, OutlineItem, OutlineKind, WaitReason},
     spin_cycle::UtcTime,
     words::plain,

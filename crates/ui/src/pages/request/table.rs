@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_client::cluster::OutlineItem;
+use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::{

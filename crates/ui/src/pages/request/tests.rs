@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io::Write};
 
-use capstan_client::cluster::{EventPage, OutlineItem, PastEvent};
+use capstan_types::cluster::{EventPage, OutlineItem, PastEvent};
 use goldenfile::Mint;
 use serde_json::{Map, Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use capstan_client::{
+use capstan_types::{
     cluster::{JobTry, OutlineItem, WaitReason},
     spin_cycle::UtcTime,
 };

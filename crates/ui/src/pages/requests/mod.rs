@@ -11,7 +11,7 @@ mod startable;
 #[cfg(test)]
 mod tests;
 
-use capstan_client::{
+use capstan_types::{
     input::search::{options, quoted, search_word},
     spin_cycle::UtcTime,
 };

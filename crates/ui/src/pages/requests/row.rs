@@ -1,6 +1,6 @@
 //! A request in a list. On phones it takes two lines.
 
-use capstan_client::spin_cycle::{Request, State, UtcTime};
+use capstan_types::spin_cycle::{Request, State, UtcTime};
 use maud::{Markup, html};
 
 use crate::{

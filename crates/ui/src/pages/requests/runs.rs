@@ -1,6 +1,6 @@
 //! The runs of one type as bars: the height is the duration, and the colour is the result.
 
-use capstan_client::spin_cycle::{Request, State};
+use capstan_types::spin_cycle::{Request, State};
 use maud::{Markup, html};
 
 use super::ListedRequest;

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use capstan_client::spin_cycle::{Request, State, UtcTime};
+use capstan_types::spin_cycle::{Request, State, UtcTime};
 use goldenfile::Mint;
 
 use super::{FailedJob, Failure, JobCounts, ListedRequest};

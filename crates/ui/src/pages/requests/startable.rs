@@ -1,6 +1,6 @@
 //! The requests that can be started.
 
-use capstan_client::spin_cycle::{ArgKind, RequestArg, RequestListEntry};
+use capstan_types::spin_cycle::{ArgKind, RequestArg, RequestListEntry};
 use maud::{Markup, html};
 
 use crate::{

@@ -1,4 +1,4 @@
-use capstan_client::spin_cycle::{ArgKind, RequestArg, RequestListEntry, State};
+use capstan_types::spin_cycle::{ArgKind, RequestArg, RequestListEntry, State};
 use serde_json::Value;
 
 use super::{

@@ -1,7 +1,7 @@
 //! The difference between two versions. If the first one is in use, a revert to the other would make
 //! these changes, and the page has the button for it.
 
-use capstan_client::{cluster::SpecsVersion, words::version::short};
+use capstan_types::{cluster::SpecsVersion, words::version::short};
 use maud::{Markup, html};
 use similar::{ChangeTag, TextDiff};
 

@@ -9,7 +9,7 @@ mod difference;
 mod tests;
 mod version;
 
-use capstan_client::{
+use capstan_types::{
     cluster::{SpecFinding, SpecsList, SpecsVersion},
     words::version::short,
 };

@@ -1,6 +1,6 @@
 //! The files of one version, and the text of a file.
 
-use capstan_client::{
+use capstan_types::{
     cluster::SpecsVersion,
     input::search::quoted,
     words::{size, version::short},

@@ -11,12 +11,12 @@ mod output;
 mod rollout;
 mod version;
 
-pub use actual::{ActualLrp, ActualLrpState, PortMapping};
-pub use capstan_types::{
+pub use crate::{
     Action, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Download, EgressRule, EmitProgress,
     EnvironmentVariable, IcmpInfo, List, ModificationTag, PortRange, ResourceLimits, Routes, Run, Task,
     TaskCreate, TaskState, Timeout, Try, Upload,
 };
+pub use actual::{ActualLrp, ActualLrpState, PortMapping};
 pub use cell::{Cell, CellCapacity};
 pub use error::ErrorBody;
 pub use event::{

@@ -2,7 +2,6 @@
 
 use crate::{
     cluster::{ClusterStatus, Diagnosis, NodeStatus, Role},
-    is_on_this_machine,
     spin_cycle::UtcTime,
 };
 
@@ -68,7 +67,7 @@ impl<'a> Seen<'a> {
     /// Whether all nodes run on one machine and only serve callers there. Such a cluster is for development,
     /// and needs neither backups nor tokens.
     pub(super) fn is_local(&self) -> bool {
-        self.best.nodes.iter().all(|node| is_on_this_machine(&node.http))
+        self.best.nodes.iter().all(|node| crate::cluster::is_loopback(&node.http))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_types::null_is_empty;
+use crate::null_is_empty;
 use serde::{Deserialize, Serialize};
 
 use super::{Request, State};

@@ -1,6 +1,6 @@
 //! The status of a cluster, as one node sees it. The node answers from memory, without a leader.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +138,12 @@ pub enum Role {
     /// A role that this version of the client does not know.
     #[serde(other)]
     Unknown,
+}
+
+/// Whether the `host:port` that a node advertises is reachable only from its own machine.
+pub fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().to_canonical().is_loopback())
 }
 
 impl fmt::Display for Role {

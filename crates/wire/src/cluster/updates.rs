@@ -1,6 +1,6 @@
 //! Versions of LRPs and their updates.
 
-use capstan_types::LrpManifest;
+use crate::LrpManifest;
 use serde::{Deserialize, Serialize};
 
 use crate::spin_cycle::UtcTime;

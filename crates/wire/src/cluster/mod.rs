@@ -19,11 +19,11 @@ mod support;
 mod updates;
 mod variables;
 
+pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
     TokenList,
 };
-pub use capstan_types::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use course::Course;
 pub use diagnosis::{
@@ -53,7 +53,7 @@ pub use settings::{SettingEntry, SettingList};
 pub use specs::{
     SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
 };
-pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum};
+pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_loopback};
 pub use support::{ClusterRelease, NodeBundle};
 pub use updates::{
     FailedVersion, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions, UpdateStage,

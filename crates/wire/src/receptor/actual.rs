@@ -1,6 +1,6 @@
 //! Actual LRPs: the instances of desired ones.
 
-use capstan_types::null_is_empty;
+use crate::null_is_empty;
 use serde::{Deserialize, Serialize};
 
 use super::ModificationTag;
