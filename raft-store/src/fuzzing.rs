@@ -15,11 +15,13 @@ use openraft::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    engine::Disk,
-    rows::{self, Applied},
-    snapshot::{Manifest, SnapshotFile, Snapshots},
+    peer::raft_wire::{self, Message},
+    storage::{
+        engine::Disk,
+        rows::{self, Applied},
+        snapshot::{Manifest, SnapshotFile, Snapshots},
+    },
     type_config::{EntryData, LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote},
-    wire::{self, Message},
 };
 
 /// Puts the checksum of a stored value before it.
@@ -77,16 +79,19 @@ pub fn sample_messages() -> Vec<(&'static str, Bytes)> {
     };
     let meta = SnapshotMeta { last_log_id: Some(log_id()), last_membership: membership() };
     vec![
-        ("append", wire::encode(append)),
-        ("appended", wire::encode(AppendEntriesResponse::<TypeConfig>::Success)),
+        ("append", raft_wire::encode(append)),
+        ("appended", raft_wire::encode(AppendEntriesResponse::<TypeConfig>::Success)),
         (
             "appended-in-part",
-            wire::encode(AppendEntriesResponse::<TypeConfig>::PartialSuccess(Some(log_id()))),
+            raft_wire::encode(AppendEntriesResponse::<TypeConfig>::PartialSuccess(Some(log_id()))),
         ),
-        ("vote", wire::encode::<VoteRequest<TypeConfig>>(vote)),
-        ("voted", wire::encode(VoteResponse::<TypeConfig>::new(self::vote(), Some(log_id()), true))),
-        ("transfer", wire::encode(TransferLeaderRequest::<TypeConfig>::new(self::vote(), 3, Some(log_id())))),
-        ("snapshot-end", wire::encode((self::vote(), meta))),
+        ("vote", raft_wire::encode::<VoteRequest<TypeConfig>>(vote)),
+        ("voted", raft_wire::encode(VoteResponse::<TypeConfig>::new(self::vote(), Some(log_id()), true))),
+        (
+            "transfer",
+            raft_wire::encode(TransferLeaderRequest::<TypeConfig>::new(self::vote(), 3, Some(log_id()))),
+        ),
+        ("snapshot-end", raft_wire::encode((self::vote(), meta))),
     ]
 }
 
@@ -185,9 +190,9 @@ fn is_value<T: PartialEq + Debug>(
 /// Whether the bytes are a message of openraft. It compares encoded messages, because not all types of
 /// messages can be compared.
 fn is_message<T: Message>(bytes: &[u8]) -> bool {
-    let Ok(decoded) = wire::decode::<T>(bytes) else { return false };
-    let encoded = wire::encode(decoded);
-    let again = wire::decode::<T>(&encoded).expect("a sent message can be read");
-    assert_eq!(wire::encode(again), encoded, "a sent message reads the same");
+    let Ok(decoded) = raft_wire::decode::<T>(bytes) else { return false };
+    let encoded = raft_wire::encode(decoded);
+    let again = raft_wire::decode::<T>(&encoded).expect("a sent message can be read");
+    assert_eq!(raft_wire::encode(again), encoded, "a sent message reads the same");
     true
 }

@@ -16,12 +16,11 @@ use capstan_model::{
 use tokio::{sync::watch, time::Instant};
 
 pub use self::measures::{APPLY_SECONDS, COMMIT_SECONDS};
-use crate::{changed_requests::RequestChanges, cluster::Shared};
+use crate::{cluster::Shared, write::changed_requests::RequestChanges};
 pub use crate::{
-    heartbeat::SeenNode,
-    membership::ChangeError,
+    membership::{ChangeError, heartbeat::SeenNode},
+    read::view::View,
     status::{RaftStatus, Readiness, Role},
-    view::View,
 };
 
 /// The time limit of a client's call: less than the five seconds of `spinc`.

@@ -26,7 +26,7 @@ pub(crate) struct EntryData(pub(crate) Bytes);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedIndex(pub(crate) u64);
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::machine::StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, crate::write::machine::StateMachine>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;

@@ -14,8 +14,8 @@ use capstan_model::rows::RowChange;
 use openraft::EntryPayload;
 
 use crate::{
-    engine::SyncDone,
-    rows, runtime, storage,
+    runtime,
+    storage::{self, engine::SyncDone, rows},
     type_config::{LogId, RaftEntry, StoredMembership, Vote},
 };
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use capstan_model::ids::NodeId;
 
 use super::ClusterHandle;
-use crate::engine::Space;
+use crate::storage::engine::Space;
 
 /// The name of the metric for the time from a command to its answer. The page of metrics describes it.
 pub const COMMIT_SECONDS: &str = "capstan_commit_seconds";

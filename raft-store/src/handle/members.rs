@@ -15,8 +15,7 @@ use tokio::time::Instant;
 use super::{CLIENT_DEADLINE, ClusterHandle, PROGRESS_DEADLINE, ProposeError};
 use crate::{
     membership::ChangeError,
-    network::unexpected,
-    peer::{Channel, ForwardError, PeerReply, PeerRequest},
+    peer::{Channel, ForwardError, PeerReply, PeerRequest, network::unexpected},
 };
 
 impl ClusterHandle {

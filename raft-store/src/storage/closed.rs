@@ -6,12 +6,14 @@ use capstan_model::ids::ClusterId;
 
 use super::{LOG, OpenError, can_replace_state, check_reached, failed, find_state, load_state, unreadable};
 use crate::{
-    engine::Disk,
-    generation::{Found, Generation},
-    log::LogStore,
-    machine::{Loaded, load, version},
-    snapshot::{self, SnapshotDir, is_damaged},
+    storage::{
+        engine::Disk,
+        generation::{Found, Generation},
+        log::LogStore,
+        snapshot::{self, SnapshotDir, is_damaged},
+    },
     type_config::LogId,
+    write::machine::{Loaded, load, version},
 };
 
 /// The data of a stopped node.

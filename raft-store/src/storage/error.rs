@@ -4,7 +4,7 @@ use std::io;
 
 use capstan_model::ids::NodeId;
 
-use crate::rows::Raised;
+use crate::storage::rows::Raised;
 
 /// The error of opening a data directory. Only [`OpenError::InUse`] can go away by itself.
 #[derive(Debug, thiserror::Error)]

@@ -10,10 +10,12 @@ use capstan_model::{
 
 use super::harness::{NODE, history, open_on, put};
 use crate::{
-    backup::BackupFile,
-    engine::{Batch, Disk, testing::TestDisk, volatile::VolatileDisk},
-    snapshot::SnapshotHandle,
-    storage::Opened,
+    recovery::backup::BackupFile,
+    storage::{
+        Opened,
+        engine::{Batch, Disk, testing::TestDisk, volatile::VolatileDisk},
+        snapshot::SnapshotHandle,
+    },
 };
 
 /// The whole file, or the error that ended it.

@@ -18,13 +18,15 @@ use super::{
     harness::{Reasons, blank, entry, history, log_id, open_on, open_with, vote},
 };
 use crate::{
-    engine::{
-        testing::{Controls, Reach, TestDisk},
-        volatile::VolatileDisk,
-    },
     runtime,
-    snapshot::SnapshotHandle,
-    storage::Opened,
+    storage::{
+        Opened,
+        engine::{
+            testing::{Controls, Reach, TestDisk},
+            volatile::VolatileDisk,
+        },
+        snapshot::SnapshotHandle,
+    },
     type_config::TypeConfig,
 };
 

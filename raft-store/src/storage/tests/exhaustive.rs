@@ -20,10 +20,12 @@ use super::{
     writer::apply_to,
 };
 use crate::{
-    engine::{testing::TestDisk, volatile::VolatileDisk},
     runtime,
-    snapshot::SnapshotHandle,
-    storage::Opened,
+    storage::{
+        Opened,
+        engine::{testing::TestDisk, volatile::VolatileDisk},
+        snapshot::SnapshotHandle,
+    },
     type_config::{LogId, RaftEntry, TypeConfig},
 };
 

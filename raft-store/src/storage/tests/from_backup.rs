@@ -24,12 +24,17 @@ use super::{
     harness::{NODE, Reasons, founding, open_on, put, raise},
 };
 use crate::{
-    engine::{Direction, Disk, testing::TestDisk, volatile::VolatileDisk},
-    entry_log::LoggedEntry,
-    offline_state::logged,
     ports::Entropy,
-    restore::{Later, Restore, RestoreError, Restored, restore},
-    storage::{OpenError, Opened, Opening, open},
+    recovery::{
+        entry_log::LoggedEntry,
+        offline_state::logged,
+        restore::{Later, Restore, RestoreError, Restored, restore},
+    },
+    storage::{
+        OpenError, Opened, Opening,
+        engine::{Direction, Disk, testing::TestDisk, volatile::VolatileDisk},
+        open,
+    },
 };
 
 /// More changes than a restore makes.

@@ -6,9 +6,11 @@ use openraft::Membership;
 
 use super::harness::{NODE, blank, bulk, log_id, membership, rocks};
 use crate::{
-    identity::{Identity, IdentityFile, identity_of},
-    rows::{self, Applied, Raised},
-    snapshot::{Manifest, SnapshotFile},
+    storage::{
+        identity::{Identity, IdentityFile, identity_of},
+        rows::{self, Applied, Raised},
+        snapshot::{Manifest, SnapshotFile},
+    },
     type_config::{StoredMembership, Vote},
 };
 
@@ -111,7 +113,7 @@ fn identity() {
 
 #[test]
 fn pointer() {
-    let pointer = crate::generation::encode_pointer(300);
+    let pointer = crate::storage::generation::encode_pointer(300);
     assert_eq!(hex(&pointer), "126889d600ac02");
 }
 

@@ -22,13 +22,16 @@ use openraft::{
 use tempfile::TempDir;
 
 use crate::{
-    engine::{
-        Disk, RocksDisk,
-        testing::{Controls, TestDisk},
-    },
     ports::FatalSink,
-    snapshot::SnapshotHandle,
-    storage::{OpenError, Opened, Opening, open},
+    storage::{
+        OpenError, Opened, Opening,
+        engine::{
+            Disk, RocksDisk,
+            testing::{Controls, TestDisk},
+        },
+        open,
+        snapshot::SnapshotHandle,
+    },
     type_config::{EntryData, LogId, RaftEntry, Vote},
 };
 

@@ -5,8 +5,7 @@ use openraft::type_config::TypeConfigExt;
 
 use super::harness::{Directory, history, log_id, open_on, put};
 use crate::{
-    snapshot::SnapshotHandle,
-    storage::Opened,
+    storage::{Opened, snapshot::SnapshotHandle},
     type_config::{SnapshotMeta, TypeConfig},
 };
 

@@ -10,9 +10,11 @@ use super::{
     harness::{entry, history, log_id, open_on},
 };
 use crate::{
-    engine::{testing::TestDisk, volatile::VolatileDisk},
     runtime,
-    storage::Opened,
+    storage::{
+        Opened,
+        engine::{testing::TestDisk, volatile::VolatileDisk},
+    },
 };
 
 /// Power cuts in each case. Each undoes different steps of the last process.

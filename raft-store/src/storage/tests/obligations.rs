@@ -69,10 +69,10 @@ async fn o03_entries_are_readable_at_once_and_reported_when_they_are_durable() {
 #[tokio::test]
 async fn o04_completions_come_in_order_and_once() {
     let directory = Directory::new();
-    let engine = directory.disk().open_engine("log", crate::engine::EngineKind::Log).unwrap();
+    let engine = directory.disk().open_engine("log", crate::storage::engine::EngineKind::Log).unwrap();
     let (sender, receiver) = std::sync::mpsc::channel();
     for number in 0..2_000_u32 {
-        let mut batch = crate::engine::Batch::default();
+        let mut batch = crate::storage::engine::Batch::default();
         batch.put(number.to_be_bytes().to_vec(), vec![0; 100]);
         engine.write(batch).unwrap();
         let sender = sender.clone();

@@ -12,9 +12,9 @@ use super::{
 };
 use crate::{
     cluster::{self, Options, Parts, Started},
-    engine::{testing::TestDisk, volatile::VolatileDisk},
     peer::{Channel, FetchStep, KnownPeer, NodeFacts, PeerError, PeerReply, PeerRequest, Transport},
     ports::Clock,
+    storage::engine::{testing::TestDisk, volatile::VolatileDisk},
     timing::Timing,
 };
 

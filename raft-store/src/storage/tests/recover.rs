@@ -24,10 +24,12 @@ use super::{
     restart::{applied_ahead_of_the_log, behind_its_snapshot, rewrite_log},
 };
 use crate::{
-    engine::{Disk, testing::TestDisk, volatile::VolatileDisk},
-    last_leader::{self, LastLeader},
-    recover::{LastEntry, Plan, RecoverError, Recovered, plan, recover},
-    storage::{OpenError, closed},
+    recovery::recover::{LastEntry, Plan, RecoverError, Recovered, plan, recover},
+    storage::{
+        OpenError, closed,
+        engine::{Disk, testing::TestDisk, volatile::VolatileDisk},
+        last_leader::{self, LastLeader},
+    },
     type_config::RaftEntry,
 };
 

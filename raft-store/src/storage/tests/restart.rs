@@ -9,9 +9,11 @@ use openraft::{
 
 use super::harness::{Directory, blank, history, log_id, open_on, put, vote};
 use crate::{
-    engine::{Batch, EngineKind},
-    rows,
-    storage::OpenError,
+    storage::{
+        OpenError,
+        engine::{Batch, EngineKind},
+        rows,
+    },
     type_config::{RaftEntry, TypeConfig},
 };
 

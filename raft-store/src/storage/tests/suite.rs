@@ -12,11 +12,13 @@ use openraft::{
 
 use super::harness::Directory;
 use crate::{
-    log::LogStore,
-    machine::StateMachine,
-    snapshot::{SnapshotBuilder, SnapshotHandle},
-    storage::Store,
+    storage::{
+        Store,
+        log::LogStore,
+        snapshot::{SnapshotBuilder, SnapshotHandle},
+    },
     type_config::{LogId, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig},
+    write::machine::StateMachine,
 };
 
 struct Builder;

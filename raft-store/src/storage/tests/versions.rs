@@ -7,7 +7,7 @@ use futures::stream;
 use openraft::storage::RaftStateMachine;
 
 use super::harness::{Directory, Reasons, founding, open_knowing, put, raise};
-use crate::{engine::Disk, storage::OpenError};
+use crate::storage::{OpenError, engine::Disk};
 
 async fn refusal(newest: u32, disk: Arc<dyn Disk>) -> Option<OpenError> {
     open_knowing(newest, disk, Arc::default()).await.err()

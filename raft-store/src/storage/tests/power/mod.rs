@@ -30,7 +30,7 @@ use super::{
     harness::{open_on, rocks},
     writer::{Crash, Directory, Reports, write_until_killed},
 };
-use crate::engine::testing::TestDisk;
+use crate::storage::engine::testing::TestDisk;
 
 const CUTS: &str = "CAPSTAN_POWER_CUTS";
 /// Cuts of a test, by default.

@@ -1,0 +1,115 @@
+//! Sends the heartbeats of this node to the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{buggify, ids::NodeId, sometimes, time::Timestamp};
+use openraft::async_runtime::WatchReceiver as _;
+
+use super::Heartbeats;
+use crate::{
+    peer::{Channel, Heartbeat, HeartbeatReply, PeerReply, PeerRequest, Transport},
+    storage::last_leader::LastLeader,
+    type_config::Raft,
+};
+
+/// The pause before an unacknowledged report is repeated. A new leader acknowledges no reports, not even its
+/// own, before it has applied its first entry. And it cannot admit a node without a report.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) struct Reporter {
+    pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) raft: Raft,
+    pub(crate) node: NodeId,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) describe: Box<dyn Fn(Timestamp) -> Heartbeat + Send + Sync>,
+    pub(crate) acknowledge: Box<dyn Fn(Heartbeat) -> HeartbeatReply + Send + Sync>,
+}
+
+impl Reporter {
+    /// Reports until the node stops. A report never waits longer than the period, so one lost answer delays
+    /// nothing.
+    pub(crate) async fn run(self) {
+        self.heartbeats.begun().await;
+        let period = self.heartbeats.timing.node_heartbeat;
+        let mut server = self.raft.server_metrics();
+        let mut was_stalled = false;
+        loop {
+            let leader = self.raft.current_leader().await.map(NodeId);
+            if leader == Some(self.node) {
+                self.heartbeats.note_append();
+            }
+            let heartbeat = (self.describe)(self.heartbeats.clock.wall());
+            let is_stalled = leader != Some(self.node) && self.heartbeats.is_stalled(heartbeat.applied);
+            if is_stalled && !was_stalled {
+                tracing::warn!(
+                    address = &*heartbeat.facts.peer_address,
+                    applied = heartbeat.applied,
+                    "this node does not receive the log: check that a leader exists and can reach this \
+                     address, also with large packets (MTU)"
+                );
+            }
+            was_stalled = is_stalled;
+            let is_answered = match leader {
+                Some(leader) if !is_stalled => self.report(leader, heartbeat, period).await,
+                _ => false,
+            };
+            let wait = if is_answered { period } else { RETRY_PAUSE.min(period) };
+            let wait = match wait {
+                wait if buggify!("buggify: a report is late") => wait + period / 4,
+                wait if buggify!("buggify: a report is early") => wait / 4,
+                wait => wait,
+            };
+            // Report to a new leader at once: it cannot admit nodes before a majority has reported.
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                changed = server.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Reports once. Returns whether a leader acknowledged it, so that the next report can wait for its time.
+    async fn report(&self, leader: NodeId, heartbeat: Heartbeat, timeout: Duration) -> bool {
+        let sent = self.heartbeats.clock.monotonic();
+        let (reported, wall) = (heartbeat.checksum, heartbeat.wall);
+        let reply = if leader == self.node {
+            Ok(PeerReply::Heartbeat((self.acknowledge)(heartbeat)))
+        } else {
+            let request = PeerRequest::Heartbeat(Box::new(heartbeat));
+            self.transport.call(leader, Channel::Heartbeat, request, timeout).await
+        };
+        let acknowledged = match reply {
+            Ok(PeerReply::Heartbeat(HeartbeatReply::Acknowledged { median, checksum })) => {
+                Some((median, checksum, None))
+            }
+            Ok(PeerReply::Heartbeat(HeartbeatReply::AcknowledgedAt { median, checksum, committed })) => {
+                self.heartbeats.note_committed(committed);
+                Some((median, checksum, Some(committed)))
+            }
+            Ok(PeerReply::Heartbeat(HeartbeatReply::Refused { reason })) => {
+                sometimes!("a report is refused");
+                tracing::warn!(leader = leader.0, reason, "the leader refused this node's heartbeat");
+                if capstan_model::mutant!("lease-renewed-by-refusal") {
+                    self.heartbeats.acknowledged(sent, None, None, None);
+                }
+                return true;
+            }
+            Ok(other) => {
+                tracing::debug!(leader = leader.0, ?other, "the heartbeat was not acknowledged");
+                None
+            }
+            Err(error) => {
+                tracing::debug!(leader = leader.0, %error, "the heartbeat had no answer");
+                None
+            }
+        };
+        let Some((median, checksum, committed)) = acknowledged else {
+            if capstan_model::mutant!("lease-renewed-unacknowledged") {
+                self.heartbeats.acknowledged(sent, None, None, None);
+            }
+            return false;
+        };
+        self.heartbeats.acknowledged(sent, reported, median, checksum);
+        self.heartbeats.lock().last_leader = Some(LastLeader { node: leader, at: wall, committed });
+        true
+    }
+}

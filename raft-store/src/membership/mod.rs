@@ -1,0 +1,199 @@
+//! Raft's membership, for the steward, which adapts it to the members in State.
+
+pub(crate) mod admission;
+pub(crate) mod ballots;
+pub(crate) mod founding;
+pub(crate) mod heartbeat;
+pub(crate) mod known_peers;
+pub(crate) mod leadership;
+pub(crate) mod new_leader;
+pub(crate) mod quorum_loss;
+pub(crate) mod replication;
+pub(crate) mod upgrades;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Mutex,
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::NodeId,
+    members::plan::{RaftMembers, Seen, Step},
+};
+use openraft::{
+    ChangeMembers, EmptyNode, Precondition,
+    async_runtime::WatchReceiver as _,
+    errors::{ChangeMembershipError, ClientWriteError, RaftError},
+};
+
+use crate::{
+    cluster::Shared,
+    type_config::{StoredMembership, TypeConfig},
+};
+
+/// A member has caught up if it has all entries that the log held this long ago.
+const CAUGHT_UP_AFTER: Duration = Duration::from_secs(1);
+/// The time for which ends of the log are remembered.
+const REMEMBERED_FOR: Duration = Duration::from_secs(5);
+/// The least time between two ends that are remembered.
+const REMEMBERED_EVERY: Duration = Duration::from_millis(200);
+
+/// A change of Raft's membership that was not completed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    #[error("this node does not lead")]
+    NotLeader,
+    /// The membership is not the one that the change was planned for.
+    #[error("the voters or learners have changed meanwhile")]
+    Changed,
+    /// Nothing has changed.
+    #[error("{reason}")]
+    Refused { reason: String },
+    /// The change may have happened, or a part of it.
+    #[error("the outcome of the change is unknown: {reason}")]
+    Unknown { reason: String },
+}
+
+/// The ends of the leader's log at recent moments.
+#[derive(Default)]
+pub(crate) struct LogEnds(Mutex<VecDeque<(Duration, u64)>>);
+
+impl LogEnds {
+    /// Remembers the present end, and returns that of [`CAUGHT_UP_AFTER`] ago; `None` if there was no call
+    /// then.
+    fn remember(&self, now: Duration, end: u64) -> Option<u64> {
+        let mut ends = self.0.lock().expect("no holder of this lock panics");
+        let age = |at: Duration| now.saturating_sub(at);
+        ends.retain(|(at, _)| age(*at) <= REMEMBERED_FOR);
+        let before = ends.iter().rev().find(|(at, _)| age(*at) >= CAUGHT_UP_AFTER).map(|(_, end)| *end);
+        if ends.back().is_none_or(|(at, _)| age(*at) >= REMEMBERED_EVERY) {
+            ends.push_back((now, end));
+        }
+        before
+    }
+}
+
+impl Shared {
+    pub(crate) fn raft_members(&self) -> RaftMembers {
+        members_of(&self.raft.metrics().borrow_watched().membership_config)
+    }
+
+    /// Executes one step, if the membership is still the one for which it was planned. Returns once the
+    /// change is committed.
+    pub(crate) async fn change_members(
+        &self,
+        planned_for: &RaftMembers,
+        step: &Step,
+    ) -> Result<(), ChangeError> {
+        let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<BTreeSet<u64>>();
+        let change = match step {
+            Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
+            Step::AddLearners(nodes) => {
+                ChangeMembers::AddNodes(ids(nodes).into_iter().map(|id| (id, EmptyNode::default())).collect())
+            }
+            Step::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
+            Step::Drop(nodes) => ChangeMembers::RemoveNodes(ids(nodes)),
+            Step::HandLeadershipTo(node) => {
+                return self.lead(*node).await.map_err(|reason| ChangeError::Refused { reason });
+            }
+            Step::Dismiss(node) | Step::Forget(node) => {
+                let reason = format!("node {node} is a member in State, which only a command can change");
+                return Err(ChangeError::Refused { reason });
+            }
+        };
+        let leader =
+            self.raft.as_leader().map_err(|_forward| ChangeError::NotLeader)?.to_committed_leader_id();
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        if members_of(&membership) != *planned_for {
+            return Err(ChangeError::Changed);
+        }
+        let preconditions = [
+            Precondition::CommittedLeaderId { committed_leader_id: leader },
+            Precondition::LastMembershipLogId { last_membership_log_id: *membership.log_id() },
+        ];
+        // Former voters stay as learners until the steward drops them.
+        match self.raft.change_membership_if(change, true, preconditions).await {
+            Ok(_committed) => Ok(()),
+            Err(error) => Err(explain(error)),
+        }
+    }
+
+    /// On the leader: the entries that each of its peers lacks.
+    pub(crate) fn peer_lags(&self) -> BTreeMap<NodeId, u64> {
+        let (end, matched) = self.matched();
+        matched.into_iter().map(|(peer, index)| (peer, end.saturating_sub(index))).collect()
+    }
+
+    /// The last index of this node's log, and on the leader that of each peer.
+    pub(crate) fn matched(&self) -> (u64, BTreeMap<NodeId, u64>) {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let peers =
+            metrics.replication.iter().flatten().filter(|(node, _)| **node != self.incarnation.node.0);
+        let matched = peers.map(|(node, matched)| (NodeId(*node), matched.map_or(0, |id| id.index)));
+        (metrics.last_log_index.unwrap_or(0), matched.collect())
+    }
+
+    /// All members, as their reports to this leader show them.
+    pub(crate) fn seen_members(&self) -> BTreeMap<NodeId, Seen> {
+        let view = self.publisher.view();
+        let mut nodes: BTreeSet<NodeId> = view.state().members.present().map(|(node, _)| node).collect();
+        let (end, matched) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            nodes.extend(metrics.membership_config.nodes().map(|(node, _)| NodeId(*node)));
+            (metrics.last_log_index.unwrap_or(0), metrics.replication.clone().unwrap_or_default())
+        };
+        let needed = self.log_ends.remember(self.heartbeats.monotonic(), end);
+        let has_caught_up = |node: NodeId| {
+            let has = matched.get(&node.0).and_then(|matched| Some(matched.as_ref()?.index()));
+            node == self.incarnation.node || needed.is_some_and(|needed| has >= Some(needed))
+        };
+        self.heartbeats.members(&nodes, has_caught_up)
+    }
+}
+
+fn members_of(membership: &StoredMembership) -> RaftMembers {
+    let voters = membership.get_joint_config();
+    let learners = membership.membership().learner_ids();
+    RaftMembers {
+        voters: voters.iter().map(|voters| voters.iter().copied().map(NodeId).collect()).collect(),
+        learners: learners.map(NodeId).collect(),
+    }
+}
+
+fn explain(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ChangeError::NotLeader,
+        RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => ChangeError::Changed,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(
+            _,
+        ))) => ChangeError::Refused { reason: "the last change is not committed yet".to_owned() },
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
+            ChangeError::Refused { reason: error.to_string() }
+        }
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
+            ChangeError::Unknown { reason: "this node has lost its leadership".to_owned() }
+        }
+        RaftError::Fatal(error) => ChangeError::Unknown { reason: error.to_string() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_the_log_is_compared_with_that_of_a_second_ago() {
+        let ends = LogEnds::default();
+        let at = Duration::from_millis;
+        assert_eq!(ends.remember(at(10_000), 5), None, "nobody asked before");
+        assert_eq!(ends.remember(at(10_500), 7), None);
+        assert_eq!(ends.remember(at(11_000), 8), Some(5));
+        assert_eq!(ends.remember(at(11_500), 9), Some(7));
+        assert_eq!(ends.remember(at(11_501), 10), Some(7), "asking often changes nothing");
+        assert_eq!(ends.remember(at(12_500), 12), Some(9));
+        assert_eq!(ends.remember(at(20_000), 99), None, "too long ago");
+    }
+}

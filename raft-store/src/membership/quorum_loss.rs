@@ -1,0 +1,105 @@
+//! A leader without a quorum gives up its leadership.
+//!
+//! If a link fails in one direction, a leader may reach the others without receiving their answers. Its
+//! heartbeats restart their election timeouts, so they elect no leader that could commit. openraft pauses
+//! these heartbeats from time to time, but that is not always enough. If the first candidate lacks entries,
+//! the next one stands only after the pause. And replicated entries restart the election timeouts too.
+//!
+//! So the leader ends its term. openraft has no call for that, and ignores a request to stand for election.
+//! But a leader grants its vote in a transfer of leadership. So this module sends it such a vote request for
+//! the next term in the name of another node. (With a vote for itself, it would stay a leader without
+//! followers.)
+//!
+//! The same goes for a leader whose heartbeats reach a quorum while its entries do not, as with a wrong MTU.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::ids::NodeId;
+use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _, raft::VoteRequest};
+use tokio::time::Instant;
+
+use crate::{
+    membership::replication::SendErrors,
+    timing::Timing,
+    type_config::{Raft, Vote},
+};
+
+/// Checks for as long as Raft runs.
+pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendErrors>) {
+    // Much longer than any normal delay of an acknowledgement, to avoid needless elections.
+    let silence_max = 10 * timing.election_max;
+    let me = *raft.node_id();
+    let mut led: Option<(u64, Instant)> = None;
+    // The commit index, and the time since which later entries have waited for it to grow.
+    let mut waiting = (None, Instant::now());
+    loop {
+        tokio::time::sleep(timing.election_max).await;
+        let (term, silence, is_stuck) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            if metrics.running_state.is_err() {
+                return;
+            }
+            let is_alone = metrics.membership_config.voter_ids().eq([me]);
+            if metrics.state != ServerState::Leader || is_alone {
+                led = None;
+                continue;
+            }
+            let since = match led {
+                Some((term, since)) if term == metrics.current_term => since,
+                _ => led.insert((metrics.current_term, Instant::now())).1,
+            };
+            let silence = metrics.last_quorum_acked.map_or(Duration::MAX, |at| at.elapsed());
+            let committed = metrics.cluster_committed.map(|id| id.index);
+            if committed != waiting.0 || committed >= metrics.last_log_index {
+                waiting = (committed, Instant::now());
+            }
+            // A voter that receives a large snapshot delays commits too, but its calls succeed.
+            let lacks_quorum = metrics.membership_config.get_joint_config().iter().any(|voters| {
+                let failing = voters.iter().filter(|voter| send_errors.get(NodeId(**voter)).is_some());
+                2 * failing.count() >= voters.len()
+            });
+            let is_stuck = lacks_quorum && waiting.1.max(since).elapsed() > 2 * timing.lag_max();
+            // Before the first acknowledgement, and after a loss of leadership that went unnoticed, the
+            // term's own age counts.
+            (metrics.current_term, silence.min(since.elapsed()), is_stuck)
+        };
+        if silence > silence_max {
+            let silence_ms = silence.as_millis() as u64;
+            tracing::warn!(term, silence_ms, "no quorum answers this leader: giving up leadership");
+        } else if is_stuck {
+            tracing::warn!(
+                term,
+                "no quorum receives entries of this leader (wrong MTU?): giving up leadership"
+            );
+        } else {
+            continue;
+        }
+        if let Err(error) = end_term(&raft, term).await {
+            tracing::debug!(%error, "leadership was not given up");
+        }
+        if is_stuck {
+            // This node has the longest log and its vote requests are small, so it would win again.
+            raft.runtime_config().elect(false);
+            tokio::time::sleep(silence_max).await;
+            raft.runtime_config().elect(true);
+        }
+    }
+}
+
+/// Makes this node vote for another one in the next term, as if the other one stood for election.
+async fn end_term(raft: &Raft, term: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let me = *raft.node_id();
+    let (last, other) = raft
+        .with_raft_state(move |state| {
+            let mut voters = state.membership_state.effective().voter_ids();
+            (state.log_ids.last().copied(), voters.find(|voter| *voter != me))
+        })
+        .await?;
+    if let Some(other) = other {
+        // Without this flag a leader refuses the request while a quorum answers its heartbeats.
+        let request = VoteRequest::new(Vote::new(term + 1, other), last);
+        raft.vote(VoteRequest { leadership_transfer: true, ..request }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,218 @@
+//! Prepares the next cluster version.
+//!
+//! While the cluster is below the newest version that this program knows, the node reports that to the leader
+//! once a second ([`Ready`]), and the leader answers with the [`Upgrade`] that it plans. State is not
+//! involved, so this works while some nodes run the first release. The file `version` has the time at which
+//! this program first ran here, and the wish of the operators. An older program raises the boot count, but
+//! does not write this file. So this program notices that the node went back to an older one, and starts the
+//! waiting time anew.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::NodeId,
+    time::Timestamp,
+    versions::{self, Ready, Upgrade, Wish},
+};
+use openraft::async_runtime::WatchReceiver as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{
+    cluster::Shared,
+    membership::known_peers::KnownPeers,
+    peer::{Channel, ForwardError, PeerReply, PeerRequest, Transport},
+    storage::{
+        engine::{Disk, replace_file},
+        rows,
+    },
+};
+
+pub(crate) const FILE: &str = "version";
+
+const EVERY: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node that has not reported for longer may have gone back to its older program.
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
+/// Nodes that have sent heartbeats within this time must know the next version, even if they do not vote.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(3_600);
+/// The time for which operators leave nodes out. If such a node returns later, the upgrade waits for it
+/// again.
+const LEFT_OUT_FOR: Duration = Duration::from_secs(60);
+
+#[derive(Serialize, Deserialize)]
+enum Stored {
+    V1 {
+        newest: u32,
+        since: Timestamp,
+        wish: Wish,
+        /// The boot count of the last incarnation that ran a program with this file.
+        boot: u64,
+    },
+}
+
+pub(crate) struct Upgrades {
+    disk: Arc<dyn Disk>,
+    boot: u64,
+    /// This node's own report, as in the file.
+    own: Mutex<Ready>,
+    /// Nodes that operators leave out, until this time.
+    left_out: Mutex<Option<(Vec<NodeId>, Instant)>>,
+    /// On the leader: the reports of other nodes, with the times of their arrival.
+    reports: Mutex<BTreeMap<NodeId, (Ready, Instant)>>,
+    /// On other nodes: the last answer of the leader.
+    planned: Mutex<Option<Upgrade>>,
+}
+
+impl Upgrades {
+    /// Reads the file. The time starts anew if this program knows other versions than the last one. `boot` is
+    /// the boot count of this incarnation.
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        node: NodeId,
+        boot: u64,
+        newest: u32,
+        now: Timestamp,
+    ) -> io::Result<Self> {
+        let (since, wish) = match rows::read_dispensable(&*disk, FILE)? {
+            Some(Stored::V1 { newest: known, since, wish, boot: last })
+                if known == newest && last + 1 == boot =>
+            {
+                (since, wish)
+            }
+            Some(Stored::V1 { wish: Wish::Hold, .. }) => (now, Wish::Hold),
+            // A wish to hurry concerned the upgrade before this one.
+            Some(_) | None => (now, Wish::Wait),
+        };
+        let own = Ready { node, newest, since, wish, without: vec![] };
+        // A program of the first release has no such file.
+        if newest > versions::FIRST {
+            write(&*disk, boot, &own)?;
+        }
+        let (left_out, reports, planned) = Default::default();
+        Ok(Self { disk, boot, own: Mutex::new(own), left_out, reports, planned })
+    }
+
+    pub(crate) fn set_wish(&self, wish: Wish) -> io::Result<()> {
+        let mut own = lock(&self.own);
+        let changed = Ready { wish, ..own.clone() };
+        if changed != *own {
+            write(&*self.disk, self.boot, &changed)?;
+            *own = changed;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn leave_out(&self, nodes: Vec<NodeId>) {
+        *lock(&self.left_out) = Some((nodes, Instant::now() + LEFT_OUT_FOR));
+    }
+
+    /// This node's report to the leader.
+    fn own_report(&self) -> Ready {
+        let left_out = lock(&self.left_out).clone().filter(|(_, until)| Instant::now() < *until);
+        let without = left_out.map(|(nodes, _)| nodes).unwrap_or_default();
+        Ready { without, ..lock(&self.own).clone() }
+    }
+
+    pub(crate) fn planned(&self) -> Option<Upgrade> {
+        lock(&self.planned).clone()
+    }
+
+    /// The reports of all nodes that are ready now, this one included.
+    pub(crate) fn ready(&self, peers: &KnownPeers) -> Vec<Ready> {
+        let mut reports = lock(&self.reports);
+        reports.retain(|_, (_, at)| at.elapsed() <= REPORTED_WITHIN);
+        // A node that has gone back to its older program says so when it connects.
+        let is_true = |ready: &Ready| peers.newest(ready.node).is_none_or(|newest| newest >= ready.newest);
+        let others = reports.values().map(|(ready, _)| ready.clone()).filter(is_true);
+        [self.own_report()].into_iter().chain(others).collect()
+    }
+}
+
+fn write(disk: &dyn Disk, boot: u64, own: &Ready) -> io::Result<()> {
+    let &Ready { newest, since, wish, .. } = own;
+    replace_file(disk, "", FILE, &rows::seal(&Stored::V1 { newest, since, wish, boot }, &[]))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock panics")
+}
+
+/// Reports to the leader until the cluster has the newest version that this program knows.
+pub(crate) async fn report(shared: Arc<Shared>, transport: Arc<dyn Transport>) {
+    let is_below = || shared.publisher.view().state().version() < shared.newest;
+    let was_below = is_below();
+    while is_below() {
+        let leader = *shared.leader.borrow();
+        let leader = leader.filter(|leader| {
+            let view = shared.publisher.view();
+            *leader != shared.incarnation.node && shared.peers.understands_members(view.state(), *leader)
+        });
+        if let Some(leader) = leader {
+            let request = PeerRequest::Ready(shared.upgrades.own_report());
+            match transport.call(leader, Channel::Heartbeat, request, ANSWER_TIMEOUT).await {
+                Ok(PeerReply::Ready(Ok(planned))) => *lock(&shared.upgrades.planned) = planned,
+                answer => tracing::debug!(?answer, "the leader did not take the report about versions"),
+            }
+        } else {
+            // Without such a leader, no node plans the next version.
+            *lock(&shared.upgrades.planned) = None;
+        }
+        tokio::time::sleep(EVERY).await;
+    }
+    // Starts the minute after which connections without encryption end.
+    shared.allows_plain();
+    *lock(&shared.upgrades.planned) = None;
+    // A wish that was made after the raise concerns the version after it.
+    let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == Wish::Now;
+    if is_fulfilled && let Err(error) = shared.upgrades.set_wish(Wish::Wait) {
+        tracing::error!(%error, "cannot store that the cluster version was raised");
+    }
+}
+
+impl Shared {
+    /// The next version, as this leader plans it.
+    pub(crate) fn plan_upgrade(&self) -> Option<Upgrade> {
+        let mut required: BTreeSet<NodeId> = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.voter_ids().map(NodeId).collect()
+        };
+        let active = self.heartbeats.seen().into_iter().filter(|node| node.silence <= ACTIVE_WITHIN);
+        required.extend(active.map(|node| node.incarnation.node));
+        let view = self.publisher.view();
+        let state = view.state();
+        let required: Vec<NodeId> = required.into_iter().filter(|node| !state.is_gone(*node)).collect();
+        let is_lost = |node: &NodeId| state.nodes.get(node).is_some_and(|record| record.lost);
+        let lost: Vec<NodeId> = required.iter().copied().filter(is_lost).collect();
+        let ready = self.upgrades.ready(&self.peers);
+        // Rounded down, so that "now" has come for a caller that has read its clock just before.
+        let now = Timestamp(self.heartbeats.wall().as_secs() * 1_000_000_000);
+        versions::next(state.version(), &required, &lost, &ready, now)
+    }
+
+    /// Answers the report of another node, if this one leads.
+    pub(crate) async fn take_report(
+        &self,
+        from: NodeId,
+        ready: Ready,
+    ) -> Result<Option<Upgrade>, ForwardError> {
+        if ready.node != from {
+            let reason = format!("node {from} reported in the name of node {}", ready.node);
+            return Err(ForwardError::Unknown { reason });
+        }
+        if !self.leads() {
+            return Err(self.not_leader().await);
+        }
+        lock(&self.upgrades.reports).insert(from, (ready, Instant::now()));
+        Ok(self.plan_upgrade())
+    }
+}
+
+#[cfg(test)]
+mod tests;

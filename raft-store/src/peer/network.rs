@@ -1,0 +1,321 @@
+//! openraft's network over a [`Transport`]. It pipelines appends, and sends snapshots in chunks over a
+//! separate connection.
+
+use std::{future::Future, sync::Arc, time::Duration};
+
+use crate::{
+    membership::{
+        ballots::{Ballots, Voter},
+        replication::SendErrors,
+    },
+    peer::{
+        Channel, PeerError, PeerReply, PeerRequest, SnapshotStep, Transport,
+        raft_wire::{self, Message},
+    },
+    runtime::ends_by_itself,
+    storage::snapshot::SnapshotHandle,
+    timing::{SYNC_MAX, Timing},
+    type_config::{TypeConfig, Vote},
+};
+use bytes::Bytes;
+use capstan_model::{buggify, failpoint, ids::NodeId};
+use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
+use openraft::{
+    EmptyNode, RaftNetworkFactory, RaftNetworkV2,
+    entry::RaftEntry,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::RPCOption,
+    raft::{
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderRequest, VoteRequest, VoteResponse,
+    },
+    type_config::alias::SnapshotOf,
+};
+
+/// Appends that may be under way to one follower: enough to keep the network and both disks busy.
+const APPENDS_IN_FLIGHT: usize = 8;
+/// The size of a chunk of a snapshot.
+const CHUNK_BYTES: usize = 1024 * 1024;
+
+/// The size of a small chunk, in simulations.
+const SMALL_CHUNK_BYTES: usize = 1024;
+
+pub(crate) struct Network {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) timing: Timing,
+    pub(crate) ballots: Arc<Ballots>,
+    pub(crate) send_errors: Arc<SendErrors>,
+}
+
+/// Sends openraft's messages to one follower on one channel.
+pub(crate) struct PeerNetwork {
+    to: NodeId,
+    channel: Channel,
+    transport: Arc<dyn Transport>,
+    timing: Timing,
+    ballots: Arc<Ballots>,
+    send_errors: Arc<SendErrors>,
+}
+
+impl Network {
+    fn client(&self, target: u64, channel: Channel) -> PeerNetwork {
+        PeerNetwork {
+            to: NodeId(target),
+            channel,
+            transport: Arc::clone(&self.transport),
+            timing: self.timing.clone(),
+            ballots: Arc::clone(&self.ballots),
+            send_errors: Arc::clone(&self.send_errors),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = PeerNetwork;
+
+    async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> PeerNetwork {
+        self.client(target, Channel::Raft)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &EmptyNode) -> PeerNetwork {
+        self.client(target, Channel::Heartbeat)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, _node: &EmptyNode) -> PeerNetwork {
+        self.client(target, Channel::Snapshot)
+    }
+}
+
+impl PeerNetwork {
+    /// The time limit of an append or a vote. It is long enough that a slow disk does not look like a dead
+    /// node: the answer waits for at most the sync under way, the next one, and as much again for a vote that
+    /// the node saves at that moment.
+    fn sync_timeout(&self) -> Duration {
+        (self.timing.election_max * 5).max(SYNC_MAX * 4)
+    }
+
+    /// Makes a call, and keeps its error for the status. Heartbeats say nothing about the way of entries.
+    fn send(
+        &self,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<PeerReply, PeerError>> + Send + use<> {
+        let call = self.transport.call(self.to, self.channel, request, timeout);
+        let (to, channel, errors) = (self.to, self.channel, Arc::clone(&self.send_errors));
+        async move {
+            call.await.inspect_err(|error| {
+                if channel != Channel::Heartbeat {
+                    errors.set(to, error);
+                }
+            })
+        }
+    }
+
+    fn call<A>(
+        &self,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<A, RPCError<TypeConfig>>> + Send + use<A>
+    where
+        A: Message,
+    {
+        let call = self.send(request, timeout);
+        async move {
+            match call.await.map_err(rpc_error)? {
+                PeerReply::Raft(bytes) => {
+                    raft_wire::decode(&bytes).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+                }
+                other => Err(RPCError::Network(NetworkError::from_string(unexpected(&other)))),
+            }
+        }
+    }
+
+    async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
+        match self.send(PeerRequest::Snapshot(step), self.timing.snapshot_step).await {
+            Ok(PeerReply::Snapshot(answer)) => Ok(answer),
+            Ok(other) => Err(StreamingError::Network(NetworkError::from_string(unexpected(&other)))),
+            Err(error) => Err(rpc_error(error).into()),
+        }
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: SnapshotOf<TypeConfig, SnapshotHandle>,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let handle = snapshot.snapshot;
+        let transfer = handle.transfer_id();
+        self.snapshot_step(SnapshotStep::Begin { transfer, manifest: handle.manifest_bytes() }).await?;
+        for (file, len) in handle.files() {
+            let mut offset = 0;
+            while offset < len {
+                let is_small = buggify!("buggify: a chunk of a snapshot is small");
+                let bytes = handle
+                    .read(file, offset, if is_small { SMALL_CHUNK_BYTES } else { CHUNK_BYTES })
+                    .map_err(|e| StreamingError::Network(NetworkError::new(&e)))?;
+                let read = bytes.len() as u64;
+                failpoint!("snapshot: being sent");
+                self.snapshot_step(SnapshotStep::Chunk { transfer, file, offset, bytes }).await?;
+                self.send_errors.clear(self.to);
+                offset += read;
+            }
+        }
+        let vote_and_meta = raft_wire::encode((vote, snapshot.meta));
+        let answer = self.snapshot_step(SnapshotStep::End { transfer, vote_and_meta }).await?;
+        let bytes = answer.ok_or_else(|| {
+            StreamingError::Network(NetworkError::from_string(
+                "the follower did not answer the last step of the snapshot",
+            ))
+        })?;
+        raft_wire::decode(&bytes).map_err(|e| StreamingError::Network(NetworkError::new(&e)))
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for PeerNetwork {
+    type SnapshotData = SnapshotHandle;
+
+    async fn append_entries(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.call(PeerRequest::Append(raft_wire::encode(rpc)), self.sync_timeout()).await
+    }
+
+    /// Sends appends without waiting for the answers of earlier ones. Answers come back in order.
+    ///
+    /// The stream ends at the first answer that is not a full success. A transport error is its last item.
+    /// Without that item, openraft would count the entries as under way for ever and never purge them. Then a
+    /// leader would keep its whole log while a follower is away.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<
+            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RPCError<TypeConfig>,
+        >,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        let network = &*self;
+        let timeout = self.sync_timeout();
+        let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
+        let answers = input
+            .map(move |request| {
+                let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
+                let previous = request.prev_log_id;
+                let call = network.call::<AppendEntriesResponse<TypeConfig>>(
+                    PeerRequest::Append(raft_wire::encode(request)),
+                    timeout,
+                );
+                async move {
+                    let answer = call.await;
+                    match answer {
+                        Ok(AppendEntriesResponse::Success) if last != previous => {
+                            network.send_errors.clear(network.to);
+                        }
+                        // A heartbeat names the last entry that the follower has acknowledged.
+                        Ok(AppendEntriesResponse::Conflict) if network.channel == Channel::Heartbeat => {
+                            tracing::warn!(
+                                peer = network.to.0,
+                                "a peer has lost entries that it had acknowledged, as after a rollback of its \
+                                 disk: sending them again"
+                            );
+                        }
+                        _ => {}
+                    }
+                    (previous, last, answer)
+                }
+            })
+            .buffered(in_flight);
+        let answers = answers.scan(false, move |ended, (previous, last, answer)| {
+            let item = match answer {
+                _ if *ended => None,
+                Err(error) => {
+                    *ended = true;
+                    Some(Err(error))
+                }
+                Ok(answer) => {
+                    let partial =
+                        matches!(&answer, AppendEntriesResponse::PartialSuccess(upto) if *upto != last);
+                    let result = answer.into_stream_result(previous, last);
+                    *ended = partial || result.is_err();
+                    Some(Ok(result))
+                }
+            };
+            futures::future::ready(item)
+        });
+        Box::pin(futures::future::ready(Ok(answers.boxed())))
+    }
+
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let asked = self.ballots.begin(Voter::Other(self.to));
+        let answer =
+            ends_by_itself(self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout())).await;
+        drop(asked);
+        answer
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if self.ballots.may_ask(self.to) {
+            let answer = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout()).await;
+            // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
+            // may have started only after the first check.
+            if self.ballots.may_ask(self.to) {
+                return answer;
+            }
+        }
+        let reason = format!("a vote is still under way: no pre-vote is sent to node {}", self.to);
+        Err(NetworkError::from_string(reason).into())
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SnapshotOf<TypeConfig, SnapshotHandle>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let cancel = std::pin::pin!(cancel);
+        let sending = std::pin::pin!(self.send_snapshot(vote, snapshot));
+        match futures::future::select(cancel, sending).await {
+            futures::future::Either::Left((closed, _)) => Err(closed.into()),
+            futures::future::Either::Right((result, _)) => result,
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.call(PeerRequest::TransferLeader(raft_wire::encode(request)), self.sync_timeout()).await
+    }
+}
+
+fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
+    match error {
+        PeerError::Unreachable { .. } => RPCError::Unreachable(Unreachable::new(&error)),
+        PeerError::NoAnswer { .. } => RPCError::Network(NetworkError::new(&error)),
+    }
+}
+
+/// The error for an answer of the wrong kind.
+pub(crate) fn unexpected(reply: &PeerReply) -> String {
+    match reply {
+        PeerReply::Failed(reason) => reason.clone(),
+        _ => "the answer belongs to another kind of call".to_owned(),
+    }
+}

@@ -1,0 +1,88 @@
+//! Snapshots that nodes with a damaged state fetch from this one (`heal.rs`).
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_model::{failpoint, ids::NodeId, sometimes};
+use tokio::time::Instant;
+
+use crate::{
+    cluster::Shared,
+    peer::{FetchStep, SnapshotStep},
+    storage::snapshot::SnapshotHandle,
+};
+
+/// The size of a chunk.
+const CHUNK_BYTES: usize = 1024 * 1024;
+/// A transfer ends when its node has been silent for this long. Until then its snapshot takes disk space.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// At most one transfer to each node.
+#[derive(Default)]
+pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<NodeId, Transfer>>);
+
+struct Transfer {
+    /// Holding it keeps its files.
+    snapshot: SnapshotHandle,
+    last_step: Instant,
+}
+
+impl OutgoingSnapshots {
+    fn begin(&self, to: NodeId, snapshot: SnapshotHandle) {
+        self.lock().insert(to, Transfer { snapshot, last_step: Instant::now() });
+    }
+
+    fn get(&self, to: NodeId, id: u64) -> Option<SnapshotHandle> {
+        let mut transfers = self.lock();
+        let transfer = transfers.get_mut(&to).filter(|transfer| transfer.snapshot.transfer_id() == id)?;
+        transfer.last_step = Instant::now();
+        Some(Arc::clone(&transfer.snapshot))
+    }
+
+    /// Ends the transfers to nodes that have been silent for too long.
+    pub(crate) fn end_silent(&self) {
+        self.lock().retain(|_, transfer| transfer.last_step.elapsed() <= SILENCE_MAX);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Transfer>> {
+        self.0.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl Shared {
+    /// Answers one step of a node that fetches a snapshot. The error is for its log.
+    pub(crate) async fn send_snapshot(&self, to: NodeId, step: FetchStep) -> Result<SnapshotStep, String> {
+        match step {
+            FetchStep::Begin { index } => self.offer_snapshot(to, index).await,
+            FetchStep::Chunk { transfer, file, offset } => {
+                let snapshot = self.outgoing.get(to, transfer).ok_or("it has given up the transfer")?;
+                failpoint!("snapshot: being fetched");
+                let bytes = snapshot
+                    .read(file, offset, CHUNK_BYTES)
+                    .map_err(|error| format!("cannot read it: {error}"))?;
+                Ok(SnapshotStep::Chunk { transfer, file, offset, bytes })
+            }
+        }
+    }
+
+    async fn offer_snapshot(&self, to: NodeId, index: u64) -> Result<SnapshotStep, String> {
+        let newest = self.store.newest_snapshot();
+        if let Some(snapshot) = newest.filter(|newest| newest.manifest().last_log_id.index() >= index) {
+            let (transfer, manifest) = (snapshot.transfer_id(), snapshot.manifest_bytes());
+            self.outgoing.begin(to, snapshot);
+            return Ok(SnapshotStep::Begin { transfer, manifest });
+        }
+        let applied = self.publisher.view().index();
+        if applied < index {
+            return Err(format!("it has applied entry {applied}, and not yet {index}"));
+        }
+        sometimes!("a snapshot is taken for a node with a damaged state");
+        let flushed = self.store.prepare_snapshot().await;
+        flushed.map_err(|error| format!("cannot flush its state before a snapshot: {error}"))?;
+        self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
+        Err("it has to take a new snapshot first".to_owned())
+    }
+}

@@ -1,0 +1,308 @@
+//! Serves the calls of other nodes.
+
+use std::{pin::pin, sync::Arc, task::Poll};
+
+use capstan_model::{
+    auth::token::SecretHash,
+    ids::NodeId,
+    members::{InvitationId, KeyHash},
+    sometimes, versions,
+};
+use futures::{future::BoxFuture, poll};
+use openraft::{
+    errors::RaftError,
+    raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest},
+    type_config::alias::SnapshotOf,
+};
+
+use crate::{
+    cluster::Shared,
+    handle::CLIENT_DEADLINE,
+    membership::{admission, ballots::Voter},
+    peer::{
+        ForwardError, GivenVote, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined,
+        PeerIdentity, PeerReply, PeerRequest, PeerService, SnapshotStep,
+        raft_wire::{self, Message},
+    },
+    read::read_round,
+    storage::snapshot::SnapshotHandle,
+    type_config::{SnapshotMeta, TypeConfig, Vote},
+    write::dispatcher::FORWARD_TIMEOUT,
+};
+
+pub(crate) struct Service {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl PeerService for Service {
+    fn identity(&self) -> PeerIdentity {
+        self.shared.peer_identity()
+    }
+
+    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+        self.shared.check_peer(peer)?;
+        self.shared.peers.remember(peer);
+        Ok(())
+    }
+
+    fn has_removed(&self, node: NodeId) -> bool {
+        self.shared.publisher.view().state().is_gone(node)
+    }
+
+    fn report_removal(&self, from: KeyHash, reason: &str) {
+        // A stranger at the address of a member must not stop this node.
+        if self.shared.peers.has_key(from) {
+            self.shared.removal.send_replace(Some(reason.to_owned()));
+        }
+    }
+
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        let view = self.shared.publisher.view();
+        self.shared.peers.address_of(view.state(), node).map(|address| address.to_string())
+    }
+
+    fn allows_plain(&self) -> bool {
+        self.shared.allows_plain()
+    }
+
+    fn knows_keys(&self) -> bool {
+        self.shared.publisher.view().state().members.are_known()
+    }
+
+    fn invitation(&self, id: InvitationId) -> Result<SecretHash, JoinRefusal> {
+        let view = self.shared.publisher.view();
+        let invitation = view.state().members.invitation(id);
+        invitation.map(|invitation| invitation.hash).ok_or_else(|| self.shared.refuse_token())
+    }
+
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+        Box::pin(admission::join(Arc::clone(&self.shared), request))
+    }
+
+    fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            if let Err(reason) = shared.check_caller(from, &request) {
+                return match request {
+                    PeerRequest::Heartbeat(_) => PeerReply::Heartbeat(HeartbeatReply::Refused { reason }),
+                    _ => PeerReply::Failed(reason),
+                };
+            }
+            match request {
+                PeerRequest::Append(bytes) => {
+                    raft_call(&bytes, |rpc| async move { shared.append(rpc).await }).await
+                }
+                PeerRequest::Vote(bytes) => {
+                    let vote = |rpc: VoteRequest<TypeConfig>| {
+                        let raft = shared.raft.clone();
+                        let voting = shared.ballots.begin(Voter::This);
+                        async move {
+                            let candidate = rpc.vote;
+                            let answer = raft.vote(rpc).await;
+                            drop(voting);
+                            sometimes!("two candidates in one term", is_rival(&answer, &candidate));
+                            answer
+                        }
+                    };
+                    raft_call(&bytes, vote).await
+                }
+                PeerRequest::PreVote(bytes) => {
+                    let pre_vote = |rpc: VoteRequest<TypeConfig>| {
+                        let raft = shared.raft.clone();
+                        async move {
+                            let answer = raft.pre_vote(rpc).await;
+                            sometimes!(
+                                "pre-vote denied",
+                                answer.as_ref().is_ok_and(|answer| !answer.vote_granted)
+                            );
+                            answer
+                        }
+                    };
+                    raft_call(&bytes, pre_vote).await
+                }
+                PeerRequest::TransferLeader(bytes) => {
+                    let raft = shared.raft.clone();
+                    let transfer = |rpc: TransferLeaderRequest<TypeConfig>| async move {
+                        raft.handle_transfer_leader(rpc).await
+                    };
+                    raft_call(&bytes, transfer).await
+                }
+                PeerRequest::Snapshot(step) => shared.receive_snapshot(from, step).await,
+                PeerRequest::Forward(batch) => PeerReply::Forwarded(match shared.leads() {
+                    // The sender stops waiting then, and sends the batch again.
+                    true => tokio::time::timeout(FORWARD_TIMEOUT, shared.sequencer.submit(batch))
+                        .await
+                        .unwrap_or_else(|late| {
+                            sometimes!("forwarded batch not applied within its deadline");
+                            Err(ForwardError::Unknown { reason: late.to_string() })
+                        }),
+                    false => Err(shared.not_leader().await),
+                }),
+                PeerRequest::ReadIndex => PeerReply::ReadIndex(shared.read_index(None).await),
+                PeerRequest::ReadIndexWith(vote) => {
+                    PeerReply::ReadIndex(shared.read_index(Some((from, vote))).await)
+                }
+                PeerRequest::GivenVote => PeerReply::GivenVote(shared.log.vote()),
+                PeerRequest::Heartbeat(heartbeat) => {
+                    PeerReply::Heartbeat(if heartbeat.incarnation.node == from {
+                        shared.acknowledge(*heartbeat)
+                    } else {
+                        let node = heartbeat.incarnation.node;
+                        let reason = format!("node {from} sent a heartbeat in the name of node {node}");
+                        HeartbeatReply::Refused { reason }
+                    })
+                }
+                PeerRequest::IsEmpty => PeerReply::IsEmpty(shared.is_empty().await),
+                PeerRequest::Ready(ready) => PeerReply::Ready(shared.take_report(from, ready).await),
+                PeerRequest::Members => PeerReply::Members(shared.list_members()),
+                PeerRequest::Lead(node) => PeerReply::Lead(shared.lead(node).await),
+                PeerRequest::FetchSnapshot(step) => {
+                    PeerReply::FetchedSnapshot(shared.send_snapshot(from, step).await)
+                }
+                PeerRequest::Application(_) => {
+                    PeerReply::Failed("the store cannot read this call".to_owned())
+                }
+            }
+        })
+    }
+}
+
+/// Decodes a message of openraft, lets `handle` answer it, and encodes the answer.
+async fn raft_call<Q, A, E, F>(bytes: &[u8], handle: impl FnOnce(Q) -> F) -> PeerReply
+where
+    Q: Message,
+    A: Message,
+    E: std::fmt::Display,
+    F: Future<Output = Result<A, E>>,
+{
+    match raft_wire::decode(bytes) {
+        Err(error) => {
+            sometimes!("undecodable raft message refused");
+            PeerReply::Failed(format!("undecodable raft message: {error}"))
+        }
+        Ok(message) => match handle(message).await {
+            Ok(answer) => PeerReply::Raft(raft_wire::encode(answer)),
+            Err(error) => PeerReply::Failed(error.to_string()),
+        },
+    }
+}
+
+impl Shared {
+    /// Refuses the calls of a removed node, whose connections may outlive its membership.
+    fn check_caller(&self, from: NodeId, request: &PeerRequest) -> Result<(), String> {
+        if let Err(reason) = self.check_not_gone(from, self.publisher.view().state()) {
+            let is_candidate = matches!(request, PeerRequest::Vote(_) | PeerRequest::PreVote(_));
+            sometimes!("a removed node asks for votes", is_candidate);
+            return Err(reason);
+        }
+        let since = match request {
+            PeerRequest::Ready(_)
+            | PeerRequest::Members
+            | PeerRequest::Lead(_)
+            | PeerRequest::FetchSnapshot(_) => versions::MEMBERS,
+            PeerRequest::ReadIndexWith(_) | PeerRequest::GivenVote => versions::UPDATES,
+            _ => versions::FIRST,
+        };
+        if self.newest < since {
+            return Err(format!("programs before cluster version {since} do not know this call"));
+        }
+        Ok(())
+    }
+
+    /// Confirms an index for another node, if this one leads.
+    async fn read_index(&self, vote: Option<(NodeId, GivenVote)>) -> Result<u64, ForwardError> {
+        if !self.leads() {
+            return Err(self.not_leader().await);
+        }
+        if let Some((voter, vote)) = vote
+            && let Some(index) = read_round::confirmed_by(&self.raft, voter, vote).await
+        {
+            return Ok(index);
+        }
+        let confirmed = self.reads.confirm(CLIENT_DEADLINE).await;
+        confirmed.map_err(|error| ForwardError::Unknown { reason: error.to_string() })
+    }
+
+    /// Gives an append to Raft.
+    ///
+    /// openraft answers an append once everything before it is durable. On a slow disk that takes longer than
+    /// a leader may be without a quorum. So an append without entries, such as a heartbeat, is answered as
+    /// soon as its answer is certain:
+    ///
+    /// * This node follows the sender now. The sender's leadership and its reads rest on that.
+    /// * The entries that the sender counts as replicated are durable here. Comparing indexes is not enough:
+    ///   there may still be entries of another leader. Entries that were flushed under the sender's vote are
+    ///   part of its log.
+    async fn append(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let (sender, replicated) = (rpc.vote, rpc.prev_log_id);
+        self.heartbeats.note_append();
+        let has_entries = !rpc.entries.is_empty();
+        let mut appending = pin!(self.raft.append_entries(rpc));
+        if has_entries {
+            return appending.await;
+        }
+        if let Poll::Ready(answer) = poll!(&mut appending) {
+            return answer;
+        }
+        // Raft handles messages in order. So once it answers, the append has restarted its election timeout.
+        let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == sender).await;
+        let flushed = self.raft.watch_log_progress().get();
+        let is_durable =
+            flushed.is_some_and(|flushed| flushed.vote == sender && flushed.last_log_id >= replicated);
+        match poll!(&mut appending) {
+            Poll::Ready(answer) => answer,
+            Poll::Pending if is_durable && follows.is_ok_and(|follows| follows) => {
+                sometimes!("a heartbeat is answered before a sync has ended");
+                Ok(AppendEntriesResponse::Success)
+            }
+            Poll::Pending => appending.await,
+        }
+    }
+
+    /// Handles one step of a snapshot transfer from the leader. The last step installs the snapshot.
+    async fn receive_snapshot(&self, from: NodeId, step: SnapshotStep) -> PeerReply {
+        let result = match step {
+            SnapshotStep::Begin { transfer, manifest } => self.incoming.begin((from, transfer), &manifest),
+            SnapshotStep::Chunk { transfer, file, offset, bytes } => {
+                self.incoming.chunk((from, transfer), file, offset, &bytes)
+            }
+            SnapshotStep::End { transfer, vote_and_meta } => {
+                match self.incoming.end((from, transfer)).await {
+                    Ok(handle) => return self.install(handle, &vote_and_meta).await,
+                    Err(error) => Err(error),
+                }
+            }
+        };
+        match result {
+            Ok(()) => PeerReply::Snapshot(None),
+            Err(error) => {
+                tracing::warn!(%error, "a step of a snapshot transfer failed");
+                PeerReply::Failed(error.to_string())
+            }
+        }
+    }
+
+    async fn install(&self, handle: SnapshotHandle, vote_and_meta: &[u8]) -> PeerReply {
+        let (vote, meta): (Vote, SnapshotMeta) = match raft_wire::decode(vote_and_meta) {
+            Ok(decoded) => decoded,
+            Err(error) => return PeerReply::Failed(format!("undecodable snapshot metadata: {error}")),
+        };
+        tracing::info!(index = meta.last_log_id.map(|id| id.index), "installing a snapshot");
+        let snapshot = SnapshotOf::<TypeConfig, SnapshotHandle> { meta, snapshot: handle };
+        match self.raft.install_full_snapshot(vote, snapshot).await {
+            Ok(response) => PeerReply::Snapshot(Some(raft_wire::encode(response))),
+            Err(error) => PeerReply::Failed(error.to_string()),
+        }
+    }
+}
+
+/// Whether a vote was refused because another candidate has it.
+fn is_rival<E>(answer: &Result<openraft::raft::VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
+    answer.as_ref().is_ok_and(|answer| {
+        let (mine, theirs) = (answer.vote.leader_id, candidate.leader_id);
+        mine.term == theirs.term && mine.voted_for != theirs.voted_for
+    })
+}

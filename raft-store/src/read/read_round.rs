@@ -1,0 +1,227 @@
+//! Confirms an index for linearizable reads: it covers every write that was acknowledged before the round.
+//!
+//! The leader's committed index does, as long as there is no newer leader. A newer one needs the votes of a
+//! quorum. So the leader collects votes until a quorum still has this leader as its newest choice.
+//!
+//! A voter that asks the leader for an index names its vote in the question. With three voters, it and the
+//! leader are a quorum, so the leader asks no one.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use capstan_model::{ids::NodeId, sometimes, versions};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use openraft::raft::ReadPolicy;
+use tokio::sync::watch;
+
+use crate::{
+    membership::new_leader,
+    peer::{Channel, GivenVote, PeerReply, PeerRequest, Transport, network},
+    read::read_index::Confirm,
+    storage::log::LogStore,
+    type_config::{Raft, StoredMembership},
+    write::publish::Publisher,
+};
+
+/// The time limit of a round. After it, the reads look for a leader again.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time after which a leader asks all voters, and not only as many as it needs.
+const ASKS_ALL_AFTER: Duration = Duration::from_millis(20);
+
+/// The rounds of a real node. They run on the leader, which may be this node or another one.
+pub(crate) struct Rounds {
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) publisher: Arc<Publisher>,
+    /// The leader as far as this node knows.
+    pub(crate) leader: watch::Receiver<Option<NodeId>>,
+    pub(crate) node: NodeId,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// The voters that confirmed the last round. The next one asks them first.
+    pub(crate) last_supporters: Mutex<Vec<NodeId>>,
+}
+
+/// This node as a leader, at one moment.
+struct Leader {
+    vote: GivenVote,
+    committed: u64,
+    membership: Arc<StoredMembership>,
+}
+
+impl Confirm for Rounds {
+    async fn confirm(&self) -> Result<u64, String> {
+        let leader = (*self.leader.borrow()).ok_or("no leader is known")?;
+        let counts_votes = self.publisher.view().state().allows(versions::UPDATES);
+        if leader == self.node {
+            return if counts_votes { self.count_votes().await } else { self.send_heartbeats().await };
+        }
+        let request = match self.log.vote() {
+            Some(vote) if counts_votes => PeerRequest::ReadIndexWith(vote),
+            _ => PeerRequest::ReadIndex,
+        };
+        let call = self.transport.call(leader, Channel::Forward, request, ROUND_TIMEOUT);
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            () = new_leader::other_than(self.leader.clone(), leader) => {
+                return Err("another node leads now".to_owned());
+            }
+        };
+        match answer {
+            Ok(PeerReply::ReadIndex(Ok(index))) => Ok(index),
+            Ok(PeerReply::ReadIndex(Err(error))) => Err(error.to_string()),
+            Ok(other) => Err(network::unexpected(&other)),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+impl Rounds {
+    /// Confirms an index on this node, if it leads.
+    async fn count_votes(&self) -> Result<u64, String> {
+        let leader = Leader::this(&self.raft).await?;
+        let mut voters: Vec<NodeId> = leader.membership.voter_ids().map(NodeId).collect();
+        voters.retain(|voter| *voter != self.node);
+        {
+            let last = self.last_supporters.lock().expect("no holder of this lock panics");
+            voters.sort_by_key(|voter| !last.contains(voter));
+        }
+        let needed = (0..=voters.len()).find(|asked| leader.has_quorum(self.node, &voters[..*asked]));
+        let mut asked = needed.unwrap_or(voters.len());
+        let ask = |voter: &NodeId| {
+            let voter = *voter;
+            let call = self.transport.call(voter, Channel::Forward, PeerRequest::GivenVote, ROUND_TIMEOUT);
+            async move { (voter, call.await) }
+        };
+        let mut answers: FuturesUnordered<_> = voters[..asked].iter().map(ask).collect();
+        let mut supporters = vec![];
+        while !leader.has_quorum(self.node, &supporters) {
+            let answer = tokio::time::timeout(ASKS_ALL_AFTER, answers.next()).await;
+            if let Ok(Some((voter, Ok(PeerReply::GivenVote(Some(vote)))))) = answer
+                && leader.is_choice(vote)
+            {
+                supporters.push(voter);
+            } else if asked < voters.len() {
+                sometimes!("a read round asks all voters");
+                answers.extend(voters[asked..].iter().map(ask));
+                asked = voters.len();
+            } else if let Ok(None) = answer {
+                return Err("no quorum has this leader as its newest choice".to_owned());
+            }
+        }
+        *self.last_supporters.lock().expect("no holder of this lock panics") = supporters;
+        Ok(leader.committed)
+    }
+
+    /// Confirms an index with a round of heartbeats. Older programs do not answer questions for their votes.
+    async fn send_heartbeats(&self) -> Result<u64, String> {
+        let round = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+        match tokio::time::timeout(ROUND_TIMEOUT, round).await {
+            Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index()),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_elapsed) => Err("the read round took too long".to_owned()),
+        }
+    }
+}
+
+/// Confirms an index on this node, if it leads and needs only the vote of `voter` for that.
+pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) -> Option<u64> {
+    let leader = Leader::this(raft).await.ok()?;
+    let is_confirmed = leader.is_choice(vote) && leader.has_quorum(NodeId(*raft.node_id()), &[voter]);
+    sometimes!("a voter's question for an index confirms it", is_confirmed);
+    is_confirmed.then_some(leader.committed)
+}
+
+impl Leader {
+    /// This node, if it leads.
+    async fn this(raft: &Raft) -> Result<Self, String> {
+        let me = *raft.node_id();
+        let leader = raft.with_raft_state(move |state| {
+            let vote = state.vote_ref();
+            let term = vote.leader_id.term;
+            // Until it has committed an entry of its own, a leader may not know all committed entries.
+            let committed = state.local_committed().filter(|id| id.committed_leader_id().term == term)?;
+            (vote.committed && vote.leader_id.voted_for == me).then(|| Self {
+                vote: GivenVote { term, candidate: NodeId(me) },
+                committed: committed.index(),
+                membership: Arc::clone(state.membership_state.effective()),
+            })
+        });
+        let leader = leader.await.map_err(|error| error.to_string())?;
+        leader.ok_or_else(|| "this node does not lead, or not for long enough".to_owned())
+    }
+
+    /// Whether a voter still has this leader as its newest choice.
+    fn is_choice(&self, vote: GivenVote) -> bool {
+        let is_choice = vote == self.vote;
+        sometimes!("a vote for another leader confirms no read", !is_choice);
+        is_choice || capstan_model::mutant!("any-vote-confirms-reads")
+    }
+
+    fn has_quorum(&self, this: NodeId, supporters: &[NodeId]) -> bool {
+        self.membership.get_joint_config().iter().all(|voters| {
+            let is_voter = |node: &&NodeId| voters.contains(&node.0);
+            let votes = supporters.iter().chain([&this]).filter(is_voter).count();
+            votes > voters.len() / 2
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Membership;
+
+    use super::*;
+
+    fn leader(voters: &[&[u64]]) -> Leader {
+        let sets = voters.iter().map(|set| set.iter().copied().collect()).collect();
+        Leader {
+            vote: GivenVote { term: 3, candidate: NodeId(1) },
+            committed: 7,
+            membership: Arc::new(StoredMembership::new(None, Membership::new_with_defaults(sets, []))),
+        }
+    }
+
+    #[track_caller]
+    fn assert_quorum(voters: &[&[u64]], supporters: &[u64], expected: bool) {
+        let supporters: Vec<NodeId> = supporters.iter().copied().map(NodeId).collect();
+        assert_eq!(leader(voters).has_quorum(NodeId(1), &supporters), expected, "{voters:?} {supporters:?}");
+    }
+
+    #[test]
+    fn a_quorum_has_more_than_half_of_the_voters() {
+        assert_quorum(&[&[1]], &[], true);
+        assert_quorum(&[&[1, 2, 3]], &[], false);
+        assert_quorum(&[&[1, 2, 3]], &[2], true);
+        assert_quorum(&[&[1, 2, 3, 4]], &[2], false);
+        assert_quorum(&[&[1, 2, 3, 4, 5]], &[2], false);
+        assert_quorum(&[&[1, 2, 3, 4, 5]], &[2, 5], true);
+    }
+
+    #[test]
+    fn nodes_that_do_not_vote_do_not_count() {
+        assert_quorum(&[&[1, 2, 3]], &[4, 5], false);
+        assert_quorum(&[&[2, 3]], &[2], false);
+        assert_quorum(&[&[2, 3]], &[2, 3], true);
+    }
+
+    #[test]
+    fn while_the_voters_change_both_groups_must_agree() {
+        let change: &[&[u64]] = &[&[1, 2, 3], &[1, 4, 5]];
+        assert_quorum(change, &[2], false);
+        assert_quorum(change, &[4], false);
+        assert_quorum(change, &[2, 4], true);
+    }
+
+    #[test]
+    fn only_a_vote_for_this_leader_in_this_term_supports_it() {
+        let vote = |term, candidate| GivenVote { term, candidate: NodeId(candidate) };
+        let leader = leader(&[&[1, 2, 3]]);
+        assert!(leader.is_choice(vote(3, 1)));
+        for other in [vote(3, 2), vote(4, 1), vote(2, 1)] {
+            assert!(!leader.is_choice(other), "{other:?}");
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! Makes a new cluster of one node, when the majority of its old cluster is lost.
+//!
+//! [`plan`] shows which data a recovery keeps and loses, and changes nothing. [`recover`] copies the state,
+//! applies the whole log of the node to the copy, and then [`capstan_model::command::Act::NewCluster`]. A
+//! pointer makes the copy the live state. So after a crash, the node belongs either to the old cluster or to
+//! the new one.
+//!
+//! The new cluster has another id, because the lost nodes may still run. With the same id, no node could tell
+//! the two clusters apart.
+
+use std::{collections::BTreeSet, io, sync::Arc};
+
+use capstan_model::{
+    command::{Entry, NewCluster},
+    ids::{ClusterId, NodeId},
+    members::{KeyHash, Member},
+    state::State,
+    time::Timestamp,
+    versions,
+};
+use openraft::{EmptyNode, EntryPayload, Membership, storage::RaftLogStorage};
+
+pub use crate::storage::last_leader::LastLeader;
+use crate::{
+    ports::{Entropy, FatalSink},
+    recovery::{
+        entry_log::LoggedEntry,
+        offline_state::{OfflineState, follow, logged},
+    },
+    storage::{
+        self, LOG, OpenError, Opened, Opening,
+        closed::{self, Closed},
+        engine::{Disk, join},
+        generation::{self, Generation},
+        identity::{self, Identity, identity_of},
+        last_leader,
+        log::LogStore,
+    },
+    type_config::{LogId, RaftEntry},
+};
+
+/// The bytes of entries in one read.
+const READ_BYTES: usize = 8 << 20;
+
+/// The state of a node without a majority, and the part of its cluster that a recovery would keep.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    pub cluster: ClusterId,
+    pub node: NodeId,
+    /// The voters of its cluster, by id. Without a majority of them, nothing can be committed.
+    pub voters: Vec<NodeId>,
+    /// The other nodes of its cluster, by id. The new cluster refuses them until they join again.
+    pub others: Vec<NodeId>,
+    /// The last entry of its log. If several nodes are left, the one with the highest term, and then the
+    /// highest index, has the most.
+    pub last: LastEntry,
+    /// The last entry that it knows to be committed.
+    pub committed: u64,
+    /// The entries after `committed`. They take effect in the new cluster, even if no caller saw them
+    /// succeed.
+    pub uncommitted: u64,
+    /// The commands in these entries.
+    pub uncommitted_commands: u64,
+    /// As of at most ten seconds before the node ended. `None` if it never had a leader for that long, or a
+    /// power cut has damaged the file.
+    pub last_leader: Option<LastLeader>,
+    /// Every write that a caller saw succeed before this time is kept. Later ones may be lost, if the other
+    /// voters acknowledged them without this node.
+    pub complete_until: Timestamp,
+    /// The requests that continue.
+    pub requests: usize,
+    /// Those of them with tries that ran on other nodes.
+    pub requests_elsewhere: usize,
+    /// The instances that start again where there is room.
+    pub instances: u64,
+    /// The running tasks, which the recovery ends as failed.
+    pub tasks: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastEntry {
+    pub index: u64,
+    pub term: u64,
+    /// The log time of this entry.
+    pub time: Timestamp,
+}
+
+/// A new cluster of one node of the old one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recovered {
+    pub cluster: ClusterId,
+    /// The folder in the data directory with a copy of log, state and identity as they were. It takes little
+    /// space at first, because both share their tables.
+    pub kept: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error("the data directory belongs to no node of a cluster")]
+    NoCluster,
+    #[error("node {node} is the only voter of its cluster: start it, and nothing is lost")]
+    NotNeeded { node: NodeId },
+    #[error("the cluster has removed node {node}: recover another one")]
+    Removed { node: NodeId },
+    #[error("the file `node.key` is not that of node {node}: put the right one into the data directory")]
+    OtherKey { node: NodeId },
+    #[error("the log has changed since the plan was made: make another plan")]
+    Changed,
+    #[error("the data directory cannot be used: failed to {attempted}")]
+    Disk {
+        /// The failed step: a verb and its object.
+        attempted: &'static str,
+        #[source]
+        source: io::Error,
+    },
+}
+
+fn failed(attempted: &'static str) -> impl Fn(io::Error) -> RecoverError {
+    move |source| RecoverError::Disk { attempted, source }
+}
+
+/// A failure reaches the caller as an error of its call.
+struct NoNodeRuns;
+
+impl FatalSink for NoNodeRuns {
+    fn fatal(&self, _reason: &str) {}
+}
+
+/// Reads the directory of a stopped node, and changes nothing.
+pub async fn plan(disk: &Arc<dyn Disk>) -> Result<Plan, RecoverError> {
+    let Identity { node, cluster, .. } = known_identity(&**disk)?;
+    let closed = closed::read(disk, cluster, versions::NEWEST)?.ok_or(RecoverError::NoCluster)?;
+    let last_leader = last_leader::read(&**disk).map_err(failed("read `last_leader`"))?;
+    survey(node, closed, last_leader).await
+}
+
+fn known_identity(disk: &dyn Disk) -> Result<Identity, RecoverError> {
+    identity_of(disk).map_err(failed("read the identity"))?.ok_or(RecoverError::NoCluster)
+}
+
+/// Makes a new cluster of a stopped node, whose key is `key`. The plan must be that of [`plan`], and `now` is
+/// the wall clock.
+pub async fn recover(
+    disk: &Arc<dyn Disk>,
+    plan: &Plan,
+    key: KeyHash,
+    now: Timestamp,
+    entropy: &dyn Entropy,
+) -> Result<Recovered, RecoverError> {
+    let opened = open(disk).await?;
+    let LastEntry { index, term, .. } = plan.last;
+    if opened.log.last() != Some(LogId::new(term.into(), index)) {
+        return Err(RecoverError::Changed);
+    }
+    if let Some(Member::Present(member)) = opened.machine.view().state().members.get(plan.node)
+        && member.key != key
+    {
+        return Err(RecoverError::OtherKey { node: plan.node });
+    }
+    let live = opened.machine.parts().live.get();
+    let kept = format!("{}.before-recover", plan.cluster.short());
+    keep(&opened, &live, &kept).map_err(failed("copy the old state"))?;
+
+    let mut cluster = ClusterId(entropy.u128());
+    let generation = generation::copy(&live, |engine| {
+        let mut state = OfflineState::load(engine)?;
+        each_entry(&opened.log, opened.machine.applied(), |entry| state.apply(&logged(&entry)?))?;
+        let address = address_of(state.state(), plan.node);
+        let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
+        cluster = state.begin_cluster(new, now)?;
+        Ok(())
+    });
+    let generation = generation.map_err(failed("build the new state"))?;
+    opened.store.identity().forget_cluster().map_err(failed("write the identity"))?;
+    generation::switch_to(&generation).map_err(failed("write the pointer to the state"))?;
+    Ok(Recovered { cluster, kept })
+}
+
+async fn open(disk: &Arc<dyn Disk>) -> Result<Opened, RecoverError> {
+    let identity = known_identity(&**disk)?;
+    let opening = Opening {
+        node: identity.node,
+        new_disk: identity.disk,
+        newest: versions::NEWEST,
+        fatal: Arc::new(NoNodeRuns),
+    };
+    match storage::open(Arc::clone(disk), opening.clone()).await {
+        // No other node is left that could replace the rows.
+        Err(damage) if damage.cure().is_some_and(|cure| cure.is_optional) => {
+            tracing::warn!("{damage}: continuing with the rows that can be read");
+            Ok(storage::open_damaged(Arc::clone(disk), opening).await?)
+        }
+        opened => Ok(opened?),
+    }
+}
+
+async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -> Result<Plan, RecoverError> {
+    let last = closed.last();
+    let Outlook { state, membership, committed, complete_until, uncommitted, uncommitted_commands } =
+        look_ahead(closed).await.map_err(failed("read the log"))?;
+    let (Some(cluster), Some(last)) = (state.cluster, last) else {
+        return Err(RecoverError::NoCluster);
+    };
+    if membership.get_joint_config().iter().all(|voters| *voters == BTreeSet::from([node.0])) {
+        return Err(RecoverError::NotNeeded { node });
+    }
+    if state.is_gone(node) {
+        return Err(RecoverError::Removed { node });
+    }
+    // This node has everything that was committed when that leader answered.
+    let complete = last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
+    let elsewhere = state.requests.iter().filter(|live| {
+        live.tally().running > 0 && live.progress.owner.is_some_and(|owner| owner.node != node)
+    });
+    let instances = state.lrps.counts();
+    Ok(Plan {
+        cluster: cluster.id,
+        node,
+        voters: membership.voter_ids().map(NodeId).collect(),
+        others: membership.nodes().map(|(id, _)| NodeId(*id)).filter(|id| *id != node).collect(),
+        last: LastEntry {
+            index: last.index(),
+            term: last.committed_leader_id().term,
+            time: state.log_time(),
+        },
+        committed,
+        uncommitted,
+        uncommitted_commands,
+        last_leader,
+        complete_until: complete.map_or(complete_until, |leader| leader.at.max(complete_until)),
+        requests: state.requests.len(),
+        requests_elsewhere: elsewhere.count(),
+        instances: instances.claimed + instances.running,
+        tasks: state.tasks.counts().running,
+    })
+}
+
+/// The state of a node after its whole log.
+struct Outlook {
+    state: State,
+    membership: Membership<u64, EmptyNode>,
+    committed: u64,
+    /// The log time of the last committed entry.
+    complete_until: Timestamp,
+    uncommitted: u64,
+    uncommitted_commands: u64,
+}
+
+/// Applies the whole log in memory.
+async fn look_ahead(closed: Closed) -> io::Result<Outlook> {
+    let applied = closed.applied();
+    let Closed { loaded, mut log } = closed;
+    let committed = match &mut log {
+        Some(log) => log.read_committed().await?.max(applied),
+        None => applied,
+    };
+    let mut outlook = Outlook {
+        complete_until: loaded.state.log_time(),
+        state: loaded.state,
+        membership: loaded.membership.membership().clone(),
+        committed: committed.map_or(0, |committed| committed.index()),
+        uncommitted: 0,
+        uncommitted_commands: 0,
+    };
+    if let Some(log) = &log {
+        each_entry(log, applied, |entry| outlook.take(&entry))?;
+    }
+    Ok(outlook)
+}
+
+impl Outlook {
+    fn take(&mut self, entry: &RaftEntry) -> io::Result<()> {
+        let logged = logged(entry)?;
+        follow(&mut self.state, &logged)?;
+        if logged.index <= self.committed {
+            self.complete_until = self.state.log_time();
+        } else {
+            self.uncommitted += 1;
+            self.uncommitted_commands += commands_in(&logged);
+        }
+        if let EntryPayload::Membership(newer) = &entry.payload {
+            self.membership = newer.clone();
+        }
+        Ok(())
+    }
+}
+
+/// Copies log, state and identity into a folder with the form of a data directory.
+fn keep(opened: &Opened, live: &Generation, folder: &str) -> io::Result<()> {
+    let disk = opened.store.disk();
+    disk.remove_dir_all(folder)?;
+    disk.create_dir(folder)?;
+    opened.log.copy_to(&join(folder, LOG), &*disk)?;
+    generation::copy_into(live, folder)?;
+    let identity = join(folder, identity::FILE);
+    disk.share(identity::FILE, &identity)?;
+    disk.sync_file(&identity)?;
+    disk.sync_dir(folder)?;
+    disk.sync_dir("")
+}
+
+/// Passes on the entries of a log after `last`.
+fn each_entry(
+    log: &LogStore,
+    last: Option<LogId>,
+    mut take: impl FnMut(RaftEntry) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut next = last.map_or(0, |last| last.index() + 1);
+    loop {
+        let entries = log.read(next, u64::MAX, READ_BYTES)?;
+        let Some(last) = entries.last() else { return Ok(()) };
+        next = last.log_id.index() + 1;
+        entries.into_iter().try_for_each(&mut take)?;
+    }
+}
+
+fn commands_in(entry: &LoggedEntry) -> u64 {
+    match &entry.entry {
+        Some(Entry::V1 { commands, .. }) => commands.len() as u64,
+        Some(Entry::V2 { .. }) => 1,
+        None => 0,
+    }
+}
+
+/// The last known `host:port` of a node for its peers.
+fn address_of(state: &State, node: NodeId) -> Arc<str> {
+    if let Some(record) = state.nodes.get(&node) {
+        return Arc::clone(&record.peer_address);
+    }
+    match state.members.get(node) {
+        Some(Member::Present(member)) => Arc::clone(&member.address),
+        Some(Member::Removed(_)) | None => Arc::default(),
+    }
+}

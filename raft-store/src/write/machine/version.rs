@@ -1,0 +1,34 @@
+//! Stops a program at a cluster version that it does not know.
+//!
+//! The store marks its rows with the cluster version, in a row that every program can read. A program reads
+//! this row before it loads the others. A node that meets the entry of a newer version stops there, and marks
+//! its rows too, so that its next start fails at once, with the same reason.
+
+use std::io;
+
+use capstan_model::versions;
+
+use crate::storage::{
+    OpenError,
+    engine::{Batch, Engine},
+    rows::{self, Raised},
+};
+
+/// The cluster version of the rows, if it is newer than `known`.
+pub(crate) fn newer(engine: &dyn Engine, known: u32) -> io::Result<Option<Raised>> {
+    let raised = engine.get(rows::RAISED_KEY)?.map(|value| rows::decode_raised(&value)).transpose()?;
+    Ok(raised.filter(|raised| raised.version > known))
+}
+
+/// Marks the rows with a version that this program does not know, and returns the error.
+pub(super) fn refuse(engine: &dyn Engine, raised: Raised, known: u32) -> io::Error {
+    // A program of the first release marks nothing.
+    if known > versions::FIRST {
+        let mut batch = Batch::default();
+        batch.put(rows::RAISED_KEY, rows::encode_raised(&raised));
+        if let Err(error) = engine.write(batch) {
+            return error;
+        }
+    }
+    io::Error::new(io::ErrorKind::InvalidData, OpenError::newer_version(raised, known))
+}
