@@ -18,45 +18,32 @@
 //! Only this crate knows warp and status codes. It has no business rules, and reaches the cluster through
 //! `capstan_raft_store::handle::ClusterHandle` alone.
 
-mod answer;
-mod answer_body;
-mod archive;
-mod auth;
-mod browsers;
-mod busy;
-mod call;
 mod cluster;
-mod encoding;
-mod endpoints;
-mod error;
-mod events;
-mod go_escape;
-mod headers;
-mod json_body;
-mod limits;
+mod context;
+mod http;
 pub mod metrics;
 mod openapi;
-mod output_query;
-mod plain_callers;
-pub mod ports;
-mod query;
-mod quote;
-mod read;
+mod ops;
 mod receptor;
 mod routes;
 pub mod server;
 mod service;
-mod specs_in_use;
 mod spin_cycle;
-mod streams;
-mod times;
 mod ui;
 
-pub use answer_body::{AnswerBody, AnswerBroken};
-pub use auth::{permission::Permission, secret::DrawnToken};
-pub use browsers::HostNames;
-pub use endpoints::{TRAEFIK_NAME_BYTES_MAX, Tables};
-pub use receptor::access::{Access, Credentials};
-pub use routes::{Route, routes};
-pub use service::{Api, Parts};
-pub use streams::{HEARTBEAT_AFTER, RESERVED_STREAMS_MAX, SHARED_STREAMS_MAX, STREAMS_MAX};
+pub use self::{
+    cluster::endpoints::TRAEFIK_NAME_BYTES_MAX,
+    context::{
+        access::{Access, Credentials},
+        auth::{permission::Permission, secret::DrawnToken},
+        endpoints::Tables,
+        ports,
+        streams::{HEARTBEAT_AFTER, RESERVED_STREAMS_MAX, SHARED_STREAMS_MAX, STREAMS_MAX},
+    },
+    http::{
+        answer_body::{AnswerBody, AnswerBroken},
+        browsers::HostNames,
+    },
+    routes::{Route, routes},
+    service::{Api, Parts},
+};

@@ -20,38 +20,41 @@ use http::{
     header::{Entry, WWW_AUTHENTICATE},
 };
 use http_body_util::Full;
-use hyper::{body::Body, service::Service};
+use hyper::body::Body;
 use hyper_util::service::TowerToHyperService;
 use serde_json::Value;
 use tokio::time::Instant;
-use warp::Filter;
 
 use crate::{
-    answer::Answer,
-    answer_body::{self, AnswerBody},
-    auth::{
-        self, Identity,
-        permission::{self, Permission},
+    cluster::{self, endpoints},
+    context::{
+        access::Access,
+        auth::{
+            self, Identity,
+            permission::{self, Permission},
+        },
+        endpoints::{Kept, Tables},
+        plain_callers::PlainCallers,
+        ports::{
+            Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
+            MetricsPage, NodeHealth, OtherNodes, Workflows,
+        },
+        specs_in_use::{SpecsInUse, Versioned},
+        streams::Streams,
     },
-    browsers::{self, HostNames},
-    call::{Call, Head, Surface},
-    cluster,
-    endpoints::{self, Tables},
-    error::{ApiError, InputError},
-    headers,
-    limits::{self, InFlight},
+    http::{
+        answer::Answer,
+        answer_body::{self, AnswerBody},
+        browsers::{self, HostNames},
+        call::{Call, Head, Surface},
+        error::{ApiError, InputError},
+        headers,
+        limits::{self, InFlight},
+    },
     metrics::calls::{self, CallMetrics},
-    plain_callers::PlainCallers,
-    ports::{
-        Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines, MetricsPage,
-        NodeHealth, OtherNodes, Workflows,
-    },
-    receptor::{access::Access, error::Refusal},
+    receptor::error::Refusal,
     routes::{self, Found, Work},
-    specs_in_use::{SpecsInUse, Versioned},
-    spin_cycle,
-    streams::Streams,
-    ui,
+    spin_cycle, ui,
 };
 
 /// The most calls that a node serves at a time. More than its command queue holds, because most calls wait
@@ -105,7 +108,7 @@ pub(crate) struct Inner {
     names: HostNames,
     calls: InFlight,
     pub(crate) streams: Streams,
-    pub(crate) endpoints: endpoints::Kept,
+    pub(crate) endpoints: Kept,
     specs: SpecsInUse,
     metrics: CallMetrics,
     pub(crate) plain_callers: PlainCallers,
@@ -136,7 +139,7 @@ impl Api {
             names,
             calls,
             streams,
-            endpoints: endpoints::Kept::default(),
+            endpoints: Kept::default(),
             specs,
             metrics,
             plain_callers,

@@ -8,12 +8,15 @@ use capstan_types::cluster::{ApprovalList, PendingApproval};
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    call::Head,
-    error::ApiError,
-    query, read,
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::ApiError,
+        query,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// The largest page, and the default.

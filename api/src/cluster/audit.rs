@@ -8,13 +8,15 @@ use capstan_types::cluster::{AuditPage, AuditRecord};
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    archive,
-    call::Head,
-    error::{ApiError, InputError},
-    query, read,
+    context::{archive, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError},
+        query,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// The largest page, and the default.

@@ -11,11 +11,13 @@ use capstan_types::cluster::{AuthChange, AuthStatus, CallerStatus};
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
-    error::ApiError,
-    json_body, read,
+    context::{auth, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::ApiError,
+        json_body,
+    },
     service::Inner,
 };
 

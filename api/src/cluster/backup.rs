@@ -8,12 +8,14 @@ use capstan_raft_store::{backup::Backup, handle::Consistency};
 use tokio::sync::mpsc::Receiver;
 
 use crate::{
-    answer::{self, Answer, Pieces, StreamError, at_index},
-    call::Head,
-    error::{ApiError, InputError},
-    query,
+    context::streams::Open,
+    http::{
+        answer::{self, Answer, Pieces, StreamError, at_index},
+        call::Head,
+        error::{ApiError, InputError},
+        query,
+    },
     service::Inner,
-    streams::Open,
 };
 
 /// Answers with a whole backup, or breaks the connection.

@@ -8,9 +8,11 @@ use http::StatusCode;
 
 use super::{settings, status};
 use crate::{
-    answer::{self, Answer},
+    http::{
+        answer::{self, Answer},
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 pub(crate) fn bundle(api: &Inner) -> Answer {

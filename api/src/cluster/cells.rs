@@ -18,14 +18,16 @@ use http::StatusCode;
 
 use super::lrps;
 use crate::{
-    answer::{self, Answer, at_index},
-    call::{Head, decode_segment},
-    error::{ApiError, InputError},
-    quote::excerpt,
-    read,
-    receptor::shapes::{self, cell_id, placement_error, rootfs_providers},
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, InputError},
+        quote::excerpt,
+        times::{unix_nanos, utc},
+    },
+    ops::lrps::shapes::{self, cell_id, placement_error, rootfs_providers},
     service::Inner,
-    times::{unix_nanos, utc},
 };
 
 /// All cells, including silent and drained ones, and those whose nodes restart.

@@ -22,16 +22,21 @@ use capstan_types::{
 use http::{HeaderMap, header::ACCEPT};
 use serde::Serialize;
 
-use super::{event_filter::EventFilter, past_events};
+use super::past_events;
 use crate::{
-    answer::Answer,
-    call::Head,
-    error::{ApiError, InputError},
-    events::{self, Frame},
-    query,
-    receptor::{self, shapes::cell_id},
+    http::{
+        answer::Answer,
+        call::Head,
+        error::{ApiError, InputError},
+        query,
+        times::utc,
+    },
+    ops::{
+        events::{self, Frame, filter::EventFilter},
+        lrps::shapes::cell_id,
+    },
+    receptor,
     service::Inner,
-    times::utc,
 };
 
 /// Streams events, or lists past ones.

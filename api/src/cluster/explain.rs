@@ -20,16 +20,16 @@ use http::StatusCode;
 
 use super::{cells::isolation, lrps};
 use crate::{
-    answer::{self, Answer, at_index},
-    call::{Head, decode_segment},
-    error::{ApiError, InputError},
-    read,
-    receptor::{
-        error::Refusal,
-        shapes::{self, cell_id, placement_error},
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, InputError},
+        times::unix_nanos,
     },
+    ops::lrps::shapes::{self, cell_id, placement_error},
+    receptor::error::Refusal,
     service::Inner,
-    times::unix_nanos,
 };
 
 pub(crate) async fn explain(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {

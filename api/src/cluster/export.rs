@@ -14,17 +14,18 @@ use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{
-    answer::{self, Answer, Pieces, StreamError, at_index},
-    archive,
-    call::Head,
-    error::ApiError,
-    query, read,
-    service::Inner,
-    spin_cycle::{
+    context::{archive, read, streams::Open},
+    http::{
+        answer::{self, Answer, Pieces, StreamError, at_index},
+        call::Head,
+        error::ApiError,
+        query,
+    },
+    ops::requests::{
         filters::{self, Wanted},
         shapes,
     },
-    streams::Open,
+    service::Inner,
 };
 
 /// The least bytes of a piece, except the last one.

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    answer::{self, Answer},
+    http::answer::{self, Answer},
     service::Inner,
 };
 

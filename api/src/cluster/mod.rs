@@ -6,8 +6,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bundle;
 pub(crate) mod cells;
-mod diagnosis;
-mod event_filter;
+pub(crate) mod endpoints;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod export;
@@ -25,7 +24,7 @@ pub(crate) mod status;
 pub(crate) mod tokens;
 pub(crate) mod variables;
 
-use crate::{
+use crate::http::{
     answer::{Answer, at_index},
     call::Surface,
     error::ApiError,

@@ -8,13 +8,15 @@ use capstan_types::cluster::{NodeDrain, NodeLead, NodeView};
 use futures::future::join_all;
 use http::StatusCode;
 
-use super::{members::error::Refusal, status};
+use super::status;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
-    error::{ApiError, InputError},
-    quote::excerpt,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError, members::Refusal},
+        quote::excerpt,
+    },
     service::Inner,
 };
 

@@ -10,15 +10,17 @@ use capstan_types::cluster::{EventPage, PastEvent};
 use http::StatusCode;
 use serde_json::Value;
 
-pub(crate) use super::event_filter::EventFilter;
 use super::events;
+pub(crate) use crate::ops::events::filter::EventFilter;
 use crate::{
-    answer::{self, Answer, at_index},
-    archive,
-    call::Head,
-    error::{ApiError, InputError},
-    events::Frame,
-    query, read,
+    context::{archive, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError},
+        query,
+    },
+    ops::events::Frame,
     service::Inner,
 };
 

@@ -6,10 +6,12 @@ use capstan_types::cluster::ClusterRelease;
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
-    error::ApiError,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::ApiError,
+    },
     service::Inner,
 };
 

@@ -19,13 +19,15 @@ use capstan_types::{
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    auth::secret::{self, DrawnToken},
-    call::Head,
-    error::{ApiError, InputError},
-    json_body,
+    context::auth::secret::{self, DrawnToken},
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError},
+        json_body,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// Creates a code for the caller's token.

@@ -8,11 +8,12 @@ use http::StatusCode;
 
 use super::refused;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::{Head, decode_segment},
-    error::ApiError,
-    read,
+    context::{auth, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::ApiError,
+    },
     service::Inner,
 };
 

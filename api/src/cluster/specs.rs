@@ -21,13 +21,15 @@ use http::{HeaderValue, StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::{Head, decode_segment},
-    error::{ApiError, ArchiveError, InputError},
-    headers, json_body, read,
+    context::{auth, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, ArchiveError, InputError},
+        headers, json_body,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// The name of the current version in a path.

@@ -5,9 +5,10 @@ use capstan_raft_store::handle::{self, RaftStatus, SeenNode};
 use capstan_types::cluster::{ClusterStatus, NodeStatus, Role, StateChecksum};
 use http::StatusCode;
 
-use super::{diagnosis, health, members, specs};
+use super::{health, specs};
 use crate::{
-    answer::{self, Answer},
+    http::answer::{self, Answer},
+    ops::status::{diagnosis, members},
     service::Inner,
 };
 
@@ -43,8 +44,8 @@ pub(crate) fn seen(api: &Inner) -> ClusterStatus {
         specs: specs::in_use(state),
         alarms: api.parts.health.alarms(),
         version: Some(state.version()),
-        next_version: members::status::next_version(cluster, state),
-        members: members::status::members(cluster, state),
+        next_version: members::next_version(cluster, state),
+        members: members::members(cluster, state),
         members_revision: state.members.are_known().then(|| state.members.revision()),
         diagnosis: Some(diagnosis::of(api, state)),
     }

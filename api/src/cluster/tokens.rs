@@ -16,13 +16,18 @@ use capstan_types::cluster::{TokenCreate, TokenCreated, TokenEntry, TokenList};
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    auth::{self, secret::DrawnToken},
-    call::{Head, decode_segment},
-    error::{ApiError, InputError},
-    json_body, query, read,
+    context::{
+        auth::{self, secret::DrawnToken},
+        read,
+    },
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, InputError},
+        json_body, query,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// The largest page, and the default.

@@ -13,11 +13,13 @@ use http::{StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::{Head, decode_segment},
-    error::{ApiError, InputError},
-    headers, query, read,
+    context::{auth, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, InputError},
+        headers, query,
+    },
     service::Inner,
 };
 

@@ -5,7 +5,7 @@ pub(crate) mod calls;
 
 use metrics::{Counter, Gauge, Histogram, Label};
 
-use crate::{plain_callers, streams};
+use crate::context::{plain_callers, streams};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metric {

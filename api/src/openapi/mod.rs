@@ -14,9 +14,11 @@ use serde_json::{Map, Value, json};
 
 use self::schemas::Schemas;
 use crate::{
-    answer::{self, Answer},
-    auth::permission::Permission,
-    call::Surface,
+    context::auth::permission::Permission,
+    http::{
+        answer::{self, Answer},
+        call::Surface,
+    },
     routes::{
         Route, Work,
         parameters::{OF_READS, OF_WRITES, Parameter, Place, SEGMENTS},

@@ -10,12 +10,15 @@ use capstan_model::{
 use capstan_types::receptor::ActualLrp;
 use http::StatusCode;
 
-use super::{answer, at_index, draw, error::Refusal, page::Wanted, propose, shapes};
+use super::{answer, at_index, draw, error::Refusal, page::Wanted, propose};
 use crate::{
-    answer::{Answer, empty},
-    call::{Head, Surface, decode_segment},
-    error::ApiError,
-    read,
+    context::read,
+    http::{
+        answer::{Answer, empty},
+        call::{Head, Surface, decode_segment},
+        error::ApiError,
+    },
+    ops::lrps::shapes,
     service::Inner,
 };
 

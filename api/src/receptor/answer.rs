@@ -7,7 +7,7 @@ use http::{
 };
 use serde::Serialize;
 
-use crate::{
+use crate::http::{
     answer::{Answer, with_body},
     go_escape::escape,
 };

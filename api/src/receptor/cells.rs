@@ -2,8 +2,13 @@
 
 use http::StatusCode;
 
-use super::{answer, at_index, shapes};
-use crate::{answer::Answer, call::Head, error::ApiError, read, service::Inner};
+use super::{answer, at_index};
+use crate::{
+    context::read,
+    http::{answer::Answer, call::Head, error::ApiError},
+    ops::lrps::shapes,
+    service::Inner,
+};
 
 /// Drained cells are listed, silent ones are not.
 pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {

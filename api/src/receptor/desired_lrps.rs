@@ -18,13 +18,16 @@ use super::{
     error::Refusal,
     go_json,
     page::Wanted,
-    propose, shapes, tag,
+    propose, tag,
 };
 use crate::{
-    answer::{Answer, empty},
-    call::{Head, Surface, decode_segment},
-    error::{ApiError, CreateError},
-    read,
+    context::read,
+    http::{
+        answer::{Answer, empty},
+        call::{Head, Surface, decode_segment},
+        error::{ApiError, CreateError},
+    },
+    ops::lrps::shapes,
     service::Inner,
 };
 

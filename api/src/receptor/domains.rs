@@ -7,10 +7,12 @@ use http::StatusCode;
 
 use super::{answer, at_index, max_age, propose};
 use crate::{
-    answer::{Answer, empty},
-    call::{Head, decode_segment},
-    error::ApiError,
-    read,
+    context::read,
+    http::{
+        answer::{Answer, empty},
+        call::{Head, decode_segment},
+        error::ApiError,
+    },
     service::Inner,
 };
 

@@ -5,7 +5,7 @@ use http::{HeaderName, HeaderValue};
 use serde::Deserialize;
 
 use super::{error::Refusal, go_json};
-use crate::{answer::Answer, error::ApiError};
+use crate::http::{answer::Answer, error::ApiError};
 
 /// Lists these members, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");

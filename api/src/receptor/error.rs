@@ -1,10 +1,10 @@
-//! Errors in Diego's words. [`crate::error`] has their status codes.
+//! Errors in Diego's words. [`crate::http::error`] has their status codes.
 
 use capstan_model::{lrp::validate::Faults, rejection::Rejection};
 use http::StatusCode;
 
 use super::{answer, go_json::InvalidJson};
-use crate::{
+use crate::http::{
     answer::Answer,
     error::{ApiError, CreateError, InputError},
 };

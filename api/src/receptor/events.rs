@@ -10,13 +10,12 @@ use capstan_types::{
 };
 use serde::Serialize;
 
-use super::shapes;
 use crate::{
-    answer::Answer,
-    call::Head,
-    error::ApiError,
-    events::{self, Frame},
-    go_escape::escape,
+    http::{answer::Answer, call::Head, error::ApiError, go_escape::escape},
+    ops::{
+        events::{self, Frame},
+        lrps::shapes,
+    },
     service::Inner,
 };
 

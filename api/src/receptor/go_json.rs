@@ -9,7 +9,7 @@ mod lenient;
 use capstan_model::text_file::json_error;
 use serde::de::DeserializeOwned;
 
-use crate::json_body;
+use crate::http::json_body;
 
 /// The body cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -22,15 +22,19 @@ use tokio::time::{Instant, sleep};
 use self::{end::End, wanted::Wanted};
 use super::{actual_lrps::InstancePath, at_index, error::Refusal, tasks::task_guid};
 use crate::{
-    answer::{self, Answer, Pieces, StreamError},
-    archive,
-    call::Head,
-    error::ApiError,
-    ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
-    read,
+    context::{
+        archive,
+        ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
+        read,
+        streams::Open,
+    },
+    http::{
+        answer::{self, Answer, Pieces, StreamError},
+        call::Head,
+        error::ApiError,
+        times::utc,
+    },
     service::Inner,
-    streams::Open,
-    times::utc,
 };
 
 /// An empty line, which clients skip.

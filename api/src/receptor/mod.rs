@@ -4,7 +4,6 @@
 //! that. `shapes` makes the bodies of answers. Two differences from Diego are intended: every error of a
 //! caller gets a 4xx and stores nothing, and any node answers.
 
-pub(crate) mod access;
 pub(crate) mod actual_lrps;
 pub(crate) mod answer;
 pub(crate) mod cells;
@@ -14,23 +13,24 @@ pub(crate) mod enforcement;
 pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod logs;
-pub(crate) mod shapes;
 pub(crate) mod tasks;
 pub(crate) mod version;
 
 mod go_json;
 mod max_age;
 mod page;
-mod tag;
+pub(crate) mod tag;
 
 use capstan_model::command::Command;
 use capstan_raft_store::ports::Entropy;
 
 use crate::{
-    answer::{Answer, at_index},
-    auth,
-    call::{Head, Surface},
-    error::ApiError,
+    context::auth,
+    http::{
+        answer::{Answer, at_index},
+        call::{Head, Surface},
+        error::ApiError,
+    },
     service::Inner,
 };
 
@@ -56,3 +56,6 @@ async fn propose(
 pub(crate) fn draw(entropy: &dyn Entropy) -> u128 {
     u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
 }
+
+#[cfg(test)]
+mod tests;

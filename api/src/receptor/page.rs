@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
 use super::{answer, error::Refusal};
-use crate::{answer::Answer, query};
+use crate::http::{answer::Answer, query};
 
 const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 

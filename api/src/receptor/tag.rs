@@ -6,23 +6,23 @@ use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 
 use super::error::Refusal;
 
-pub(super) fn shown(tag: ModificationTag) -> receptor::ModificationTag {
+pub(crate) fn shown(tag: ModificationTag) -> receptor::ModificationTag {
     receptor::ModificationTag { epoch: uuid(tag.epoch), index: tag.index }
 }
 
-pub(super) fn uuid(bits: u128) -> String {
+pub(crate) fn uuid(bits: u128) -> String {
     let digits = format!("{bits:032x}");
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
 
 /// The entity tag of a modification tag: `"<epoch>/<index>"`.
-pub(super) fn etag(tag: ModificationTag) -> HeaderValue {
+pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {
     let text = format!("\"{}/{}\"", uuid(tag.epoch), tag.index);
     HeaderValue::try_from(text).expect("digits, dashes and quotes are legal in a header")
 }
 
 /// The condition of a write: `If-Match: "<epoch>/<index>"`. `*` matches any.
-pub(super) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, Refusal> {
+pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, Refusal> {
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if value == "*" && values.next().is_none() {

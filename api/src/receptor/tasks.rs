@@ -16,13 +16,17 @@ use super::{
     answer, at_index,
     enforcement::{self, Requirements},
     error::Refusal,
-    go_json, propose, shapes,
+    go_json, propose,
 };
 use crate::{
-    answer::{Answer, empty},
-    call::{Head, Surface, decode_segment},
-    error::{ApiError, CreateError},
-    query, read,
+    context::read,
+    http::{
+        answer::{Answer, empty},
+        call::{Head, Surface, decode_segment},
+        error::{ApiError, CreateError},
+        query,
+    },
+    ops::lrps::shapes,
     service::Inner,
 };
 

@@ -4,7 +4,7 @@ use capstan_types::receptor::Version;
 use http::StatusCode;
 
 use super::answer;
-use crate::answer::Answer;
+use crate::http::answer::Answer;
 
 /// One version, in place of those of Diego's parts.
 pub(crate) fn version() -> Answer {

@@ -31,16 +31,15 @@ use super::{
     patch, post, put, receptor,
 };
 use crate::{
-    auth::permission::Permission::{BySpec, Granted, Known, Open},
     cluster::{
         approvals, audit, auth, backup, bundle, cells, events, explain, export, health, lrps,
         members::{authority, invitations, removal, version},
-        nodes, release,
-        requests::{self, outline, tries},
-        sessions, settings, specs, status, tokens, variables,
+        nodes, release, requests, sessions, settings, specs, status, tokens, variables,
     },
-    limits::REQUEST_BYTES_MAX,
+    context::auth::permission::Permission::{BySpec, Granted, Known, Open},
+    http::limits::REQUEST_BYTES_MAX,
     openapi,
+    ops::requests::{outline, tries},
 };
 
 /// The largest body of a decision, in bytes: a comment with every character escaped.

@@ -5,8 +5,8 @@ use capstan_types::cluster::{EndpointList, EndpointLists};
 
 use super::{Content::Json, Route, get, parameters::OF_ENDPOINTS};
 use crate::{
-    auth::permission::Permission::Granted,
-    endpoints::{self, any_format},
+    cluster::endpoints::{self, any_format},
+    context::auth::permission::Permission::Granted,
 };
 
 pub(super) const ROUTES: &[Route] = &[

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use http::{HeaderValue, Method};
 
 use super::{Route, all};
-use crate::{
+use crate::http::{
     call::{Params, Surface},
     error::InputError,
 };

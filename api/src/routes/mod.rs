@@ -32,11 +32,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 pub(crate) use self::find::{Found, find};
 use self::parameters::{Parameter, SEGMENTS};
 use crate::{
-    answer::Answer,
-    auth::permission::Permission,
-    call::{Call, Surface},
-    error::{ApiError, InputError},
-    limits::REQUEST_BYTES_MAX,
+    context::auth::permission::Permission,
+    http::{
+        answer::Answer,
+        call::{Call, Surface},
+        error::{ApiError, InputError},
+        limits::REQUEST_BYTES_MAX,
+    },
     service::Inner,
 };
 

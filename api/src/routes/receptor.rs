@@ -17,9 +17,12 @@ use super::{
     post, put,
 };
 use crate::{
-    auth::permission::Permission::{Granted, Known},
-    limits::REQUEST_BYTES_MAX,
-    receptor::{access, actual_lrps, cells, desired_lrps, domains, events, logs, tasks, version},
+    context::{
+        access,
+        auth::permission::Permission::{Granted, Known},
+    },
+    http::limits::REQUEST_BYTES_MAX,
+    receptor::{actual_lrps, cells, desired_lrps, domains, events, logs, tasks, version},
 };
 
 pub(super) const ROUTES: &[Route] = &[

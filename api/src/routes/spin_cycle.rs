@@ -13,8 +13,8 @@ use super::{
     post, put,
 };
 use crate::{
-    auth::permission::Permission::{BySpec, Granted, Known},
-    limits::REQUEST_BYTES_MAX,
+    context::auth::permission::Permission::{BySpec, Granted, Known},
+    http::limits::REQUEST_BYTES_MAX,
     spin_cycle::{self, create, list, log, request_list, requests, running, stop},
 };
 

@@ -2,7 +2,7 @@
 
 use super::{Route, get};
 use crate::{
-    auth::permission::Permission::{Known, Open},
+    context::auth::permission::Permission::{Known, Open},
     ui,
 };
 

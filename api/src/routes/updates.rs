@@ -9,8 +9,8 @@ use super::{
     post, put,
 };
 use crate::{
-    auth::permission::Permission::Granted,
     cluster::lrps::{changes, versions},
+    context::auth::permission::Permission::Granted,
 };
 
 /// The largest manifest, in bytes. The cluster keeps ten versions of it.

@@ -1,8 +1,8 @@
 use capstan_model::{archive, ids::RequestId, workflow::view::RequestDetail};
 use capstan_raft_store::handle::View;
 
-pub(super) use crate::archive::read;
-use crate::error::ArchiveError;
+pub(super) use crate::context::archive::read;
+use crate::http::error::ArchiveError;
 
 /// A live or finished request.
 pub(super) async fn request(view: View, id: RequestId) -> Result<Option<RequestDetail>, ArchiveError> {

@@ -23,15 +23,20 @@ use capstan_raft_store::{
 use http::{HeaderValue, StatusCode, header::LOCATION};
 use tokio::time::{Instant, timeout_at};
 
-use super::{archive, closed, create_body, create_body::NewRequest, json, location, shapes};
+use super::{archive, closed, json, location};
 use crate::{
-    answer::{Answer, at_index},
-    auth,
-    call::Head,
-    error::{ApiError, CreateError, InputError},
-    headers,
+    context::{auth, specs_in_use::Versioned},
+    http::{
+        answer::{Answer, at_index},
+        call::Head,
+        error::{ApiError, CreateError, InputError},
+        headers,
+    },
+    ops::requests::{
+        create_body::{self, NewRequest},
+        shapes,
+    },
     service::{Inner, Parts},
-    specs_in_use::Versioned,
 };
 
 /// The most time for the job types of a request. The rest of [`CLIENT_DEADLINE`] is for storing it.

@@ -1,11 +1,11 @@
-//! Errors in Spin Cycle's two shapes. [`crate::error`] has their status codes.
+//! Errors in Spin Cycle's two shapes. [`crate::http::error`] has their status codes.
 
 use capstan_model::rejection::Rejection;
 use capstan_types::spin_cycle::{FrameworkError, HandlerError};
 use http::StatusCode;
 
 use super::json;
-use crate::{
+use crate::http::{
     answer::Answer,
     error::{ApiError, InputError},
 };

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::{
+use crate::http::{
     answer::{self, Answer},
     call::Head,
     go_escape::escape,

@@ -13,14 +13,17 @@ use capstan_raft_store::handle::View;
 use futures::FutureExt;
 use http::HeaderValue;
 
-use super::{archive, filters, json::Layout, requests, shapes};
+use super::{archive, json::Layout, requests};
 use crate::{
-    answer::{self, Answer, Pieces, StreamError, at_index},
-    call::Head,
-    error::{ApiError, ArchiveError},
-    headers, read,
+    context::{read, streams::Open},
+    http::{
+        answer::{self, Answer, Pieces, StreamError, at_index},
+        call::Head,
+        error::{ApiError, ArchiveError},
+        headers,
+    },
+    ops::requests::{filters, shapes},
     service::Inner,
-    streams::Open,
 };
 
 const PIECE_REQUESTS: usize = 1_000;

@@ -2,13 +2,16 @@
 
 use capstan_model::{archive as model, ids::JobId};
 
-use super::{archive, requests, shapes};
+use super::{archive, requests};
 use crate::{
-    answer::Answer,
-    call::{Head, no_such_request, request_id},
-    error::{ApiError, InputError},
-    quote::excerpt,
-    read,
+    context::read,
+    http::{
+        answer::Answer,
+        call::{Head, no_such_request, request_id},
+        error::{ApiError, InputError},
+        quote::excerpt,
+    },
+    ops::requests::shapes,
     service::Inner,
 };
 

@@ -14,16 +14,12 @@ pub(crate) mod requests;
 pub(crate) mod running;
 pub(crate) mod stop;
 
-pub(crate) mod filters;
-pub(crate) mod shapes;
-
 mod archive;
-mod create_body;
 
 use capstan_model::ids::RequestId;
 use http::StatusCode;
 
-use crate::answer::{self, Answer};
+use crate::http::answer::{self, Answer};
 
 /// The compatible version of Spin Cycle.
 pub(crate) const VERSION: &str = "2.1.1";

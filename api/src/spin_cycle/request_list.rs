@@ -5,8 +5,12 @@ use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use http::StatusCode;
 use serde_json::Value;
 
-use super::{json, shapes};
-use crate::{answer::Answer, call::Head, error::ApiError, service::Inner};
+use super::json;
+use crate::{
+    http::{answer::Answer, call::Head, error::ApiError},
+    ops::requests::shapes,
+    service::Inner,
+};
 
 pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = api.parts.cluster.view();

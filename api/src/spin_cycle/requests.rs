@@ -4,12 +4,16 @@ use capstan_model::workflow::view::RequestDetail;
 use capstan_raft_store::handle::View;
 use http::StatusCode;
 
-use super::{archive, json, shapes};
+use super::{archive, json};
 use crate::{
-    answer::{Answer, at_index},
-    call::{Head, Surface, no_such_request, request_id},
-    error::{ApiError, InputError},
-    headers, read,
+    context::read,
+    http::{
+        answer::{Answer, at_index},
+        call::{Head, Surface, no_such_request, request_id},
+        error::{ApiError, InputError},
+        headers,
+    },
+    ops::requests::shapes,
     service::Inner,
 };
 

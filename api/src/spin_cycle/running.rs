@@ -15,8 +15,13 @@ use capstan_model::{
 };
 use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 
-use super::{requests, shapes};
-use crate::{answer::Answer, call::Head, error::ApiError, query, read, service::Inner, times::unix_nanos};
+use super::requests;
+use crate::{
+    context::read,
+    http::{answer::Answer, call::Head, error::ApiError, query, times::unix_nanos},
+    ops::requests::shapes,
+    service::Inner,
+};
 
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;

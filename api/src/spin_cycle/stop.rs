@@ -12,11 +12,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::archive;
 use crate::{
-    answer::{self, Answer},
-    auth,
-    call::{Head, no_such_request, request_id},
-    error::ApiError,
-    headers,
+    context::auth,
+    http::{
+        answer::{self, Answer},
+        call::{Head, no_such_request, request_id},
+        error::ApiError,
+        headers,
+    },
     service::Inner,
 };
 

@@ -15,10 +15,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    archive,
     cluster::{audit, auth, tokens},
-    error::{ApiError, InputError},
-    query,
+    context::archive,
+    http::{
+        error::{ApiError, InputError},
+        query,
+    },
 };
 
 /// # Errors

@@ -16,7 +16,7 @@ use capstan_ui::{document::Around, pages::cluster::behind};
 use tokio::time::Instant;
 
 use super::Reading;
-use crate::{cluster::nodes, service::Inner, times::utc};
+use crate::{cluster::nodes, http::times::utc, service::Inner};
 
 /// The time between two looks at all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);

@@ -23,9 +23,8 @@ use capstan_ui::{
 use super::Reading;
 use crate::{
     cluster::{cells, nodes},
-    error::ApiError,
-    query,
-    receptor::shapes::cell_id,
+    http::{error::ApiError, query},
+    ops::lrps::shapes::cell_id,
 };
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {

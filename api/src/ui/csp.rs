@@ -5,7 +5,7 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
 };
 
-use crate::answer::Answer;
+use crate::http::answer::Answer;
 
 /// Browsers run no script and use no style that is not a file of this node. No other site can show the pages
 /// in a frame, and the pages can call no other site.

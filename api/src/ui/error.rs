@@ -1,11 +1,11 @@
-//! Errors as pages. [`crate::error`] has their status codes.
+//! Errors as pages. [`crate::http::error`] has their status codes.
 
 use capstan_model::auth::NotAuthenticated;
 use capstan_ui::{document, page::Page, pages::problem};
 use http::StatusCode;
 
 use super::html;
-use crate::{
+use crate::http::{
     answer::Answer,
     error::{ApiError, InputError},
 };

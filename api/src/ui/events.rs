@@ -20,11 +20,13 @@ use capstan_ui::{
 use self::steps::Steps;
 use super::{Reading, listed::Remembered};
 use crate::{
-    archive,
     cluster::past_events::{EventFilter, EventPlace, event_id, select},
-    error::{ApiError, InputError},
-    query,
-    times::timestamp,
+    context::archive,
+    http::{
+        error::{ApiError, InputError},
+        query,
+        times::timestamp,
+    },
 };
 
 /// # Errors

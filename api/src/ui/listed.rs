@@ -27,7 +27,7 @@ use capstan_ui::pages::{
     text::{readable, shortened},
 };
 
-use crate::spin_cycle::shapes;
+use crate::ops::requests::shapes;
 
 /// The most steps of one search. Each takes about ten milliseconds.
 const STEPS_MAX: usize = 10;

@@ -11,13 +11,15 @@ use tokio::{
 
 use super::open_pages::{Address, OpenPage, Shown};
 use crate::{
-    answer::{self, Answer, Pieces, StreamError},
-    browsers,
-    call::Head,
-    error::{ApiError, InputError},
-    query,
+    context::streams::Open,
+    http::{
+        answer::{self, Answer, Pieces, StreamError},
+        browsers,
+        call::Head,
+        error::{ApiError, InputError},
+        query,
+    },
     service::Inner,
-    streams::Open,
     ui::pages::Screen,
 };
 

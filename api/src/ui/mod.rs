@@ -51,13 +51,15 @@ pub(crate) use self::{
 };
 use self::{around::around, pages::Screen};
 use crate::{
-    answer::{Answer, at_index, empty, with_body},
-    browsers,
-    call::{Head, Surface},
-    error::{ApiError, InputError},
-    read,
+    context::read,
+    http::{
+        answer::{Answer, at_index, empty, with_body},
+        browsers,
+        call::{Head, Surface},
+        error::{ApiError, InputError},
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");

@@ -25,12 +25,12 @@ use futures::future::join3;
 
 use super::{Reading, around::others, events::types, listed::Remembered};
 use crate::{
-    archive,
     cluster::{
         cells, nodes,
         past_events::{self, EventFilter, EventPlace},
     },
-    error::{ApiError, InputError},
+    context::archive,
+    http::error::{ApiError, InputError},
 };
 
 /// The events on the page.

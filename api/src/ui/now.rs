@@ -37,12 +37,13 @@ use super::{
     updates,
 };
 use crate::{
-    archive,
-    auth::requests::acl_of,
     cluster::{approvals, lrps, nodes},
-    error::ApiError,
-    query,
-    times::{timestamp, utc},
+    context::{archive, auth::requests::acl_of},
+    http::{
+        error::ApiError,
+        query,
+        times::{timestamp, utc},
+    },
 };
 
 /// The default of the parameter `since`.

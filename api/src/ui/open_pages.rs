@@ -22,7 +22,7 @@ use super::{
     pace::Pace,
     pages::{self, Screen},
 };
-use crate::{busy::measured, error::InputError, service::Inner};
+use crate::{context::busy::measured, http::error::InputError, service::Inner};
 
 /// The least time between two versions of a page.
 pub(super) const VERSION_EVERY: Duration = Duration::from_millis(250);

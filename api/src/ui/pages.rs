@@ -14,7 +14,7 @@ use super::{
     Reading, access, cluster, events, node, now, process, processes, request, requests, specs, start,
     variables,
 };
-use crate::{
+use crate::http::{
     call::decode_segment,
     error::{ApiError, InputError},
 };

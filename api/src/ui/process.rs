@@ -27,12 +27,15 @@ use futures::future::{join_all, join3, try_join};
 pub(crate) use self::past::Pasts;
 use super::Reading;
 use crate::{
-    busy,
     cluster::{cells, explain, lrps},
-    error::{ApiError, ArchiveError, InputError},
-    query,
-    receptor::{error::Refusal, shapes},
-    times::timestamp,
+    context::busy,
+    http::{
+        error::{ApiError, ArchiveError, InputError},
+        query,
+        times::timestamp,
+    },
+    ops::lrps::shapes,
+    receptor::error::Refusal,
 };
 
 /// The most lines of output on the page.

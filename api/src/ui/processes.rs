@@ -16,10 +16,12 @@ use capstan_ui::{
 use super::{Reading, updates};
 use crate::{
     cluster::lrps::summaries,
-    error::ApiError,
-    query,
-    quote::excerpt,
-    times::{timestamp, utc},
+    http::{
+        error::ApiError,
+        query,
+        quote::excerpt,
+        times::{timestamp, utc},
+    },
 };
 
 /// The most processes with problems before the list of all.

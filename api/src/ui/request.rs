@@ -27,15 +27,13 @@ use tokio::time::timeout;
 
 use super::Reading;
 use crate::{
-    archive,
-    auth::requests::acl_of,
     cluster::{
         past_events::{EventFilter, EventPlace, past},
-        requests::{self, outline::outline, output::last_lines, tries::tries},
+        requests::{self, output::last_lines},
     },
-    error::ApiError,
-    query,
-    spin_cycle::shapes,
+    context::{archive, auth::requests::acl_of},
+    http::{error::ApiError, query},
+    ops::requests::{outline::outline, shapes, tries::tries},
 };
 
 /// The most lines of output that are read for one try.

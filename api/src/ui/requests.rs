@@ -28,12 +28,14 @@ use super::{
     listed::{self, Remembered},
 };
 use crate::{
-    archive,
-    auth::requests::acl_of,
-    error::{ApiError, InputError},
-    query,
-    spin_cycle::{filters, request_list},
-    times::utc,
+    context::{archive, auth::requests::acl_of},
+    http::{
+        error::{ApiError, InputError},
+        query,
+        times::utc,
+    },
+    ops::requests::filters,
+    spin_cycle::request_list,
 };
 
 const DAY_SECS: u64 = 24 * 60 * 60;

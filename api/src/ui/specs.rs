@@ -19,10 +19,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    busy,
     cluster::specs::{find, finding, shown, versions},
-    error::{ApiError, ArchiveError},
-    query,
+    context::busy,
+    http::{
+        error::{ApiError, ArchiveError},
+        query,
+    },
 };
 
 /// # Errors

@@ -25,13 +25,13 @@ use tokio::time::Instant;
 
 use super::{Reading, request::missing_role};
 use crate::{
-    archive,
-    auth::requests::acl_of,
-    cluster::requests::outline::outline_of_plan,
-    error::{ApiError, InputError},
-    query,
-    specs_in_use::Versioned,
-    spin_cycle::{create::build_in_time, request_list, shapes},
+    context::{archive, auth::requests::acl_of, specs_in_use::Versioned},
+    http::{
+        error::{ApiError, InputError},
+        query,
+    },
+    ops::requests::{outline::outline_of_plan, shapes},
+    spin_cycle::{create::build_in_time, request_list},
 };
 
 /// # Errors

@@ -17,13 +17,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    archive,
     cluster::{
         past_events::{EventFilter, EventPlace, select},
         variables::{self, entry},
     },
-    error::ApiError,
-    query,
+    context::archive,
+    http::{error::ApiError, query},
 };
 
 /// The most changes on the page of a variable.

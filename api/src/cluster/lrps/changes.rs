@@ -21,12 +21,14 @@ use http::{StatusCode, header::ETAG};
 
 use super::{manifest, plan};
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::{Head, decode_segment},
     cluster::refused,
-    error::{ApiError, InputError},
-    headers, json_body, query,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, InputError},
+        headers, json_body, query,
+    },
     receptor::{
         draw,
         enforcement::{Requirements, name_unenforced},

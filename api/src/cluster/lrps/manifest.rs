@@ -9,7 +9,7 @@ use capstan_types::{
 };
 use serde_json::value::RawValue;
 
-use crate::{
+use crate::http::{
     error::InputError,
     json_body,
     quote::{excerpt, quoted},

@@ -28,11 +28,14 @@ use futures::future::join_all;
 use http::{HeaderValue, StatusCode};
 
 use crate::{
-    answer::{self, Answer, at_index},
-    call::Head,
-    error::ApiError,
-    headers, query, read,
-    receptor::shapes::cell_id,
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::ApiError,
+        headers, query,
+    },
+    ops::lrps::shapes::cell_id,
     service::Inner,
 };
 

@@ -11,13 +11,14 @@ use capstan_types::cluster::LrpPlan;
 use http::StatusCode;
 
 use crate::{
-    answer::{self, Answer, at_index},
-    busy,
-    call::Head,
     cluster::refused,
-    error::{ApiError, ArchiveError},
-    read,
-    receptor::shapes::cell_id,
+    context::{busy, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, ArchiveError},
+    },
+    ops::lrps::shapes::cell_id,
     service::Inner,
 };
 

@@ -15,14 +15,17 @@ use http::{StatusCode, header::ETAG};
 
 use super::changes::process_guid;
 use crate::{
-    answer::{self, Answer, at_index},
-    call::Head,
     cluster::refused,
-    error::{ApiError, InputError},
-    headers, query, read,
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError},
+        headers, query,
+        times::utc,
+    },
     receptor::error::Refusal,
     service::Inner,
-    times::utc,
 };
 
 /// The largest page, and the default. The cluster keeps fewer versions of an LRP.

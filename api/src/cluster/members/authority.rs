@@ -12,12 +12,14 @@ use capstan_raft_store::handle::{Committed, Consistency, View};
 use http::StatusCode;
 use sha2::{Digest, Sha256};
 
-use super::{check_version, error::Refusal};
+use super::check_version;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
-    error::ApiError,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, members::Refusal},
+    },
     service::Inner,
 };
 

@@ -15,17 +15,19 @@ use capstan_raft_store::{
 use capstan_types::cluster::{InvitationCreate, InvitationCreated};
 use http::StatusCode;
 
-use super::{address, error::Refusal};
+use super::address;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
     cluster::refused,
-    error::ApiError,
-    json_body,
-    quote::excerpt,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, members::Refusal},
+        json_body,
+        quote::excerpt,
+        times::utc,
+    },
     service::Inner,
-    times::utc,
 };
 
 /// The lifetime of a token unless the caller chooses another.

@@ -4,10 +4,8 @@
 //! leader's steward then moves votes, removes nodes and raises the version.
 
 pub(crate) mod authority;
-pub(crate) mod error;
 pub(crate) mod invitations;
 pub(crate) mod removal;
-pub(super) mod status;
 pub(crate) mod version;
 
 use std::sync::Arc;
@@ -27,7 +25,7 @@ fn check_version(state: &State) -> Result<(), ProposeError> {
 }
 
 /// The newest address of a member for its peers.
-fn address(state: &State, node: NodeId, member: &Present) -> String {
+pub(crate) fn address(state: &State, node: NodeId, member: &Present) -> String {
     let reported: Option<&Arc<str>> = state.nodes.get(&node).map(|record| &record.peer_address);
     reported.unwrap_or(&member.address).to_string()
 }

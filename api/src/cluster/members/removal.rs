@@ -14,14 +14,16 @@ use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::NodeRemoval;
 use http::StatusCode;
 
-use super::{check_version, error::Refusal};
+use super::check_version;
 use crate::{
-    answer::{self, Answer, at_index},
-    auth,
-    call::Head,
     cluster::{nodes::node_id, refused},
-    error::{ApiError, InputError},
-    headers, query,
+    context::auth,
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::{ApiError, InputError, members::Refusal},
+        headers, query,
+    },
     service::Inner,
 };
 

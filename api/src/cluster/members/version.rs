@@ -9,11 +9,12 @@ use capstan_raft_store::runtime;
 use capstan_types::cluster::{VersionChange, VersionChanged};
 use http::StatusCode;
 
-use super::error::Refusal;
 use crate::{
-    answer::{self, Answer},
-    error::{ApiError, InputError},
-    json_body,
+    http::{
+        answer::{self, Answer},
+        error::{ApiError, InputError, members::Refusal},
+        json_body,
+    },
     service::Inner,
 };
 

@@ -10,14 +10,16 @@ use capstan_model::{
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::Decide;
 
-use super::{change, error::Refusal, not_live};
+use super::{change, not_live};
 use crate::{
-    answer::Answer,
-    auth,
-    call::{Head, Params, request_id},
-    error::ApiError,
-    headers, json_body,
-    quote::excerpt,
+    context::auth,
+    http::{
+        answer::Answer,
+        call::{Head, Params, request_id},
+        error::{ApiError, requests::Refusal},
+        headers, json_body,
+        quote::excerpt,
+    },
     service::Inner,
 };
 

@@ -4,13 +4,15 @@
 use http::StatusCode;
 use tokio::time::Instant;
 
-use super::{error::Refusal, plan};
+use super::plan;
 use crate::{
-    answer::{self, Answer},
-    auth,
-    call::Head,
-    error::{ApiError, InputError},
-    query,
+    context::auth,
+    http::{
+        answer::{self, Answer},
+        call::Head,
+        error::{ApiError, InputError, requests::Refusal},
+        query,
+    },
     service::Inner,
     spin_cycle::create,
 };

@@ -3,15 +3,11 @@
 
 pub(crate) mod approval;
 pub(crate) mod dry_run;
-pub(crate) mod error;
-pub(crate) mod outline;
 pub(crate) mod output;
 pub(crate) mod pause;
 pub(crate) mod retry;
-pub(crate) mod tries;
 
 mod plan;
-mod shapes;
 
 use capstan_model::{
     archive, command::Command, ids::RequestId, rejection::Rejection, reply::Answer as Reply, rows::LoadError,
@@ -21,13 +17,14 @@ use capstan_types::cluster::RequestDetail;
 use http::StatusCode;
 use serde::Serialize;
 
-use self::error::Refusal;
 use crate::{
-    answer::{self, Answer, at_index},
-    archive::read as read_archive,
-    call::{Head, no_such_request, request_id},
-    error::{ApiError, InputError},
-    read,
+    context::{archive::read as read_archive, read},
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, no_such_request, request_id},
+        error::{ApiError, InputError, requests::Refusal},
+    },
+    ops,
     service::Inner,
 };
 
@@ -67,7 +64,7 @@ async fn answer_with<T: Serialize + Send + 'static>(
 pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
     let extras = archive::extras(view.state(), view, request)?;
-    Ok(Some(shapes::detail(&detail, &extras, view.state().requests.get(&request))))
+    Ok(Some(ops::requests::detail::detail(&detail, &extras, view.state().requests.get(&request))))
 }
 
 /// Commits a change of a live request, and answers with the changed request.

@@ -5,9 +5,6 @@
 //! continues with new lines and new tries.
 
 mod follow;
-mod lines;
-mod reader;
-mod tries;
 mod wanted;
 
 use bytes::Bytes;
@@ -18,15 +15,20 @@ use http::StatusCode;
 
 use self::{
     follow::Follower,
-    reader::{Looked, Reader},
     wanted::{Wanted, keep_last},
 };
 use crate::{
-    answer::{self, Answer, at_index},
-    call::{Head, Params, request_id},
-    error::{ApiError, InputError},
-    quote::excerpt,
-    read,
+    context::read,
+    http::{
+        answer::{self, Answer, at_index},
+        call::{Head, Params, request_id},
+        error::{ApiError, InputError},
+        quote::excerpt,
+    },
+    ops::job_output::{
+        reader::{Looked, Reader},
+        tries,
+    },
     service::Inner,
 };
 

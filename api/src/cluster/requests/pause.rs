@@ -8,11 +8,13 @@ use capstan_model::{
 
 use super::change;
 use crate::{
-    answer::Answer,
-    auth,
-    call::{Head, request_id},
-    error::ApiError,
-    headers,
+    context::auth,
+    http::{
+        answer::Answer,
+        call::{Head, request_id},
+        error::ApiError,
+        headers,
+    },
     service::Inner,
 };
 

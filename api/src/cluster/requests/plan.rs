@@ -12,7 +12,7 @@ use capstan_model::workflow::{
 };
 use capstan_types::cluster::{PlannedJob, RequestPlan};
 
-use crate::spin_cycle::shapes::{arg, values};
+use crate::ops::requests::shapes::{arg, values};
 
 pub(super) fn of_built(built: &Built) -> RequestPlan {
     plan(&built.request_type, &built.args, &built.chain, &built.terms)

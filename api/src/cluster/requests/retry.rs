@@ -18,14 +18,15 @@ use capstan_types::cluster::RetryRequest;
 use http::{HeaderValue, StatusCode, header::LOCATION};
 use tokio::time::Instant;
 
-use super::{error::Refusal, plan, show};
+use super::{plan, show};
 use crate::{
-    answer::{self, Answer},
-    archive::read as read_archive,
-    auth,
-    call::{Head, no_such_request, request_id},
-    error::{ApiError, CreateError, InputError},
-    headers, json_body,
+    context::{archive::read as read_archive, auth},
+    http::{
+        answer::{self, Answer},
+        call::{Head, no_such_request, request_id},
+        error::{ApiError, CreateError, InputError, requests::Refusal},
+        headers, json_body,
+    },
     service::Inner,
     spin_cycle::{
         closed,

@@ -1,6 +1,6 @@
 //! The end of an answer. Without `follow` it has only the lines that existed when the call arrived.
 
-use crate::ports::{OutputLine, OutputPlace};
+use crate::context::ports::{OutputLine, OutputPlace};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
@@ -32,7 +32,7 @@ mod tests {
     use capstan_model::time::Timestamp;
 
     use super::*;
-    use crate::ports::OutputStream;
+    use crate::context::ports::OutputStream;
 
     #[test]
     fn an_answer_ends_after_its_lines_or_at_its_place() {

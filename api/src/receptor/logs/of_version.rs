@@ -16,7 +16,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 
-use crate::ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, ReadOutput};
+use crate::context::ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, ReadOutput};
 
 /// The most events of one search, and the most searches. Each reads at most 10,000 events of the cluster.
 const EVENTS_MAX: usize = 1_000;
@@ -149,7 +149,7 @@ mod tests {
     use futures::future::{BoxFuture, FutureExt, ready};
 
     use super::*;
-    use crate::ports::{OutputPage, OutputPlace, OutputStream};
+    use crate::context::ports::{OutputPage, OutputPlace, OutputStream};
 
     fn key() -> ActualKey {
         ActualKey::new(&"web".parse().unwrap(), 4)

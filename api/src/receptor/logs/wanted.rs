@@ -1,10 +1,11 @@
 //! The selection of lines in a query: `?since=&tail=&stream=&version=&follow`.
 
 use crate::{
-    error::InputError,
-    output_query,
-    ports::{OutputFrom, OutputStream},
-    query,
+    context::{
+        output_query,
+        ports::{OutputFrom, OutputStream},
+    },
+    http::{error::InputError, query},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

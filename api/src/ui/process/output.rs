@@ -6,7 +6,7 @@ use capstan_ui::pages::process::{InstanceStep, Output, Past};
 
 use super::Reading;
 use crate::{
-    ports::{OutputError, OutputFrom, ReadOutput},
+    context::ports::{OutputError, OutputFrom, ReadOutput},
     receptor::logs,
     service::Inner,
 };

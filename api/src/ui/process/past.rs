@@ -28,10 +28,12 @@ use capstan_ui::pages::process::{InstanceNews, InstanceStep, Past};
 
 use super::Reading;
 use crate::{
-    archive,
-    error::ArchiveError,
-    quote::excerpt,
-    times::{timestamp, utc},
+    context::archive,
+    http::{
+        error::ArchiveError,
+        quote::excerpt,
+        times::{timestamp, utc},
+    },
 };
 
 /// The time that the page shows.

@@ -5,15 +5,12 @@ use capstan_types::cluster::JobOutputLine;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    encode,
-    reader::{Looked, Reader},
-    wanted::Wanted,
-};
+use super::{encode, wanted::Wanted};
 use crate::{
-    answer::{Pieces, StreamError},
+    context::streams::Open,
+    http::answer::{Pieces, StreamError},
+    ops::job_output::reader::{Looked, Reader},
     receptor::logs::{HEARTBEAT, LOOK_EVERY},
-    streams::Open,
 };
 
 /// Looks at a running try at fixed times, however much it writes. So a flood of output costs little, and a

@@ -3,15 +3,18 @@
 use capstan_model::ids::TryNo;
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
 
-use super::reader::APPEARS_LATER;
-use crate::{error::InputError, output_query, query};
+use crate::{
+    context::output_query,
+    http::{error::InputError, query},
+    ops::job_output::reader::APPEARS_LATER,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(crate) struct Wanted {
     /// `None` is the newest try, and with `follow` also the next ones.
-    pub(super) try_no: Option<TryNo>,
+    pub(crate) try_no: Option<TryNo>,
     /// Whether to continue with new lines.
-    pub(super) follow: bool,
+    pub(crate) follow: bool,
     stream: Option<OutputStream>,
     tail: Option<usize>,
 }
@@ -19,7 +22,7 @@ pub(super) struct Wanted {
 impl Wanted {
     /// # Errors
     /// [`InputError::Query`].
-    pub(super) fn of(query: &str) -> Result<Self, InputError> {
+    pub(crate) fn of(query: &str) -> Result<Self, InputError> {
         let tail = output_query::tail(query)?.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
         Ok(Self {
             try_no: query::first(query, "try").map(|text| try_no(&text)).transpose()?,
@@ -30,7 +33,7 @@ impl Wanted {
     }
 
     /// Removes the lines that the caller does not want. `tail` counts for the first selection only.
-    pub(super) fn select(&mut self, lines: &mut Vec<JobOutputLine>) {
+    pub(crate) fn select(&mut self, lines: &mut Vec<JobOutputLine>) {
         if let Some(stream) = self.stream {
             lines.retain(|line| line.stream == stream || line.text == APPEARS_LATER);
         }
@@ -40,7 +43,7 @@ impl Wanted {
     }
 }
 
-pub(super) fn keep_last(lines: &mut Vec<JobOutputLine>, count: usize) {
+pub(crate) fn keep_last(lines: &mut Vec<JobOutputLine>, count: usize) {
     lines.drain(..lines.len().saturating_sub(count));
 }
 

@@ -1,0 +1,161 @@
+//! `/cluster/v1/endpoints`: the healthy endpoints of LRPs, for programs, proxies and monitoring.
+//!
+//! A node answers these calls from the table that `follow` keeps, so they need no leader. The answer says how
+//! old the state of a cut-off node is. The DNS server of the node reads the same table. `wanted` reads the
+//! parameters of calls, and `formats` has the forms of other programs.
+
+mod formats;
+mod wanted;
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auth::Operation,
+    lrp::endpoints::{Endpoint, List, Table},
+};
+use capstan_types::cluster::{self, EndpointList, EndpointLists};
+use http::StatusCode;
+use tokio::time::sleep;
+
+pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
+pub(crate) use self::formats::any_format;
+use self::wanted::{Format, Wanted};
+use crate::context::endpoints::Tables;
+use crate::{
+    context::busy,
+    http::{
+        answer::{self, Answer, StreamError, at_index},
+        call::{Head, decode_segment},
+        error::{ApiError, ArchiveError, InputError},
+        quote::excerpt,
+    },
+    service::Inner,
+};
+
+/// A version of a list that a caller may have.
+#[derive(Clone, Copy)]
+struct Version<'a> {
+    /// `None` stands for all lists together.
+    name: Option<&'a str>,
+    after: Option<u64>,
+}
+
+/// Answers with the endpoints under all names.
+pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+    let wanted = Wanted::of(head.query)?;
+    let (table, stale_for) = newest(api, head, None, &wanted).await?;
+    // A large cluster has hundreds of thousands of names.
+    let answer = busy::elsewhere(move || all(&table, stale_for, wanted.format)).await;
+    Ok(answer.map_err(ArchiveError::Task)?)
+}
+
+fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Answer {
+    let lists: Vec<_> = table.lists().collect();
+    let answer = match format {
+        Format::Own => {
+            let names = lists.iter().map(|(name, list)| ((*name).to_owned(), endpoints(table, list)));
+            let (index, names) = (table.index(), names.collect());
+            answer::json(StatusCode::OK, &EndpointLists { index, stale_for, names })
+        }
+        Format::Traefik => answer::json(StatusCode::OK, &formats::traefik(table, &lists)),
+        Format::Prometheus => answer::json(StatusCode::OK, &formats::prometheus(table, &lists)),
+    };
+    at_index(answer, table.index())
+}
+
+/// Answers with the endpoints under one name.
+pub(crate) async fn get(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+    let name = decode_segment(name)?;
+    let wanted = Wanted::of(head.query)?;
+    let (table, stale_for) = newest(api, head, Some(&name), &wanted).await?;
+    let list = table.list(&name).ok_or_else(|| InputError::NoSuchName { name: excerpt(&name) })?;
+    let lists = [(&*name, list)];
+    let answer = match wanted.format {
+        Format::Own => {
+            let (index, endpoints) = (list.index(), endpoints(&table, list));
+            answer::json(StatusCode::OK, &EndpointList { index, stale_for, endpoints })
+        }
+        Format::Traefik => answer::json(StatusCode::OK, &formats::traefik(&table, &lists)),
+        Format::Prometheus => answer::json(StatusCode::OK, &formats::prometheus(&table, &lists)),
+    };
+    Ok(at_index(answer, table.index()))
+}
+
+/// The newest table, and its age as in [`age`]. If the caller has its version already, waits for the next
+/// one.
+async fn newest(
+    api: &Inner,
+    head: &Head<'_>,
+    name: Option<&str>,
+    wanted: &Wanted,
+) -> Result<(Arc<Table>, Option<u64>), ApiError> {
+    let stale_for = age(api, wanted)?;
+    let version = Version { name, after: wanted.after };
+    let mut tables = api.endpoints.reach(&api.parts.cluster, wanted.after.unwrap_or_default()).await?;
+    let known = present(&tables);
+    if version.is_before(&known) {
+        return Ok((known, stale_for));
+    }
+    let mut open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    // A node that stops answers at once, and the caller continues at another one.
+    tokio::select! {
+        () = version.next(&mut tables) => {}
+        () = sleep(wanted.wait) => {}
+        () = open.ended() => {}
+    }
+    // The caller may have lost its role during the wait.
+    if let Err(StreamError::Denied(denied)) = open.may_finish(Operation::Endpoints) {
+        return Err(InputError::from(denied).into());
+    }
+    Ok((present(&tables), age(api, wanted)?))
+}
+
+/// The table of a node that has caught up.
+fn present(tables: &Tables) -> Arc<Table> {
+    tables.borrow().clone().expect("`follow` sends a table before it sends an index")
+}
+
+impl Version<'_> {
+    /// Waits for a table with a newer version, or until the node stops.
+    async fn next(self, tables: &mut Tables) {
+        let has_next = |table: &Option<Arc<Table>>| table.as_deref().is_some_and(|it| self.is_before(it));
+        let _ = tables.wait_for(has_next).await;
+    }
+
+    /// Whether a table has a newer version. Also true if the caller has none, or if the list is gone.
+    fn is_before(self, table: &Table) -> bool {
+        let index = match self.name {
+            Some(name) => table.list(name).map(List::index),
+            None => Some(table.index()),
+        };
+        self.after.zip(index).is_none_or(|(after, index)| index > after)
+    }
+}
+
+/// The seconds since this node last heard from a leader, if it has none now.
+///
+/// # Errors
+/// [`InputError::TooStale`] if the caller does not accept that.
+fn age(api: &Inner, wanted: &Wanted) -> Result<Option<u64>, InputError> {
+    let cluster = &api.parts.cluster;
+    let Some(silence) = cluster.silence() else { return Ok(None) };
+    if wanted.max_stale.is_some_and(|max| silence > max) {
+        return Err(InputError::TooStale { silence });
+    }
+    Ok((!cluster.is_acknowledged()).then_some(silence.as_secs()))
+}
+
+fn endpoints(table: &Table, list: &List) -> Vec<cluster::Endpoint> {
+    table.endpoints(list).map(shown).collect()
+}
+
+fn shown(endpoint: Endpoint<'_>) -> cluster::Endpoint {
+    cluster::Endpoint {
+        process_guid: endpoint.key.guid.to_string(),
+        instance: endpoint.key.index,
+        address: endpoint.address.to_owned(),
+        port: endpoint.port.host_port,
+        container_port: endpoint.port.container_port,
+        zone: endpoint.zone.to_owned(),
+    }
+}

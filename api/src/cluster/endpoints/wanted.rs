@@ -1,0 +1,94 @@
+//! The parameters of calls about endpoints: `?after=&wait=&max_stale=&format=`.
+
+use std::time::Duration;
+
+use crate::{
+    context::output_query::number,
+    http::{error::InputError, query},
+};
+
+/// The longest wait if the call has no parameter `wait`.
+const WAIT: Duration = Duration::from_secs(60);
+/// Longer waits count as this one.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Wanted {
+    /// The version that the caller has.
+    pub(super) after: Option<u64>,
+    /// The longest wait for the next version.
+    pub(super) wait: Duration,
+    /// The longest time without a leader that the caller accepts.
+    pub(super) max_stale: Option<Duration>,
+    pub(super) format: Format,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Own,
+    Traefik,
+    Prometheus,
+}
+
+impl Wanted {
+    /// # Errors
+    /// [`InputError::Query`].
+    pub(super) fn of(query: &str) -> Result<Self, InputError> {
+        let after = query::first(query, "after");
+        let after = after.map(|text| number("after", &text, "the `index` of an answer")).transpose()?;
+        let format = match query::first(query, "format").as_deref() {
+            None => Format::Own,
+            Some("traefik") => Format::Traefik,
+            Some("prometheus") => Format::Prometheus,
+            Some(other) => return Err(query::refused("format", other, "is neither traefik nor prometheus")),
+        };
+        Ok(Self {
+            after,
+            wait: duration(query, "wait")?.unwrap_or(WAIT).min(WAIT_MAX),
+            max_stale: duration(query, "max_stale")?,
+            format,
+        })
+    }
+}
+
+fn duration(query: &str, name: &str) -> Result<Option<Duration>, InputError> {
+    let parsed = query::first(query, name).map(|text| {
+        humantime::parse_duration(&text)
+            .map_err(|_| query::refused(name, &text, "is not a duration such as 60s or 500ms"))
+    });
+    parsed.transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_have_a_default_and_a_bound() {
+        let of = |query| Wanted::of(query).unwrap();
+        let (after, max_stale, format) = (None, None, Format::Own);
+        assert_eq!(of(""), Wanted { after, wait: WAIT, max_stale, format });
+        let query = "after=90112&wait=1h&max_stale=5s&format=prometheus";
+        let expected = Wanted {
+            after: Some(90_112),
+            wait: WAIT_MAX,
+            max_stale: Some(Duration::from_secs(5)),
+            format: Format::Prometheus,
+        };
+        assert_eq!(of(query), expected);
+        assert_eq!(of("wait=250ms").wait, Duration::from_millis(250));
+    }
+
+    #[test]
+    fn a_wrong_parameter_is_named_with_the_right_form() {
+        let cases = [
+            ("after=-1", "parameter after: \"-1\" is not the `index` of an answer"),
+            ("wait=60", "parameter wait: \"60\" is not a duration such as 60s or 500ms"),
+            ("max_stale=", "parameter max_stale: \"\" is not a duration such as 60s or 500ms"),
+            ("format=nginx", "parameter format: \"nginx\" is neither traefik nor prometheus"),
+        ];
+        for (query, message) in cases {
+            assert_eq!(Wanted::of(query).unwrap_err().to_string(), message);
+        }
+    }
+}

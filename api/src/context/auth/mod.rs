@@ -1,0 +1,96 @@
+//! Authentication and authorisation of calls.
+//!
+//! A node identifies the caller ([`identify`]) and checks the route's [`permission`] before it reads the
+//! body. Commands carry the identity ([`options`]), so that apply can check it again.
+
+mod credentials;
+pub(crate) mod permission;
+pub(crate) mod requests;
+pub(crate) mod secret;
+
+use capstan_model::{
+    auth::{Acl, Author, Caller, Credential, NotAuthenticated},
+    command::Idempotency,
+    state::State,
+};
+use capstan_raft_store::handle::ProposeOptions;
+
+use self::credentials::Credentials;
+use crate::{
+    context::access::Access,
+    http::{
+        call::{Head, Surface},
+        error::InputError,
+        headers,
+    },
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct Identity {
+    /// The caller, with the roles from the time when the call arrived.
+    pub(crate) caller: Caller,
+    pub(crate) credential: Credential,
+}
+
+impl Identity {
+    /// The author of a command; `acl` is that of the request it changes.
+    pub(crate) fn author(&self, acl: Option<Acl>) -> Author {
+        Author { name: self.caller.name.clone().into(), credential: self.credential, acl }
+    }
+}
+
+/// Identifies the caller. A call without credentials is anonymous, unless the cluster requires auth.
+///
+/// # Errors
+/// [`InputError::NotAuthenticated`] and [`InputError::Credentials`].
+pub(crate) fn identify(
+    state: &State,
+    access: &Access,
+    surface: Surface,
+    head: &Head<'_>,
+) -> Result<Identity, InputError> {
+    let is_receptor = surface == Surface::Receptor;
+    if is_receptor && let Some(name) = access.configured_caller(head) {
+        return known(state, name, Credential::Receptor);
+    }
+    match credentials::read(head.headers, is_receptor) {
+        Ok(Credentials::Nothing) => known(state, "", Credential::None),
+        Ok(Credentials::Token { id, hash }) => match state.auth.token(id) {
+            Some(token) if token.hash.is(&hash) => known(state, "", Credential::Token(id)),
+            _ => Err(NotAuthenticated::NoSuchToken.into()),
+        },
+        // Without auth Diego ignores credentials that are not its own.
+        Ok(Credentials::Unknown) | Err(_) if is_receptor && !state.auth.policy().required => {
+            known(state, "", Credential::None)
+        }
+        Ok(Credentials::Unknown) => Err(NotAuthenticated::NoSuchToken.into()),
+        Err(error) => Err(error),
+    }
+}
+
+fn known(state: &State, name: &str, credential: Credential) -> Result<Identity, InputError> {
+    let author = Author { name: name.into(), credential, acl: None };
+    let caller = state.auth.caller(&author, state.log_time())?;
+    Ok(Identity { caller, credential })
+}
+
+/// The options of a client's command: its author and its idempotency key.
+///
+/// # Errors
+/// [`InputError::Header`] for a malformed key.
+pub(crate) fn options(head: &Head<'_>, body: &[u8]) -> Result<ProposeOptions, InputError> {
+    Ok(options_for(head, headers::idempotency(head, body)?, None))
+}
+
+/// As [`options`], for a command that changes a request with this ACL.
+pub(crate) fn options_for(
+    head: &Head<'_>,
+    idempotency: Option<Idempotency>,
+    mut acl: Option<Acl>,
+) -> ProposeOptions {
+    if capstan_model::mutant!("acl-not-carried") {
+        acl = None;
+    }
+    let author = head.by.map_or_else(Author::anonymous, |by| by.author(acl));
+    ProposeOptions { author: Some(author), idempotency, ..ProposeOptions::client() }
+}

@@ -1,0 +1,61 @@
+//! The permissions that calls need.
+
+use std::fmt;
+
+use capstan_model::{
+    auth::{Author, Caller, Denied, DeniedBecause, Operation, authorise},
+    state::State,
+};
+
+use crate::http::error::InputError;
+
+/// The permission that a call needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permission {
+    /// None. The node does not read credentials.
+    Open,
+    /// A valid token. If the cluster does not require auth, calls without one pass too.
+    Known,
+    /// A role that grants the operation.
+    Granted(Operation),
+    /// The ACL in the spec of the request. The handler checks it, once it knows the type of the request.
+    BySpec(Operation),
+}
+
+/// The text for `docs/reference/routes.md` and the OpenAPI document.
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Open => f.write_str("nothing"),
+            Self::Known | Self::Granted(Operation::ReadRequests) => f.write_str("any token"),
+            Self::Granted(Operation::Administer) => f.write_str("an admin role"),
+            Self::Granted(operation) => write!(f, "role `{operation}`"),
+            Self::BySpec(Operation::Stop) => f.write_str("`stop` in the spec"),
+            Self::BySpec(_) => f.write_str("`start` in the spec"),
+        }
+    }
+}
+
+/// Checks a permission before the body is read, and leaves [`Permission::BySpec`] to the handler.
+///
+/// # Errors
+/// [`InputError::Denied`].
+pub(crate) fn check(state: &State, caller: &Caller, permission: Permission) -> Result<(), InputError> {
+    match permission {
+        Permission::Open | Permission::Known | Permission::BySpec(_) => Ok(()),
+        Permission::Granted(operation) => Ok(authorise(state.auth.policy(), caller, operation, None)?),
+    }
+}
+
+/// Checks that the reader of a stream still has the role that let it begin.
+///
+/// # Errors
+/// The caller has lost the role.
+pub(crate) fn may_continue(state: &State, author: &Author, operation: Operation) -> Result<(), Denied> {
+    let caller = state.auth.caller(author, state.log_time()).map_err(|_| Denied {
+        caller: author.name.clone().into(),
+        operation,
+        because: DeniedBecause::Anonymous,
+    })?;
+    authorise(state.auth.policy(), &caller, operation, None)
+}

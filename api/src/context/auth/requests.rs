@@ -1,0 +1,90 @@
+//! Checks of the ACL in the spec of a request.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auth::{Acl, Operation, authorise},
+    ids::RequestId,
+    spec::Specs,
+};
+use capstan_raft_store::handle::{Consistency, View};
+
+use crate::{
+    context::archive,
+    http::{
+        call::Head,
+        error::{ApiError, InputError},
+    },
+    service::Inner,
+};
+
+/// Checks that the caller may start a request. Returns the ACL, so that apply can check it again. A type
+/// without a spec passes here, and is refused when the request is built.
+///
+/// # Errors
+/// [`InputError::Denied`].
+pub(crate) fn may_start(
+    api: &Inner,
+    head: &Head<'_>,
+    specs: &Specs,
+    request_type: &str,
+) -> Result<Option<Acl>, InputError> {
+    match acl_of(specs, request_type) {
+        Some(acl) => decide(api, head, Operation::Start, Some(acl)),
+        None => Ok(None),
+    }
+}
+
+/// Checks that the caller may change an existing request. Skips the look-up where every caller may.
+///
+/// # Errors
+/// [`InputError::Denied`]; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
+pub(crate) async fn may_change(
+    api: &Inner,
+    head: &Head<'_>,
+    operation: Operation,
+    request: RequestId,
+) -> Result<Option<Acl>, ApiError> {
+    let view = api.parts.cluster.view();
+    let policy = view.state().auth.policy();
+    if head.by.is_some_and(|by| policy.is_admin(&by.caller)) {
+        return Ok(None);
+    }
+    let specs = api.specs_in_use(view.state()).await?.specs;
+    if !policy.required && !policy.strict && specs.sequences().all(|spec| spec.acl.is_empty()) {
+        return Ok(None);
+    }
+    let request_type = match type_in(view, request).await? {
+        Some(known) => Some(known),
+        // This node may not have applied the request yet.
+        None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
+    };
+    let request_type = request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
+    Ok(decide(api, head, operation, acl_of(&specs, &request_type))?)
+}
+
+fn decide(
+    api: &Inner,
+    head: &Head<'_>,
+    operation: Operation,
+    acl: Option<Acl>,
+) -> Result<Option<Acl>, InputError> {
+    let (view, caller) = (api.parts.cluster.view(), head.caller());
+    authorise(view.state().auth.policy(), &caller, operation, acl.as_ref())?;
+    Ok(acl)
+}
+
+/// The ACL of a type of request; `None` without a spec.
+pub(crate) fn acl_of(specs: &Specs, request_type: &str) -> Option<Acl> {
+    let spec = specs.sequence(request_type).filter(|spec| spec.is_request);
+    spec.map(|spec| Acl::of(&spec.acl))
+}
+
+async fn type_in(view: View, request: RequestId) -> Result<Option<Arc<str>>, ApiError> {
+    if let Some(live) = view.state().requests.get(&request) {
+        return Ok(Some(live.summary().request_type));
+    }
+    let finished =
+        archive::read(view, move |view| capstan_model::archive::finished_request(view, request)).await?;
+    Ok(finished.map(|detail| detail.summary.request_type))
+}

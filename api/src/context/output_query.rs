@@ -1,0 +1,45 @@
+//! The parameters with which calls select lines of output: `?tail=&stream=&follow`. If one is repeated, the
+//! first counts.
+
+use crate::{
+    context::ports::OutputStream,
+    http::{error::InputError, query},
+};
+
+/// The number of last lines to send; `None` is all.
+///
+/// # Errors
+/// [`InputError::Query`], as for the functions below.
+pub(crate) fn tail(query: &str) -> Result<Option<u64>, InputError> {
+    query::first(query, "tail").map(|text| number("tail", &text, "a number of lines")).transpose()
+}
+
+/// The only stream to send; `None` is both.
+pub(crate) fn stream(query: &str) -> Result<Option<OutputStream>, InputError> {
+    match query::first(query, "stream").as_deref() {
+        None => Ok(None),
+        Some("stdout") => Ok(Some(OutputStream::Stdout)),
+        Some("stderr") => Ok(Some(OutputStream::Stderr)),
+        Some(other) => Err(refused("stream", other, "stdout or stderr")),
+    }
+}
+
+/// Whether to continue with new lines.
+pub(crate) fn follow(query: &str) -> Result<bool, InputError> {
+    match query::first(query, "follow").as_deref() {
+        None | Some("false") => Ok(false),
+        Some("" | "true") => Ok(true),
+        Some(other) => Err(refused("follow", other, "true or false")),
+    }
+}
+
+/// Reads a number without a sign.
+pub(crate) fn number(name: &str, text: &str, expected: &str) -> Result<u64, InputError> {
+    let digits = text.bytes().all(|b| b.is_ascii_digit());
+    let count = text.parse().ok().filter(|_| digits);
+    count.ok_or_else(|| refused(name, text, expected))
+}
+
+pub(crate) fn refused(name: &str, given: &str, expected: &str) -> InputError {
+    query::refused(name, given, &format!("is not {expected}"))
+}

@@ -1,0 +1,72 @@
+//! The freshness of reads.
+
+use capstan_model::settings::ReadConsistency;
+use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
+
+use crate::http::{
+    call::Head,
+    error::{ApiError, InputError},
+    headers, query,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Freshness {
+    /// `None` leaves it to the cluster's setting.
+    consistency: Option<ReadConsistency>,
+    /// The least log index. It never allows an older view than `consistency` does.
+    at_least: Option<u64>,
+}
+
+impl Freshness {
+    /// # Errors
+    /// [`InputError::Query`] and [`InputError::Header`].
+    pub(crate) fn of(head: &Head<'_>) -> Result<Self, InputError> {
+        let consistency = query::first(head.query, "consistency").map(|text| {
+            text.parse::<ReadConsistency>()
+                .map_err(|()| query::refused("consistency", &text, "is neither linearizable nor stale"))
+        });
+        Ok(Self { consistency: consistency.transpose()?, at_least: headers::wanted_index(head.headers)? })
+    }
+}
+
+/// A view as fresh as the call requires.
+///
+/// # Errors
+/// Malformed parameters, or [`ApiError::Read`] when no such view is available in time.
+pub(crate) async fn view(cluster: &ClusterHandle, head: &Head<'_>) -> Result<View, ApiError> {
+    let wanted = Freshness::of(head)?;
+    let consistency =
+        wanted.consistency.unwrap_or_else(|| cluster.view().state().settings.read_consistency());
+    let view = match consistency {
+        ReadConsistency::Linearizable => cluster.read(Consistency::Linearizable).await?,
+        ReadConsistency::Stale => cluster.view(),
+    };
+    match wanted.at_least {
+        Some(index) if index > view.index() => Ok(cluster.read(Consistency::AtLeast(index)).await?),
+        _ => Ok(view),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, Method};
+
+    use super::*;
+
+    #[test]
+    fn only_two_consistencies_are_known() {
+        let none = HeaderMap::new();
+        let of = |query| Freshness::of(&Head::new(&Method::GET, "/x", query, &none));
+        let cases = [
+            ("", None),
+            ("consistency=stale", Some(ReadConsistency::Stale)),
+            ("a=b&consistency=linearizable", Some(ReadConsistency::Linearizable)),
+        ];
+        for (query, consistency) in cases {
+            assert_eq!(of(query).unwrap(), Freshness { consistency, at_least: None }, "{query}");
+        }
+        for query in ["consistency=", "consistency=Stale", "consistency=eventual", "consistency"] {
+            assert!(matches!(of(query), Err(InputError::Query { .. })), "{query}");
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The streams of a node: their largest number, and the conditions that end them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_model::auth::{Author, Credential, Operation, token::TokenId};
+use capstan_raft_store::handle::{ClusterHandle, View};
+use metrics::Gauge;
+use tokio::{sync::watch, time::Instant};
+
+use crate::{
+    context::{auth::permission, ports::NodeHealth},
+    http::{answer::StreamError, call::Head, error::InputError},
+    metrics::Metric,
+};
+
+const OPEN: Metric = Metric::gauge(
+    "capstan_http_streams_open",
+    &[],
+    "Open streams: events, output, pages, long lists, exports",
+);
+pub(crate) const METRICS: &[Metric] = &[OPEN];
+
+/// The time without events after which a stream sends a heartbeat. Less than half of the time after which a
+/// silent connection is closed.
+pub const HEARTBEAT_AFTER: Duration = Duration::from_secs(10);
+// They take less than half of the connections, so calls always find one.
+/// The most streams and long polls of a node.
+pub const STREAMS_MAX: usize = 4_096;
+/// The most streams and long polls of a node that any caller may open; the rest is a reserve.
+pub const SHARED_STREAMS_MAX: usize = 3_584;
+/// A caller with this many streams, or long polls, gets none from the reserve.
+pub const RESERVED_STREAMS_MAX: usize = 16;
+
+pub(crate) struct Streams {
+    places: Places,
+    stopping: watch::Sender<bool>,
+    heartbeat_after: Duration,
+    open: Gauge,
+}
+
+/// An open stream.
+pub(crate) struct Open {
+    cluster: ClusterHandle,
+    health: Arc<dyn NodeHealth>,
+    stopping: watch::Receiver<bool>,
+    heartbeat_after: Duration,
+    /// The caller. Its role is checked again while the stream runs.
+    author: Author,
+    /// The caller must be allowed this operation for as long as the stream is open.
+    operation: Operation,
+    _counted: Counted,
+    _place: Place,
+}
+
+/// The holder of streams. All callers without a token are one, so their long polls count apart from their
+/// other streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    token: Option<TokenId>,
+    polls: bool,
+}
+
+/// The numbers of open streams.
+#[derive(Clone, Default)]
+struct Places(Arc<Mutex<Taken>>);
+
+#[derive(Default)]
+struct Taken {
+    all: usize,
+    by_holder: BTreeMap<Holder, usize>,
+}
+
+/// Takes a place until it is dropped.
+struct Place(Places, Holder);
+
+impl Places {
+    fn take(&self, holder: Holder) -> Result<Place, InputError> {
+        let mut taken = self.lock();
+        let own = taken.by_holder.get(&holder).copied().unwrap_or_default();
+        let streams_max = if own < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
+        if taken.all >= streams_max {
+            return Err(InputError::TooManyStreams { streams_max });
+        }
+        taken.all += 1;
+        taken.by_holder.insert(holder, own + 1);
+        Ok(Place(self.clone(), holder))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        self.0.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut taken = self.0.lock();
+        taken.all -= 1;
+        if let Some(own @ 2..) = taken.by_holder.remove(&self.1) {
+            taken.by_holder.insert(self.1, own - 1);
+        }
+    }
+}
+
+/// Counts a stream until it is dropped.
+struct Counted(Gauge);
+
+impl Counted {
+    fn new(open: &Gauge) -> Self {
+        open.increment(1);
+        Self(open.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.decrement(1);
+    }
+}
+
+impl Streams {
+    pub(crate) fn new(heartbeat_after: Duration) -> Self {
+        let open = OPEN.as_gauge(&[]);
+        open.set(0);
+        Self { places: Places::default(), stopping: watch::Sender::new(false), heartbeat_after, open }
+    }
+
+    /// Ends all streams, also later ones.
+    pub(crate) fn end(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// # Errors
+    /// [`InputError::TooManyStreams`].
+    pub(crate) fn open(
+        &self,
+        cluster: &ClusterHandle,
+        health: &Arc<dyn NodeHealth>,
+        head: &Head<'_>,
+    ) -> Result<Open, InputError> {
+        let author = head.by.map_or_else(Author::anonymous, |by| by.author(None));
+        let token = if let Credential::Token(id) = author.credential { Some(id) } else { None };
+        let place =
+            self.places.take(Holder { token, polls: head.path.starts_with("/cluster/v1/endpoints") })?;
+        let (cluster, health) = (cluster.clone(), Arc::clone(health));
+        let heartbeat_after = self.heartbeat_after;
+        let counted = Counted::new(&self.open);
+        Ok(Open {
+            cluster,
+            health,
+            stopping: self.stopping.subscribe(),
+            heartbeat_after,
+            author,
+            operation: Operation::Read,
+            _counted: counted,
+            _place: place,
+        })
+    }
+}
+
+impl Open {
+    pub(crate) fn cluster(&self) -> &ClusterHandle {
+        &self.cluster
+    }
+
+    pub(crate) fn next_heartbeat(&self) -> Instant {
+        Instant::now() + self.heartbeat_after
+    }
+
+    /// A stream that shows only requests, which more callers may read.
+    pub(crate) fn of_requests(self) -> Self {
+        Self { operation: Operation::ReadRequests, ..self }
+    }
+
+    /// Checks that a stream without an end may begin.
+    ///
+    /// # Errors
+    /// [`InputError::Draining`], [`InputError::NotAcknowledged`] and [`InputError::Denied`].
+    pub(crate) fn may_begin(&self) -> Result<(), InputError> {
+        self.may_continue(&self.cluster.view()).map_err(refusal)
+    }
+
+    /// Checks that a stream without an end may continue. A node that is drained or cut off ends its streams:
+    /// clients would take its heartbeats as a sign that nothing happens.
+    ///
+    /// # Errors
+    /// [`StreamError::Draining`], [`StreamError::NotAcknowledged`] and [`StreamError::Denied`].
+    pub(crate) fn may_continue(&self, view: &View) -> Result<(), StreamError> {
+        self.may_continue_stale(view)?;
+        if self.cluster.is_acknowledged() { Ok(()) } else { Err(StreamError::NotAcknowledged) }
+    }
+
+    /// As [`Self::may_begin`], for a stream that shows how old its data are.
+    ///
+    /// # Errors
+    /// [`InputError::Draining`] and [`InputError::Denied`].
+    pub(crate) fn may_begin_stale(&self) -> Result<(), InputError> {
+        self.may_continue_stale(&self.cluster.view()).map_err(refusal)
+    }
+
+    /// As [`Self::may_continue`], for a stream that shows how old its data are. So it may continue while the
+    /// node is cut off.
+    ///
+    /// # Errors
+    /// [`StreamError::Draining`] and [`StreamError::Denied`].
+    pub(crate) fn may_continue_stale(&self, view: &View) -> Result<(), StreamError> {
+        permission::may_continue(view.state(), &self.author, self.operation)?;
+        let record = view.state().nodes.get(&self.cluster.node_id());
+        let is_over = *self.stopping.borrow()
+            || self.health.draining()
+            || record.is_some_and(|record| record.draining || record.leaving);
+        if is_over { Err(StreamError::Draining) } else { Ok(()) }
+    }
+
+    /// Checks that an answer with an end may continue, and that its reader may still do `operation`. Draining
+    /// does not stop it.
+    ///
+    /// # Errors
+    /// [`StreamError::Draining`] and [`StreamError::Denied`].
+    pub(crate) fn may_finish(&self, operation: Operation) -> Result<(), StreamError> {
+        permission::may_continue(self.cluster.view().state(), &self.author, operation)?;
+        if *self.stopping.borrow() { Err(StreamError::Draining) } else { Ok(()) }
+    }
+
+    /// Returns when the node ends its streams. [`Self::may_continue`] notices a drained node.
+    pub(crate) async fn ended(&mut self) {
+        // An error means that the node has dropped the sender, and stops too.
+        let _ = self.stopping.wait_for(|stopping| *stopping).await;
+    }
+}
+
+/// The refusal of a stream that would end at once.
+fn refusal(broken: StreamError) -> InputError {
+    match broken {
+        StreamError::NotAcknowledged => InputError::NotAcknowledged,
+        StreamError::Denied(denied) => denied.into(),
+        _ => InputError::Draining,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_caller_takes_the_places_of_the_others() {
+        let places = Places::default();
+        let fill = |token: u8, polls| {
+            let holder = Holder { token: Some(TokenId([token; 8])), polls };
+            std::iter::from_fn(|| places.take(holder).ok()).collect::<Vec<_>>()
+        };
+        let greedy = fill(0, true);
+        assert_eq!(greedy.len(), SHARED_STREAMS_MAX);
+        let others: Vec<_> = (0..32).map(|token| fill(token, false)).collect();
+        assert!(others.iter().all(|held| held.len() == RESERVED_STREAMS_MAX));
+        assert!(fill(99, false).is_empty(), "the node is full");
+        drop((greedy, others));
+        let taken = places.lock();
+        assert_eq!((taken.all, taken.by_holder.len()), (0, 0));
+    }
+}

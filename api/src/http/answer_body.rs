@@ -1,0 +1,52 @@
+//! The body of an answer as a stream of bytes.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures::Stream;
+use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
+use hyper::body::Body as _;
+use warp::Reply;
+
+use crate::http::answer::{Answer, Body};
+
+/// The pieces of a body. A body that is not streamed has at most one.
+pub struct AnswerBody(UnsyncBoxBody<Bytes, AnswerBroken>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the answer ended early")]
+pub struct AnswerBroken(#[source] warp::Error);
+
+impl AnswerBody {
+    pub(crate) fn new<B>(body: B) -> Self
+    where
+        B: hyper::body::Body<Data = Bytes, Error = warp::Error> + Send + 'static,
+    {
+        Self(body.map_err(AnswerBroken).boxed_unsync())
+    }
+
+    /// Whether the body is complete. A stream may have no end.
+    pub fn is_whole(&self) -> bool {
+        self.0.size_hint().exact().is_some()
+    }
+}
+
+impl Stream for AnswerBody {
+    type Item = Result<Bytes, AnswerBroken>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let frame = ready!(Pin::new(&mut self.0).poll_frame(cx));
+        // Answers have no trailers.
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.into_data().unwrap_or_default())))
+    }
+}
+
+pub(crate) fn for_warp(answer: Answer) -> warp::reply::Response {
+    answer.map(|body| match body {
+        Body::Whole(bytes) => bytes.into(),
+        Body::Pieces(pieces) => warp::reply::stream(pieces).into_response().into_body(),
+    })
+}

@@ -1,0 +1,157 @@
+//! Calls: the head, which is read before the body, and the API that a path belongs to.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use capstan_model::{auth::Caller, ids::RequestId};
+use http::{HeaderMap, HeaderValue, Method};
+use percent_encoding::percent_decode_str;
+
+use crate::{
+    context::auth::Identity,
+    http::{error::InputError, quote::excerpt},
+};
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Head<'a> {
+    pub(crate) method: &'a Method,
+    /// Without the query, as sent.
+    pub(crate) path: &'a str,
+    /// Without the question mark, as sent; empty when there is none.
+    pub(crate) query: &'a str,
+    pub(crate) headers: &'a HeaderMap,
+    /// The caller; `None` until identified.
+    pub(crate) by: Option<&'a Identity>,
+}
+
+impl<'a> Head<'a> {
+    /// A call whose caller is not identified yet.
+    pub(crate) fn new(method: &'a Method, path: &'a str, query: &'a str, headers: &'a HeaderMap) -> Self {
+        Self { method, path, query, headers, by: None }
+    }
+
+    /// The caller; anonymous until identified.
+    pub(crate) fn caller(&self) -> Caller {
+        self.by.map(|by| by.caller.clone()).unwrap_or_default()
+    }
+}
+
+/// A call as its handler gets it.
+pub(crate) struct Call<'a> {
+    pub(crate) head: &'a Head<'a>,
+    pub(crate) params: Params<'a>,
+    /// Empty where its route takes none.
+    pub(crate) body: Bytes,
+}
+
+/// The segments that the path has for the names in braces of its route, as sent. Unused ones are empty.
+pub(crate) type Params<'a> = [&'a str; 2];
+
+/// The three HTTP APIs and the web UI. Each has its own shapes, also for errors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Surface {
+    /// `/api` and `/version`, as in Spin Cycle.
+    SpinCycle,
+    /// `/v1`, as in Diego's Receptor.
+    Receptor,
+    /// Everything else.
+    Cluster,
+    /// `/ui`, for people: errors are pages too.
+    Ui,
+    /// `/ui/live`, for the script of the pages: errors are those of [`Self::Cluster`].
+    Live,
+}
+
+impl Surface {
+    /// The header `WWW-Authenticate` of a refusal. The web UI never offers Basic: a browser would keep the
+    /// credentials, and send them for pages of other sites too.
+    pub(crate) fn challenge(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Self::Receptor => "Basic realm=\"API Authentication\"",
+            Self::SpinCycle | Self::Cluster => "Bearer realm=\"capstan\", Basic realm=\"capstan\"",
+            Self::Ui | Self::Live => "Bearer realm=\"capstan\"",
+        })
+    }
+
+    pub(crate) fn of(path: &str) -> Self {
+        let under = |prefix: &str| {
+            path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        if under("/api") || path == "/version" {
+            Self::SpinCycle
+        } else if under("/v1") {
+            Self::Receptor
+        } else if path == "/ui/live" {
+            Self::Live
+        } else if under("/ui") {
+            Self::Ui
+        } else {
+            Self::Cluster
+        }
+    }
+}
+
+/// Decodes one segment of a path.
+///
+/// # Errors
+/// [`InputError::Path`] for a `%` that two hexadecimal digits do not follow, and for bytes that are not
+/// UTF-8.
+pub(crate) fn decode_segment(segment: &str) -> Result<Cow<'_, str>, InputError> {
+    let refused = |reason| InputError::Path { segment: segment.chars().take(300).collect(), reason };
+    if segment
+        .split('%')
+        .skip(1)
+        .any(|rest| rest.len() < 2 || !rest.as_bytes()[..2].iter().all(u8::is_ascii_hexdigit))
+    {
+        return Err(refused("a % must be followed by two hexadecimal digits"));
+    }
+    percent_decode_str(segment).decode_utf8().map_err(|_| refused("it is not UTF-8 once decoded"))
+}
+
+/// The id of a request in a path. A malformed id is an unknown one.
+pub(crate) fn request_id(segment: &str) -> Result<RequestId, InputError> {
+    segment.parse().map_err(|_| no_such_request(segment))
+}
+
+pub(crate) fn no_such_request(id: &str) -> InputError {
+    InputError::NoSuchRequest { id: excerpt(id) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_prefix_has_its_surface() {
+        for path in ["/api", "/api/", "/api/v1/nope", "/version"] {
+            assert_eq!(Surface::of(path), Surface::SpinCycle, "{path}");
+        }
+        for path in ["/v1", "/v1/", "/v1/nope", "/v1/version"] {
+            assert_eq!(Surface::of(path), Surface::Receptor, "{path}");
+        }
+        for path in ["/ui", "/ui/", "/ui/requests", "/ui/live/", "/ui/lives"] {
+            assert_eq!(Surface::of(path), Surface::Ui, "{path}");
+        }
+        assert_eq!(Surface::of("/ui/live"), Surface::Live);
+        for path in ["/", "/uix", "/apix", "/cluster/v1/variables", "/version/", "//v1/cells", "/v1x", "*"] {
+            assert_eq!(Surface::of(path), Surface::Cluster, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_web_ui_never_asks_for_a_password() {
+        for surface in [Surface::Ui, Surface::Live] {
+            assert_eq!(surface.challenge(), "Bearer realm=\"capstan\"");
+        }
+    }
+
+    #[test]
+    fn segments_are_decoded_once() {
+        assert_eq!(decode_segment("plain.name-1").unwrap(), "plain.name-1");
+        assert_eq!(decode_segment("a%2Fb%41+c").unwrap(), "a/bA+c");
+        assert_eq!(decode_segment("%2541").unwrap(), "%41");
+        for segment in ["%", "%4", "a%zz", "%+1", "%C3%28", "%é"] {
+            assert!(matches!(decode_segment(segment), Err(InputError::Path { .. })), "{segment}");
+        }
+    }
+}

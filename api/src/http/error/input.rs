@@ -1,0 +1,174 @@
+//! Errors that the HTTP API finds before it proposes a command.
+
+use std::time::Duration;
+
+use capstan_model::{
+    auth::{Denied, NotAuthenticated, token::TokenId},
+    history::EventId,
+    ids::InvalidId,
+    workflow::graph::BuildError,
+};
+use http::HeaderValue;
+
+use super::{members, requests};
+use crate::{
+    http::{browsers, quote::quoted},
+    receptor,
+    spin_cycle::closed::Closed,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InputError {
+    #[error("this path does not exist")]
+    UnknownRoute,
+    #[error("the method is not allowed here: use {}", allow.to_str().unwrap_or_default())]
+    MethodNotAllowed {
+        /// The value of the header `Allow`.
+        allow: HeaderValue,
+    },
+    #[error("the path and query are longer than {bytes_max} bytes")]
+    UriTooLong { bytes_max: usize },
+    #[error("{} in the path: {reason}", quoted(.segment))]
+    Path {
+        /// As sent.
+        segment: String,
+        reason: &'static str,
+    },
+    #[error(transparent)]
+    Name(#[from] InvalidId),
+    /// Under `/api` the text is that of Spin Cycle.
+    #[error("{reason}")]
+    Query { reason: String },
+    #[error("header {name}: {reason}")]
+    Header { name: &'static str, reason: &'static str },
+    #[error("the body is larger than {bytes_max} bytes")]
+    BodyTooLarge { bytes_max: usize },
+    #[error("the body did not arrive in time")]
+    BodyTimeout,
+    /// The connection broke, or the body is not framed as HTTP demands.
+    #[error("the body could not be read to its end")]
+    BodyBroken,
+    #[error("the body is neither JSON nor a form: send JSON, with header Content-Type: application/json")]
+    UnsupportedMediaType,
+    #[error(
+        "header Content-Encoding: {} is not supported: use gzip, or send the body uncompressed",
+        quoted(.sent)
+    )]
+    UnsupportedEncoding { sent: String },
+    /// A browser sent the call, perhaps for a page of another site.
+    #[error(transparent)]
+    Browser(#[from] browsers::Refusal),
+    /// Under `/api` the text is that of Spin Cycle.
+    #[error("{reason}")]
+    Body { reason: String },
+    /// An unknown type, a missing arg, or a job type that refuses or does not answer.
+    #[error(transparent)]
+    Build(#[from] BuildError),
+    #[error("the request's jobs could not be created within {}s", .wait_max.as_secs())]
+    CreateTimeout { wait_max: Duration },
+    #[error("there is no variable {name}")]
+    NoSuchVariable { name: String },
+    #[error("there is no version {version} of the request specs: {reason}")]
+    NoSuchSpecs {
+        /// As sent.
+        version: String,
+        reason: String,
+    },
+    /// This release finds errors in specs that another release accepted.
+    #[error("this node cannot use version {version} of the request specs: {reason}")]
+    SpecsUnusable {
+        /// The first digits.
+        version: String,
+        reason: String,
+    },
+    #[error("there is no node {id}: GET /cluster/v1/status lists the nodes")]
+    NoSuchNode {
+        /// As sent.
+        id: String,
+    },
+    #[error("there is no cell {id}: GET /cluster/v1/cells lists the cells")]
+    NoSuchCell {
+        /// As sent.
+        id: String,
+    },
+    /// No manifest was applied to it yet.
+    #[error("LRP {guid} has no versions yet: capstan lrp apply creates the first one")]
+    NoLrpVersions {
+        /// As sent.
+        guid: String,
+    },
+    #[error("no LRP has the name {name}: GET /cluster/v1/endpoints lists the names")]
+    NoSuchName {
+        /// As sent.
+        name: String,
+    },
+    /// The caller accepts no state of this age.
+    #[error("this node last heard from a leader {} s ago: use another node", .silence.as_secs())]
+    TooStale { silence: Duration },
+    #[error("request {id} not found")]
+    NoSuchRequest {
+        /// As sent.
+        id: String,
+    },
+    #[error("job {job} not found in request {id}")]
+    NoSuchJobLog {
+        /// As sent.
+        id: String,
+        /// As sent.
+        job: String,
+    },
+    #[error("request in state {state}: requests start by themselves, as soon as a node can run them")]
+    NotStartable { state: &'static str },
+    /// Only Spin Cycle's separate Job Runner used it.
+    #[error("this path was removed: Capstan's nodes run the jobs themselves")]
+    JobRunnerOnly,
+    #[error(transparent)]
+    Closed(#[from] Closed),
+    #[error("this node already serves {calls_max} calls, its limit: try again later")]
+    TooManyCalls { calls_max: usize },
+    #[error("events after {id} were deleted: list the current state, then follow without Last-Event-ID")]
+    EventsGone { id: EventId },
+    #[error(
+        "event {id} is not in the log of this cluster, which ends at {index}: list the current state, then follow without Last-Event-ID"
+    )]
+    NotOfThisLog {
+        id: EventId,
+        /// Confirmed by a quorum.
+        index: u64,
+    },
+    #[error("this node is draining or stopping: use another node")]
+    Draining,
+    #[error("no leader has acknowledged this node within the lease: use another node")]
+    NotAcknowledged,
+    #[error("this node already serves {streams_max} streams, its limit: use another node")]
+    TooManyStreams { streams_max: usize },
+    #[error("this node already keeps {pages_max} pages current, its limit: use another node")]
+    TooManyPages { pages_max: usize },
+    #[error(transparent)]
+    NotAuthenticated(#[from] NotAuthenticated),
+    #[error("header Authorization: {reason}")]
+    Credentials { reason: &'static str },
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// A repeat with the same idempotency key cannot be answered as the first call was.
+    #[error(
+        "the first answer to this call had the secret of token {id}, which cannot be shown again: revoke the token and create another"
+    )]
+    SecretShown { id: TokenId },
+    /// A browser needs a session only where calls need a token.
+    #[error("this cluster requires no tokens, so a browser needs no session: open /ui/ at any node")]
+    NoSessionNeeded,
+    /// The code for a session is unknown, used or expired. The answer does not say which.
+    #[error(
+        "this code was used or has expired, because it works once and for a minute: run capstan ui again"
+    )]
+    NoSuchCode,
+    #[error("the call has no token of a session: capstan token revoke ends other tokens")]
+    NoSession,
+    #[error(transparent)]
+    Workflow(#[from] requests::Refusal),
+    #[error(transparent)]
+    Members(#[from] members::Refusal),
+    #[error(transparent)]
+    Receptor(#[from] receptor::error::Refusal),
+}

@@ -1,0 +1,100 @@
+//! Refused changes of members and of the cluster version.
+
+use std::io;
+
+use capstan_model::{ids::NodeId, members::InvitationId};
+
+use crate::http::error::{ApiError, InputError};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("there is no invitation {id}")]
+    NoSuchInvitation {
+        /// As sent.
+        id: String,
+    },
+    /// A repeat with the same idempotency key cannot be answered as the first call was.
+    #[error(
+        "the first answer to this call had the join token of invitation {id}, which cannot be shown again: withdraw the invitation and create another"
+    )]
+    TokenShown { id: InvitationId },
+    #[error("node {node} is active: stop it first, or leave out lost=true so that it hands over its work")]
+    NodeActive { node: NodeId },
+    #[error("cannot remove node {node}: {}", too_few(*.remaining, .silent))]
+    TooFewVoters {
+        node: NodeId,
+        /// The number of voters without the node.
+        remaining: usize,
+        /// Those of them that are lost.
+        silent: Vec<NodeId>,
+    },
+    #[error("node {node} cannot lead now: {reason}")]
+    NotFit { node: NodeId, reason: String },
+    #[error("the cluster has no certificate authority yet: it gets one with version 2")]
+    NoAuthority,
+    /// The missing nodes have an older program or do not run, or the leader is new and has not received their
+    /// reports.
+    #[error(
+        "{} not reported support for version {to} yet: run the new program there first",
+        named(.missing, "has", "have")
+    )]
+    VersionUnsupported { to: u32, missing: Vec<NodeId> },
+    #[error("{} active: only lost nodes can be left out", named(.nodes, "is", "are"))]
+    NotLost { nodes: Vec<NodeId> },
+    /// The node started a moment ago, or the leader runs an older program.
+    #[error(
+        "the leader has not confirmed that it supports version {to}: install the new program on all nodes"
+    )]
+    VersionUnconfirmed { to: u32 },
+    #[error("this node cannot store the choice of the next version")]
+    ChoiceNotStored(#[source] io::Error),
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        InputError::from(refusal).into()
+    }
+}
+
+fn too_few(remaining: usize, silent: &[NodeId]) -> String {
+    let voters = match remaining {
+        0 => return "no other node can vote".to_owned(),
+        1 => "1 voter".to_owned(),
+        _ => format!("{remaining} voters"),
+    };
+    format!("{voters} would remain, and {} not answer", named(silent, "does", "do"))
+}
+
+/// Nodes with a verb, as in `node 2 does` and `nodes 2, 3 and 4 do`.
+fn named(nodes: &[NodeId], singular: &str, plural: &str) -> String {
+    let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    match ids.split_last() {
+        None => format!("no node {singular}"),
+        Some((only, [])) => format!("node {only} {singular}"),
+        Some((last, others)) => format!("nodes {} and {last} {plural}", others.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_name_the_nodes_in_the_way() {
+        let unsupported = |missing: &[u64]| {
+            let missing = missing.iter().copied().map(NodeId).collect();
+            Refusal::VersionUnsupported { to: 2, missing }.to_string()
+        };
+        let rest = "not reported support for version 2 yet: run the new program there first";
+        assert_eq!(unsupported(&[3]), format!("node 3 has {rest}"));
+        assert_eq!(unsupported(&[2, 3]), format!("nodes 2 and 3 have {rest}"));
+        assert_eq!(unsupported(&[2, 3, 4]), format!("nodes 2, 3 and 4 have {rest}"));
+        let few = |remaining, silent: &[u64]| {
+            let silent = silent.iter().copied().map(NodeId).collect();
+            Refusal::TooFewVoters { node: NodeId(3), remaining, silent }.to_string()
+        };
+        assert_eq!(few(0, &[]), "cannot remove node 3: no other node can vote");
+        assert_eq!(few(2, &[2]), "cannot remove node 3: 2 voters would remain, and node 2 does not answer");
+        assert_eq!(few(1, &[2]), "cannot remove node 3: 1 voter would remain, and node 2 does not answer");
+    }
+}

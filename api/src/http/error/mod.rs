@@ -1,0 +1,166 @@
+//! Errors of calls, and the answers to them.
+
+mod input;
+pub(crate) mod members;
+pub(crate) mod requests;
+mod table;
+
+use std::time::Duration;
+
+use capstan_model::{auth::NotAuthenticated, rejection::Rejection, rows::LoadError};
+use capstan_raft_store::{
+    backup::BackupFailure,
+    handle::{ProposeError, ReadError},
+};
+use capstan_types::cluster::ErrorBody;
+use http::{
+    HeaderValue, StatusCode,
+    header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
+};
+
+pub(crate) use self::input::InputError;
+use crate::{
+    context::ports::OutputError,
+    http::{
+        answer::{self, Answer},
+        call::Surface,
+    },
+    receptor, spin_cycle, ui,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApiError {
+    #[error(transparent)]
+    Input(#[from] InputError),
+    /// The state refused the command, the same on every node.
+    #[error(transparent)]
+    Refused(#[from] Rejection),
+    /// The command got no reply.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The same for a command that creates an object.
+    #[error(transparent)]
+    Create(#[from] CreateError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Output(#[from] OutputError),
+    #[error(transparent)]
+    Backup(#[from] BackupFailure),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ArchiveError {
+    #[error("the archive holds a row that cannot be read")]
+    Row(#[from] LoadError),
+    /// The task that reads ended early.
+    #[error("the archive was not read to its end")]
+    Task(#[from] std::io::Error),
+}
+
+/// A creation that got no reply. The caller can check at `location` whether the object exists.
+#[derive(Debug, thiserror::Error)]
+#[error("{source}")]
+pub(crate) struct CreateError {
+    pub(crate) source: ProposeError,
+    pub(crate) location: String,
+}
+
+impl CreateError {
+    pub(crate) fn locate(error: ApiError, location: String) -> ApiError {
+        match error {
+            ApiError::Propose(source) => Self { source, location }.into(),
+            other => other,
+        }
+    }
+}
+
+impl ApiError {
+    /// Whether the newest state may allow a call that this node denied.
+    pub(crate) fn may_be_out_of_date(&self) -> bool {
+        matches!(
+            self,
+            Self::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken) | InputError::Denied(_))
+        )
+    }
+
+    /// The answer in the shapes of `surface`.
+    pub(crate) fn answer(&self, surface: Surface) -> Answer {
+        self.answer_by(surface, |status, code, message| match surface {
+            Surface::Cluster | Surface::Live => {
+                answer::json(status, &ErrorBody { code: code.to_owned(), message })
+            }
+            Surface::SpinCycle => spin_cycle::error::answered(self, status, message),
+            Surface::Receptor => receptor::error::answered(self, status, message),
+            Surface::Ui => ui::error::answered(self, status, &message),
+        })
+    }
+
+    /// As [`Self::answer`], with a body that `write` makes of the status, the code and the message.
+    pub(crate) fn answer_by(
+        &self,
+        surface: Surface,
+        write: impl FnOnce(StatusCode, &'static str, String) -> Answer,
+    ) -> Answer {
+        let mut verdict = self.verdict();
+        let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
+        let knows_403 = !matches!(surface, Surface::SpinCycle | Surface::Receptor);
+        if verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser {
+            verdict.status = StatusCode::UNAUTHORIZED;
+        }
+        let message = self.public_message(verdict.status);
+        let mut answer = write(verdict.status, verdict.code, message);
+        let status = answer.status();
+        let headers = answer.headers_mut();
+        match status {
+            StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::INSUFFICIENT_STORAGE => {
+                headers.insert(RETRY_AFTER, HeaderValue::from(self.retry_after().as_secs()));
+            }
+            StatusCode::UNAUTHORIZED => {
+                headers.insert(WWW_AUTHENTICATE, surface.challenge());
+            }
+            _ => {}
+        }
+        if let Self::Input(InputError::MethodNotAllowed { allow }) = self {
+            headers.insert(ALLOW, allow.clone());
+        }
+        if let Self::Create(CreateError { source: ProposeError::OutcomeUnknown { .. }, location }) = self {
+            headers.insert(
+                LOCATION,
+                HeaderValue::try_from(location).expect("a path of ids is legal in a header"),
+            );
+        }
+        answer
+    }
+
+    /// The status and the message for the caller.
+    pub(crate) fn shown(&self) -> (StatusCode, String) {
+        let status = self.verdict().status;
+        (status, self.public_message(status))
+    }
+
+    /// The time after which the same call may succeed at this node.
+    fn retry_after(&self) -> Duration {
+        match self {
+            Self::Input(InputError::Closed(closed)) => closed.retry_after(),
+            _ => Duration::from_secs(1),
+        }
+    }
+
+    /// The message for the caller. Details of a bug go to the log only.
+    fn public_message(&self, status: StatusCode) -> String {
+        if status == StatusCode::INTERNAL_SERVER_ERROR {
+            let cause = std::error::Error::source(self).map(ToString::to_string);
+            tracing::error!(error = %self, cause, "a call failed because of a bug or a damaged archive");
+            return "internal error: look at the node's log".to_owned();
+        }
+        self.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests;

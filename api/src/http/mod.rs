@@ -1,0 +1,15 @@
+//! HTTP without Capstan's state: requests, responses, errors and limits. The lowest layer.
+
+pub(crate) mod answer;
+pub(crate) mod answer_body;
+pub(crate) mod browsers;
+pub(crate) mod call;
+pub(crate) mod encoding;
+pub(crate) mod error;
+pub(crate) mod go_escape;
+pub(crate) mod headers;
+pub(crate) mod json_body;
+pub(crate) mod limits;
+pub(crate) mod query;
+pub(crate) mod quote;
+pub(crate) mod times;

@@ -1,0 +1,132 @@
+//! Reads the rows of public events as fast as the client takes them.
+
+use bytes::Bytes;
+use capstan_model::{
+    buggify,
+    history::{Recorded, events_from},
+    mutant, sometimes,
+};
+use capstan_raft_store::handle::View;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
+
+use super::frame::{Frame, HEARTBEAT};
+use crate::{
+    context::{archive, streams::Open},
+    http::answer::{Pieces, StreamError},
+};
+
+/// The most rows of one read.
+const ROWS_MAX: usize = 32;
+/// The same, for some reads in simulations.
+const FEW_ROWS: usize = 2;
+/// A piece ends with the event that makes it this long, in bytes.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// A client's place in the events.
+pub(super) struct Cursor<S> {
+    open: Open,
+    applied: watch::Receiver<u64>,
+    show: S,
+    /// The number of the next event.
+    next: u64,
+    /// The time of the next heartbeat.
+    beat_at: Instant,
+}
+
+impl<S> Cursor<S>
+where
+    S: Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
+{
+    /// Starts at the event with this number. `show` selects events and gives them their form.
+    pub(super) fn new(open: Open, next: u64, show: S) -> Self {
+        let applied = open.cluster().watch();
+        let beat_at = open.next_heartbeat();
+        Self { open, applied, show, next, beat_at }
+    }
+
+    /// The body of the answer. It has no end.
+    pub(super) fn pieces(self) -> Pieces {
+        Pieces::unfold(self, Self::piece)
+    }
+
+    async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
+        let mut looks = !mutant!("event-wakeup-lost");
+        loop {
+            // First, so that a change from here on wakes the cursor.
+            self.applied.borrow_and_update();
+            let piece = match self.news()? {
+                Some(view) if looks => self.read(view).await?,
+                _ => {
+                    tokio::select! {
+                        () = self.open.ended() => return Err(StreamError::Draining),
+                        changed = self.applied.changed() => changed.map_err(|_| StreamError::Draining)?,
+                        () = sleep_until(self.beat_at) => {}
+                    }
+                    Vec::new()
+                }
+            };
+            looks = true;
+            let is_due = self.beat_at <= Instant::now();
+            let piece = if piece.is_empty() && is_due { HEARTBEAT.to_vec() } else { piece };
+            if !piece.is_empty() {
+                self.beat_at = self.open.next_heartbeat();
+                return Ok(Some((piece.into(), self)));
+            }
+        }
+    }
+
+    /// A view with new events. `None` if there are none, because a view keeps its whole state in memory.
+    fn news(&self) -> Result<Option<View>, StreamError> {
+        let view = self.open.cluster().view();
+        let allowed = self.open.may_continue(&view);
+        sometimes!(
+            "a stream ends because its node is drained or stops",
+            matches!(allowed, Err(StreamError::Draining))
+        );
+        sometimes!(
+            "a stream ends because no leader acknowledges its node",
+            matches!(allowed, Err(StreamError::NotAcknowledged))
+        );
+        allowed?;
+        Ok((self.next < view.state().history.next()).then_some(view))
+    }
+
+    /// Reads the next events. At least one exists. The piece is empty if `show` selects none of them.
+    async fn read(&mut self, view: View) -> Result<Vec<u8>, StreamError> {
+        let (from, show) = (self.next, self.show.clone());
+        let limit = if buggify!("buggify: few events are read at a time") { FEW_ROWS } else { ROWS_MAX };
+        let (piece, next) = archive::read(view, move |view| {
+            let (mut piece, mut next) = (Vec::new(), from);
+            let rows = events_from(view, from, limit)?;
+            let is_full = rows.len() == limit;
+            for recorded in rows {
+                if recorded.number != next || piece.len() >= PIECE_BYTES {
+                    break;
+                }
+                if let Some(frame) = show(&recorded) {
+                    frame.write(recorded.id, &mut piece);
+                }
+                next += 1;
+            }
+            if piece.is_empty() && mutant!("event-filter-skips-to-end") {
+                next = view.state().history.next();
+            }
+            if is_full && mutant!("event-page-skips-one") {
+                next += 1;
+            }
+            Ok((piece, next))
+        })
+        .await?;
+        if next == from {
+            // The event existed, so Capstan has deleted it since.
+            sometimes!("a reader is so late that its next events are gone");
+            return Err(StreamError::EventsGone);
+        }
+        sometimes!("a filter drops a whole page of events", piece.is_empty());
+        self.next = next;
+        Ok(piece)
+    }
+}

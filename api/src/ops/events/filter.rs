@@ -1,0 +1,266 @@
+//! The filters of `/cluster/v1/events`, for streams and for past events.
+
+use capstan_model::{
+    history::{JobNews, PublicEvent, RequestNews, TaskNews},
+    ids::{NodeId, RequestId},
+    lrp::{actual::Actual, event::LrpEvent},
+    time::Timestamp,
+};
+use capstan_types::cluster::EVENT_KINDS;
+
+use crate::http::{error::InputError, query};
+
+/// Selects events. Every filter that is given must match.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct EventFilter {
+    pub(crate) kinds: Kinds,
+    /// The events of the request and of its jobs.
+    pub(crate) request: Option<RequestId>,
+    /// The guid of an LRP: its events and those of its instances.
+    pub(crate) process: Option<String>,
+    /// The events of the node, and of work that it gets, runs or loses. Events of jobs do not name a node.
+    pub(crate) node: Option<NodeId>,
+    /// The earliest time of past events. Streams ignore it.
+    pub(crate) since: Option<Timestamp>,
+}
+
+/// The wanted kinds, by their place in [`EVENT_KINDS`]. The default is all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Kinds([bool; EVENT_KINDS.len()]);
+
+impl EventFilter {
+    /// Reads the parameters `kind`, `request`, `process`, `node` and `since`. `kind` may be repeated, and may
+    /// list several kinds with commas. Of each other parameter, only the first value counts. An
+    /// empty value has no effect.
+    ///
+    /// # Errors
+    /// [`InputError::Query`].
+    pub(crate) fn of(query: &str) -> Result<Self, InputError> {
+        let given = |name| query::first(query, name).filter(|value| !value.is_empty());
+        let request = given("request").map(|id| {
+            let parsed = id.parse::<RequestId>();
+            parsed.map_err(|_| query::refused("request", &id, "is not the id of a request"))
+        });
+        let node = given("node").map(|id| {
+            let parsed = id.parse::<u64>();
+            parsed.map(NodeId).map_err(|_| query::refused("node", &id, "is not the id of a node"))
+        });
+        let since = given("since").map(|text| query::time("since", &text));
+        Ok(Self {
+            kinds: Kinds::of(query)?,
+            request: request.transpose()?,
+            process: given("process").map(String::from),
+            node: node.transpose()?,
+            since: since.transpose()?,
+        })
+    }
+
+    /// Whether the filters for streams match.
+    pub(crate) fn matches(&self, event: &PublicEvent) -> bool {
+        self.kinds.has(event)
+            && self.request.is_none_or(|request| request_of(event) == Some(request))
+            && self.process.as_deref().is_none_or(|process| process_of(event) == Some(process))
+            && self.node.is_none_or(|node| names_node(event, node))
+    }
+}
+
+impl Default for Kinds {
+    fn default() -> Self {
+        Self([true; EVENT_KINDS.len()])
+    }
+}
+
+impl Kinds {
+    fn of(query: &str) -> Result<Self, InputError> {
+        let mut wanted = [false; EVENT_KINDS.len()];
+        for (_, list) in query::parameters(query).filter(|(name, _)| name == "kind") {
+            for kind in list.split(',') {
+                let place = EVENT_KINDS.iter().position(|known| *known == kind);
+                wanted[place.ok_or_else(|| unknown(kind))?] = true;
+            }
+        }
+        Ok(if wanted.contains(&true) { Self(wanted) } else { Self::default() })
+    }
+
+    fn has(self, event: &PublicEvent) -> bool {
+        let kind = match event {
+            PublicEvent::Request(_) => "request",
+            PublicEvent::Job(_) => "job",
+            PublicEvent::Node(_) => "node",
+            PublicEvent::Variable(_) => "variable",
+            PublicEvent::Task(_) => "task",
+            PublicEvent::Lrp(LrpEvent::Updated(_)) => "lrp_update",
+            PublicEvent::Lrp(_) => "lrp",
+        };
+        EVENT_KINDS.iter().zip(self.0).any(|(known, wanted)| wanted && *known == kind)
+    }
+}
+
+fn unknown(kind: &str) -> InputError {
+    query::refused("kind", kind, &format!("is none of {}", EVENT_KINDS.join(", ")))
+}
+
+fn request_of(event: &PublicEvent) -> Option<RequestId> {
+    match event {
+        PublicEvent::Request(news) => Some(match news {
+            RequestNews::Created { request, .. }
+            | RequestNews::Owned { request, .. }
+            | RequestNews::Suspended { request }
+            | RequestNews::Ended { request, .. }
+            | RequestNews::Paused { request, .. }
+            | RequestNews::Resumed { request, .. }
+            | RequestNews::TimedOut { request } => *request,
+        }),
+        PublicEvent::Job(
+            JobNews::Started(job) | JobNews::Ended { job, .. } | JobNews::Decided { job, .. },
+        ) => Some(job.request),
+        PublicEvent::Node(_) | PublicEvent::Variable(_) | PublicEvent::Task(_) | PublicEvent::Lrp(_) => None,
+    }
+}
+
+/// The guid of the LRP that an event is about.
+fn process_of(event: &PublicEvent) -> Option<&str> {
+    let PublicEvent::Lrp(event) = event else { return None };
+    let guid = match event {
+        LrpEvent::DesiredCreated(desired)
+        | LrpEvent::DesiredChanged { after: desired, .. }
+        | LrpEvent::DesiredRemoved(desired) => &desired.guid,
+        LrpEvent::ActualCreated { key, .. }
+        | LrpEvent::ActualChanged { key, .. }
+        | LrpEvent::ActualRemoved { key, .. }
+        | LrpEvent::StopAsked { key, .. }
+        | LrpEvent::Adopted { key, .. } => &key.guid,
+        LrpEvent::Updated(news) => &news.guid,
+        LrpEvent::VersionChanged { guid, .. } | LrpEvent::RolloutChanged { guid, .. } => guid,
+        LrpEvent::DomainFresh { .. }
+        | LrpEvent::DomainExpired { .. }
+        | LrpEvent::CellChanged(_)
+        | LrpEvent::CellEnded { .. }
+        | LrpEvent::Restarted { .. } => return None,
+    };
+    Some(guid.as_str())
+}
+
+fn names_node(event: &PublicEvent, node: NodeId) -> bool {
+    let hosts = |actual: &Actual| actual.instance().is_some_and(|instance| instance.cell.node == node);
+    match event {
+        PublicEvent::Node(news) => news.incarnation.node == node,
+        PublicEvent::Request(RequestNews::Owned { owner, .. }) => *owner == node,
+        PublicEvent::Task(TaskNews::Changed { cell, .. }) => *cell == Some(node),
+        PublicEvent::Lrp(LrpEvent::ActualCreated { actual, .. } | LrpEvent::ActualRemoved { actual, .. }) => {
+            hosts(actual)
+        }
+        PublicEvent::Lrp(LrpEvent::ActualChanged { before, after, .. }) => hosts(before) || hosts(after),
+        PublicEvent::Request(_)
+        | PublicEvent::Job(_)
+        | PublicEvent::Variable(_)
+        | PublicEvent::Task(_)
+        | PublicEvent::Lrp(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use capstan_model::{
+        history::{JobTry, NodeNews, NodeStep, TaskHead, TaskState, VariableNews},
+        ids::{Incarnation, JobId, TryNo},
+        lrp::{
+            actual::{ActualKey, InstanceKey, Needs, Phase, Presence},
+            rollout::{UpdateNews, UpdateStep},
+            tag::ModificationTag,
+        },
+    };
+
+    use super::*;
+
+    #[test]
+    fn kinds_are_named_or_all_of_them() {
+        let of = |query: &str| {
+            let kinds = EventFilter::of(query).unwrap().kinds;
+            let wanted = EVENT_KINDS.into_iter().zip(kinds.0).filter(|(_, wanted)| *wanted);
+            wanted.map(|(kind, _)| kind).collect::<Vec<_>>()
+        };
+        assert_eq!(of(""), EVENT_KINDS);
+        assert_eq!(of("x=y"), EVENT_KINDS);
+        assert_eq!(of("kind=job"), ["job"]);
+        assert_eq!(of("kind=lrp,request&kind=node"), ["request", "node", "lrp"]);
+        for query in ["kind", "kind=", "kind=jobs", "kind=Job", "kind=job,"] {
+            let refused = EventFilter::of(query).unwrap_err().to_string();
+            assert!(refused.contains("request, job, node, variable, task, lrp, lrp_update"), "{refused}");
+        }
+    }
+
+    const CELL: Incarnation = Incarnation { node: NodeId(2), boot: 1, nonce: 0 };
+
+    /// A record of `web/0`, which runs on node 2 or has crashed there.
+    fn record(phase: Phase) -> Arc<Actual> {
+        Arc::new(Actual {
+            domain: "d".into(),
+            needs: Needs::default(),
+            phase,
+            crash_count: 0,
+            crash_reason: "".into(),
+            since: Timestamp(1),
+            tag: ModificationTag { epoch: 1, index: 0 },
+            version: 1,
+        })
+    }
+
+    #[test]
+    fn events_are_found_by_their_request_process_and_node() {
+        let request = RequestId([1; 12]);
+        let job = JobTry { request, job: JobId(*b"jobA"), name: "a".into(), try_no: TryNo(1) };
+        let task = TaskHead { guid: "t".parse().unwrap(), domain: "d".into() };
+        let instance = InstanceKey { instance_guid: 1, cell: CELL };
+        let crashed = LrpEvent::ActualChanged {
+            key: ActualKey::new(&"web".parse().unwrap(), 0),
+            presence: Presence::Ordinary,
+            before: record(Phase::Claimed { instance, stopping: None }),
+            after: record(Phase::Crashed),
+        };
+        let placed =
+            TaskNews::Changed { task, state: TaskState::Running, cell: Some(NodeId(3)), failed: false };
+        let update = UpdateNews {
+            guid: "web".parse().unwrap(),
+            domain: "d".into(),
+            version: 8,
+            step: UpdateStep::Complete,
+        };
+        let events = [
+            ("owned", PublicEvent::Request(RequestNews::Owned { request, owner: NodeId(2) })),
+            ("timed out", PublicEvent::Request(RequestNews::TimedOut { request: RequestId([2; 12]) })),
+            ("job", PublicEvent::Job(JobNews::Started(job))),
+            ("node", PublicEvent::Node(NodeNews { incarnation: CELL, step: NodeStep::Lost })),
+            ("task", PublicEvent::Task(placed)),
+            ("crash", PublicEvent::Lrp(crashed)),
+            ("update", PublicEvent::Lrp(LrpEvent::Updated(update))),
+            ("variable", PublicEvent::Variable(VariableNews::Deleted { name: "web".parse().unwrap() })),
+        ];
+        let cases: [(&str, &[&str]); 11] = [
+            (
+                "request=&process=&node=",
+                &["owned", "timed out", "job", "node", "task", "crash", "update", "variable"],
+            ),
+            (&format!("request={request}"), &["owned", "job"]),
+            (&format!("request={request}&kind=job"), &["job"]),
+            ("process=web", &["crash", "update"]),
+            ("process=web&kind=lrp_update", &["update"]),
+            ("kind=lrp", &["crash"]),
+            ("process=we", &[]),
+            ("node=2", &["owned", "node", "crash"]),
+            ("node=3", &["task"]),
+            ("node=2&process=web", &["crash"]),
+            (&format!("request={request}&process=web"), &[]),
+        ];
+        for (query, expected) in cases {
+            let filter = EventFilter::of(query).unwrap();
+            let found = events.iter().filter(|(_, event)| filter.matches(event)).map(|(name, _)| *name);
+            assert_eq!(found.collect::<Vec<_>>(), expected, "{query}");
+        }
+        for query in ["request=x", "node=x", "node=-1", "since=x"] {
+            assert!(matches!(EventFilter::of(query), Err(InputError::Query { .. })), "{query}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Streams of public events.
+//!
+//! A stream has no queue that could overflow: it reads the next rows when the connection takes more. An event
+//! has the same id on every node, so a client can resume at any of them.
+
+mod cursor;
+pub(crate) mod filter;
+mod frame;
+mod position;
+
+use capstan_model::history::Recorded;
+use http::{
+    HeaderValue,
+    header::{CACHE_CONTROL, CONNECTION},
+};
+
+pub(crate) use self::frame::Frame;
+use self::{cursor::Cursor, position::Position};
+use crate::{
+    http::{
+        answer::{self, Answer, at_index},
+        call::Head,
+        error::ApiError,
+    },
+    service::Inner,
+};
+
+const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream; charset=utf-8");
+const NOT_CACHED: HeaderValue = HeaderValue::from_static("no-cache, no-store, must-revalidate");
+const KEPT_ALIVE: HeaderValue = HeaderValue::from_static("keep-alive");
+
+/// Streams the events that `show` selects, from the next one on or after `Last-Event-ID`.
+pub(crate) async fn stream(
+    api: &Inner,
+    head: &Head<'_>,
+    show: impl Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
+) -> Result<Answer, ApiError> {
+    let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
+    open.may_begin()?;
+    let Position { next, index } = position::find(&api.parts.cluster, head).await?;
+    let mut answer = answer::in_pieces(EVENT_STREAM, Cursor::new(open, next, show).pieces());
+    let headers = answer.headers_mut();
+    headers.insert(CACHE_CONTROL, NOT_CACHED);
+    headers.insert(CONNECTION, KEPT_ALIVE);
+    Ok(at_index(answer, index))
+}

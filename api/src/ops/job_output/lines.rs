@@ -1,0 +1,259 @@
+//! Makes lines of the output of one try, first from its bytes, and then from the text in the archive.
+
+use std::mem;
+
+use capstan_model::workflow::output::{Kept, Output, cut_character_bytes, cut_mark};
+use capstan_types::{cluster::JobOutputLine, receptor::OutputStream as Stream, spin_cycle::UtcTime};
+
+use crate::{
+    context::ports::{JobOutputPiece, JobOutputPlace, OutputStream},
+    http::times::utc,
+};
+
+/// A longer line is cut into several.
+const LINE_BYTES_MAX: usize = 16 * 1024;
+
+/// Both streams of a try, as far as they were read.
+#[derive(Debug)]
+pub(crate) struct Lines {
+    stdout: StreamLines,
+    stderr: StreamLines,
+}
+
+#[derive(Debug)]
+struct StreamLines {
+    stream: Stream,
+    /// The number of bytes read so far.
+    place: u64,
+    /// The time of the last bytes.
+    at: Option<UtcTime>,
+    /// The beginning of a line whose end was not read yet.
+    line: Vec<u8>,
+    /// Whether the last byte was a carriage return. A line feed after it ends the same line.
+    is_returned: bool,
+}
+
+impl Default for Lines {
+    fn default() -> Self {
+        Self { stdout: StreamLines::new(Stream::Stdout), stderr: StreamLines::new(Stream::Stderr) }
+    }
+}
+
+impl Lines {
+    pub(crate) fn place(&self) -> JobOutputPlace {
+        JobOutputPlace { stdout: self.stdout.place, stderr: self.stderr.place }
+    }
+
+    /// Takes output of the running try, and adds the lines that end in it.
+    pub(crate) fn take(&mut self, pieces: &[JobOutputPiece], to: &mut Vec<JobOutputLine>) {
+        for piece in pieces {
+            let lines = match piece.stream {
+                OutputStream::Stdout => &mut self.stdout,
+                OutputStream::Stderr => &mut self.stderr,
+            };
+            lines.take(piece.start, &piece.bytes, Some(utc(piece.at)), to);
+        }
+    }
+
+    /// Adds everything that was not read while the try ran.
+    pub(crate) fn take_rest(&mut self, stdout: &Output, stderr: &Output, to: &mut Vec<JobOutputLine>) {
+        for (lines, output) in [(&mut self.stdout, stdout), (&mut self.stderr, stderr)] {
+            let kept = output.kept();
+            let (start, rest) = rest_of(&kept, lines.place);
+            lines.take(start, rest, None, to);
+            lines.finish(to);
+        }
+    }
+
+    /// Adds the lines that have no end yet.
+    pub(crate) fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
+        self.stdout.finish(to);
+        self.stderr.finish(to);
+    }
+}
+
+impl StreamLines {
+    fn new(stream: Stream) -> Self {
+        Self { stream, place: 0, at: None, line: Vec::new(), is_returned: false }
+    }
+
+    /// Takes the bytes after the first `start` ones. A mark stands for bytes that were dropped before them.
+    fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
+        let mut rest = bytes;
+        if start > self.place {
+            self.finish(to);
+            let cut = cut_character_bytes(bytes);
+            rest = &bytes[cut..];
+            self.at = at;
+            to.push(self.shown(cut_mark(start + cut as u64 - self.place)));
+        }
+        self.place = start + bytes.len() as u64;
+        self.at = at;
+        for part in rest.split_inclusive(ends_line) {
+            let was_returned = mem::take(&mut self.is_returned);
+            if was_returned && part == b"\n" {
+                continue;
+            }
+            match part.split_last().filter(|(last, _)| ends_line(last)) {
+                Some((end, text)) => {
+                    self.extend(text, to);
+                    let line = mem::take(&mut self.line);
+                    to.push(self.shown_bytes(&line));
+                    self.is_returned = *end == b'\r';
+                }
+                None => self.extend(part, to),
+            }
+        }
+    }
+
+    fn extend(&mut self, text: &[u8], to: &mut Vec<JobOutputLine>) {
+        self.line.extend_from_slice(text);
+        while self.line.len() > LINE_BYTES_MAX {
+            let cut = whole_characters(&self.line[..LINE_BYTES_MAX]);
+            let rest = self.line.split_off(cut);
+            let line = mem::replace(&mut self.line, rest);
+            to.push(self.shown_bytes(&line));
+        }
+    }
+
+    fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
+        self.is_returned = false;
+        let line = mem::take(&mut self.line);
+        if !line.is_empty() {
+            to.push(self.shown_bytes(&line));
+        }
+    }
+
+    fn shown_bytes(&self, line: &[u8]) -> JobOutputLine {
+        self.shown(String::from_utf8_lossy(line).into_owned())
+    }
+
+    fn shown(&self, text: String) -> JobOutputLine {
+        JobOutputLine { at: self.at, stream: self.stream, text }
+    }
+}
+
+/// Programs that draw their progress end its lines with carriage returns.
+fn ends_line(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+/// The length without a character that continues after these bytes.
+fn whole_characters(bytes: &[u8]) -> usize {
+    match std::str::from_utf8(bytes) {
+        Err(error) if error.error_len().is_none() => error.valid_up_to(),
+        _ => bytes.len(),
+    }
+}
+
+/// The part of the kept output after the first `place` bytes of the stream, and the number of bytes before
+/// it.
+fn rest_of(kept: &Kept, place: u64) -> (u64, &[u8]) {
+    let text = kept.text.as_bytes();
+    let mut start = kept.dropped;
+    if place <= start {
+        return (start, text);
+    }
+    for (at, character) in kept.text.char_indices() {
+        // This character stands for a byte that was not UTF-8.
+        let is_replaced = character == char::REPLACEMENT_CHARACTER;
+        let end = start + if is_replaced { 1 } else { character.len_utf8() as u64 };
+        if end > place {
+            let inside = usize::try_from(place - start).expect("a character has at most four bytes");
+            return (place, &text[at + inside..]);
+        }
+        start = end;
+    }
+    (place, &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::{time::Timestamp, workflow::output::Tail};
+
+    use super::*;
+
+    const BYTES_MAX: usize = 2_048;
+
+    fn piece(stream: OutputStream, start: u64, bytes: &[u8]) -> JobOutputPiece {
+        JobOutputPiece { at: Timestamp(start), stream, start, bytes: bytes.to_vec().into() }
+    }
+
+    fn kept(bytes: &[u8]) -> Output {
+        Output::new(Tail { bytes, dropped: 0 }, BYTES_MAX)
+    }
+
+    fn texts(lines: &[JobOutputLine]) -> Vec<&str> {
+        lines.iter().map(|line| &*line.text).collect()
+    }
+
+    /// The lines of a standard output that is read up to `place` while the try runs, and then from the
+    /// archive.
+    fn read_in_two(output: &[u8], place: usize) -> Vec<String> {
+        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        lines.take(&[piece(OutputStream::Stdout, 0, &output[..place])], &mut found);
+        lines.take_rest(&kept(output), &kept(b""), &mut found);
+        texts(&found).into_iter().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn lines_end_with_line_feeds_and_carriage_returns() {
+        let output = "one\n\n10%\r20%\rtwo\r\n\r\nGrüße, 世界\nend".as_bytes();
+        let expected = ["one", "", "10%", "20%", "two", "", "Grüße, 世界", "end"];
+        for place in 0..=output.len() {
+            assert_eq!(read_in_two(output, place), expected, "{place}");
+        }
+    }
+
+    #[test]
+    fn no_line_is_lost_or_repeated_if_the_output_is_not_text() {
+        let output = b"caf\xe9\nna\xefve\xff\n\x80\nend\n";
+        for place in 0..=output.len() {
+            let expected = ["caf\u{fffd}", "na\u{fffd}ve\u{fffd}", "\u{fffd}", "end"];
+            assert_eq!(read_in_two(output, place), expected, "{place}");
+        }
+    }
+
+    #[test]
+    fn lines_have_the_time_at_which_they_ended_until_the_try_has() {
+        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let pieces = [
+            piece(OutputStream::Stdout, 0, b"on"),
+            piece(OutputStream::Stderr, 0, b"oh\n"),
+            piece(OutputStream::Stdout, 2, b"e\ntw"),
+        ];
+        lines.take(&pieces, &mut found);
+        assert_eq!(lines.place(), JobOutputPlace { stdout: 6, stderr: 3 });
+        lines.take_rest(&kept(b"one\ntwo\n"), &kept(b"oh\nno\n"), &mut found);
+        let times: Vec<_> = found.iter().map(|line| line.at).collect();
+        assert_eq!(texts(&found), ["oh", "one", "two", "no"]);
+        assert_eq!(times, [Some(utc(Timestamp(0))), Some(utc(Timestamp(2))), None, None]);
+    }
+
+    #[test]
+    fn a_mark_stands_for_dropped_bytes() {
+        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        lines.take(&[piece(OutputStream::Stdout, 0, b"one\nhal")], &mut found);
+        // The first byte ends a character.
+        lines.take(&[piece(OutputStream::Stdout, 100, b"\xbcnext\n")], &mut found);
+        assert_eq!(texts(&found), ["one", "hal", "[94 bytes were cut here]", "next"]);
+
+        let output = "x".repeat(9_999) + "\n";
+        found.clear();
+        lines.take_rest(&kept(output.as_bytes()), &kept(b""), &mut found);
+        let rest = "x".repeat(BYTES_MAX - 1);
+        let mark = format!("[{} bytes were cut here]", 10_000 - BYTES_MAX - 106);
+        assert_eq!(texts(&found), [&*mark, &*rest]);
+    }
+
+    #[test]
+    fn a_line_without_an_end_is_cut_between_characters() {
+        let (mut lines, mut found) = (Lines::default(), Vec::new());
+        let output = "x".to_owned() + &"é".repeat(LINE_BYTES_MAX);
+        lines.take(&[piece(OutputStream::Stdout, 0, output.as_bytes())], &mut found);
+        assert!(found.len() == 2 && lines.stdout.line.len() <= LINE_BYTES_MAX);
+        lines.finish(&mut found);
+        assert!(found.iter().all(|line| line.text.len() <= LINE_BYTES_MAX));
+        assert_eq!(texts(&found).concat(), output);
+    }
+}

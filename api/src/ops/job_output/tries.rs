@@ -1,0 +1,87 @@
+//! The tries of a job, as a view shows them.
+
+use std::cmp::Ordering;
+
+use capstan_model::{
+    archive as model,
+    ids::{JobId, NodeId, RequestId, TryNo},
+    state::State,
+    workflow::job::Phase,
+};
+use capstan_raft_store::handle::View;
+
+use crate::{
+    context::archive,
+    http::{
+        call::no_such_request,
+        error::{ApiError, InputError, requests::Refusal},
+    },
+};
+
+/// The stage of a try.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// It has not begun, or waits for a decision.
+    ToCome,
+    Running {
+        node: NodeId,
+    },
+    /// The archive has it. If the request has ended, the try may never have begun.
+    Ended,
+    /// The job has ended without it.
+    Never,
+}
+
+pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo) -> Stage {
+    let Some(live) = state.requests.get(&request) else { return Stage::Ended };
+    let Some(place) = live.chain().place(job) else { return Stage::Never };
+    let current = live.job_at(place);
+    match (try_no.cmp(&current.try_no), current.phase) {
+        (Ordering::Equal, phase) if phase.runs() => match live.progress.owner {
+            Some(owner) => Stage::Running { node: owner.node },
+            None => Stage::ToCome,
+        },
+        (Ordering::Equal, Phase::Awaiting { .. }) => Stage::ToCome,
+        (Ordering::Less | Ordering::Equal, _) => Stage::Ended,
+        (Ordering::Greater, _) if live.has_ended(place) => Stage::Never,
+        (Ordering::Greater, _) => Stage::ToCome,
+    }
+}
+
+/// The number of a try that has begun: `named`, or the newest. Zero if the job has not run yet.
+///
+/// # Errors
+/// There is no such request, job or try; or the archive cannot be read.
+pub(crate) async fn find(
+    view: &View,
+    request: RequestId,
+    job: JobId,
+    named: Option<TryNo>,
+) -> Result<TryNo, ApiError> {
+    let newest = newest(view, request, job).await?;
+    match named {
+        Some(named) if named > newest => {
+            Err(InputError::from(Refusal::NoSuchTry { request, job, named, newest }).into())
+        }
+        named => Ok(named.unwrap_or(newest)),
+    }
+}
+
+async fn newest(view: &View, request: RequestId, job: JobId) -> Result<TryNo, ApiError> {
+    let no_such_job = move || InputError::NoSuchJobLog { id: request.to_string(), job: job.to_string() };
+    if let Some(live) = view.state().requests.get(&request) {
+        let (_, current) = live.job(job).ok_or_else(no_such_job)?;
+        return Ok(current.try_no);
+    }
+    let found = archive::read(view.clone(), move |view| {
+        if let Some(log) = model::newest_job_log(view, request, job)? {
+            return Ok(Ok(log.try_no));
+        }
+        Ok(match model::finished_request(view, request)? {
+            Some(detail) if detail.created.chain.place(job).is_some() => Ok(TryNo(0)),
+            Some(_) => Err(no_such_job()),
+            None => Err(no_such_request(&request.to_string())),
+        })
+    });
+    Ok(found.await??)
+}

@@ -1,0 +1,3 @@
+//! Operations on LRPs.
+
+pub(crate) mod shapes;

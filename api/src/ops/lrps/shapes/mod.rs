@@ -1,0 +1,101 @@
+//! Turns the model's LRPs, cells and tasks into Diego's JSON.
+
+mod task;
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{
+        actual::{Actual, ActualKey, NetInfo, Phase, Presence},
+        cell::{Capacity, Cell, RootfsProviders},
+        desired::Desired,
+    },
+};
+use capstan_types::receptor as wire;
+
+pub(crate) use self::task::task;
+use crate::{http::times::unix_nanos, receptor::tag};
+
+pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
+    wire::DesiredLrp { manifest: desired.manifest(), modification_tag: tag::shown(desired.tag) }
+}
+
+/// One record of an index, which has two while it is evacuated.
+pub(crate) fn actual(key: &ActualKey, presence: Presence, actual: &Actual) -> wire::ActualLrp {
+    let net = match &actual.phase {
+        Phase::Running { net, .. } => Some(&**net),
+        Phase::Unclaimed { .. } | Phase::Claimed { .. } | Phase::Crashed => None,
+    };
+    let instance = actual.instance();
+    wire::ActualLrp {
+        process_guid: key.guid.to_string(),
+        instance_guid: instance.map(|instance| tag::uuid(instance.instance_guid)).unwrap_or_default(),
+        cell_id: instance.map(|instance| cell_id(instance.cell.node)).unwrap_or_default(),
+        domain: actual.domain.to_string(),
+        index: key.index,
+        address: net.map(|net| net.address.to_string()).unwrap_or_default(),
+        ports: net.map(ports).unwrap_or_default(),
+        state: state(&actual.phase),
+        crash_count: actual.crash_count,
+        crash_reason: actual.crash_reason.to_string(),
+        placement_error: placement_error(&actual.phase),
+        since: unix_nanos(actual.since),
+        evacuating: presence == Presence::Evacuating,
+        modification_tag: tag::shown(actual.tag),
+    }
+}
+
+pub(crate) fn cell(node: NodeId, cell: &Cell) -> wire::Cell {
+    wire::Cell {
+        cell_id: cell_id(node),
+        zone: cell.zone.to_string(),
+        capacity: capacity(cell.capacity),
+        rootfs_providers: rootfs_providers(&cell.rootfs),
+    }
+}
+
+pub(crate) fn state(phase: &Phase) -> wire::ActualLrpState {
+    match phase {
+        Phase::Unclaimed { .. } => wire::ActualLrpState::Unclaimed,
+        Phase::Claimed { .. } => wire::ActualLrpState::Claimed,
+        Phase::Running { .. } => wire::ActualLrpState::Running,
+        Phase::Crashed => wire::ActualLrpState::Crashed,
+    }
+}
+
+/// Why the last auction found no cell; empty unless the record waits for one.
+pub(crate) fn placement_error(phase: &Phase) -> String {
+    match phase {
+        Phase::Unclaimed { placement_error } => placement_error.to_string(),
+        Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => String::new(),
+    }
+}
+
+pub(crate) fn capacity(of: Capacity) -> wire::CellCapacity {
+    wire::CellCapacity {
+        memory_mb: of.memory_mb.into(),
+        disk_mb: of.disk_mb.into(),
+        containers: of.containers.into(),
+    }
+}
+
+/// The names of each scheme. Only `preloaded` has any.
+pub(crate) fn rootfs_providers(of: &RootfsProviders) -> BTreeMap<String, Vec<String>> {
+    let preloaded = of.preloaded.iter().map(ToString::to_string).collect();
+    let schemes = of.schemes.iter().map(|scheme| (scheme.to_string(), Vec::new()));
+    schemes.chain([("preloaded".to_owned(), preloaded)]).collect()
+}
+
+/// The id of a node's cell.
+pub(crate) fn cell_id(node: NodeId) -> String {
+    format!("cell-{node}")
+}
+
+fn ports(net: &NetInfo) -> Vec<wire::PortMapping> {
+    let shown = net
+        .ports
+        .iter()
+        .map(|port| wire::PortMapping { container_port: port.container_port, host_port: port.host_port });
+    shown.collect()
+}

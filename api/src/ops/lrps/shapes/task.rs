@@ -1,0 +1,28 @@
+use capstan_model::task::{Phase, Task};
+use capstan_types::receptor as wire;
+
+use super::cell_id;
+use crate::http::times::unix_nanos;
+
+/// Shows `result_file`, which Diego leaves out. Hides the cell of an ended task, as Diego does.
+pub(crate) fn task(task: &Task) -> wire::Task {
+    let mut manifest = task.definition.manifest(&task.guid);
+    let egress_rules = std::mem::take(&mut manifest.egress_rules);
+    let outcome = task.completed().map(|completed| completed.outcome.clone()).unwrap_or_default();
+    let cell = task.cell().filter(|_| task.completed().is_none());
+    wire::Task {
+        manifest,
+        cell_id: cell.map(|cell| cell_id(cell.node)).unwrap_or_default(),
+        created_at: unix_nanos(task.created_at),
+        failed: outcome.failed,
+        failure_reason: outcome.failure_reason.to_string(),
+        result: outcome.result.to_string(),
+        state: match task.phase {
+            Phase::Pending => wire::TaskState::Pending,
+            Phase::Running { .. } => wire::TaskState::Running,
+            Phase::Completed(_) => wire::TaskState::Completed,
+            Phase::Resolving(_) => wire::TaskState::Resolving,
+        },
+        egress_rules,
+    }
+}

@@ -1,0 +1,89 @@
+//! Turns the model's requests into wire types.
+
+use capstan_model::{
+    archive::Extras,
+    ids::{JobId, TryNo},
+    workflow::{
+        approval::Decision,
+        chain::JobPlace,
+        request::LiveRequest,
+        view::{self, Awaiting},
+    },
+};
+use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
+
+use crate::http::times::utc;
+
+/// `live` is `None` once the request has ended.
+pub(crate) fn detail(
+    detail: &view::RequestDetail,
+    extras: &Extras,
+    live: Option<&LiveRequest>,
+) -> RequestDetail {
+    let summary = &detail.summary;
+    // A pause ends with its request.
+    let paused = extras.control.paused.as_ref().filter(|_| live.is_some());
+    let retry_of = extras.terms.retry_of.as_ref();
+    RequestDetail {
+        id: summary.id.to_string(),
+        kind: summary.request_type.to_string(),
+        user: summary.user.to_string(),
+        state: summary.state.name().to_owned(),
+        created_at: utc(summary.created_at),
+        started_at: summary.started_at.map(utc),
+        finished_at: summary.finished_at.map(utc),
+        node: summary.owner.map(|owner| owner.node.0),
+        specs: detail.created.specs.map(|version| version.to_string()),
+        total_jobs: summary.total_jobs,
+        finished_jobs: summary.finished_jobs,
+        timeout: extras.terms.timeout.as_ref().map(ToString::to_string),
+        deadline: live.and_then(LiveRequest::deadline).map(utc),
+        timed_out_at: extras.control.timed_out_at.map(utc),
+        paused: paused.map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
+        retry_of: retry_of.map(|retry_of| retry_of.request.to_string()),
+        retried_by: extras.retried_by.iter().map(ToString::to_string).collect(),
+        awaiting: live
+            .into_iter()
+            .flat_map(LiveRequest::awaiting)
+            .map(|awaited| awaiting(&awaited))
+            .collect(),
+        decisions: extras.decisions.iter().map(decision).collect(),
+        jobs: detail.created.chain.in_order().into_iter().map(|place| job(detail, extras, place)).collect(),
+    }
+}
+
+fn awaiting(awaited: &Awaiting<'_>) -> AwaitedApproval {
+    AwaitedApproval {
+        job_id: awaited.spec.id.to_string(),
+        name: awaited.spec.name.to_string(),
+        try_no: awaited.try_no.0,
+        message: awaited.message(),
+        since: utc(awaited.since),
+        deadline: awaited.deadline.map(utc),
+    }
+}
+
+fn decision((job, try_no, decision): &(JobId, TryNo, Decision)) -> ApprovalDecision {
+    ApprovalDecision {
+        job_id: job.to_string(),
+        try_no: try_no.0,
+        approved: decision.approved,
+        by: decision.by.to_string(),
+        comment: decision.comment.to_string(),
+        at: utc(decision.at),
+    }
+}
+
+fn job(detail: &view::RequestDetail, extras: &Extras, place: JobPlace) -> JobState {
+    let spec = detail.created.chain.job(place);
+    let now = detail.jobs[place.0 as usize];
+    JobState {
+        id: spec.id.to_string(),
+        name: spec.name.to_string(),
+        kind: spec.job_type.to_string(),
+        state: now.state.name().to_owned(),
+        try_no: now.try_no.0,
+        timeout: extras.terms.try_timeout(place).map(ToString::to_string),
+        kept: extras.terms.keeps(place),
+    }
+}

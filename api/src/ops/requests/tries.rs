@@ -1,0 +1,30 @@
+//! `GET /cluster/v1/requests/{id}/tries`: when each try ran, and how it ended.
+
+use capstan_model::{
+    archive::{self, Try},
+    ids::RequestId,
+    rows::LoadError,
+};
+use capstan_raft_store::handle::View;
+use capstan_types::cluster::JobTry;
+
+use crate::http::times::utc;
+
+/// The tries of a request by their start. `None` for an unknown request.
+pub(crate) fn tries(view: &View, request: RequestId) -> Result<Option<Vec<JobTry>>, LoadError> {
+    let tries = archive::tries(view.state(), view, request)?;
+    Ok(tries.map(|tries| tries.iter().map(shown).collect()))
+}
+
+fn shown(tried: &Try) -> JobTry {
+    JobTry {
+        job: tried.job.to_string(),
+        try_no: tried.try_no.0,
+        state: tried.state.name().to_owned(),
+        exit: tried.exit,
+        error: tried.error.to_string(),
+        node: tried.node.map(|node| node.0),
+        started_at: utc(tried.started_at),
+        finished_at: tried.finished_at.map(utc),
+    }
+}

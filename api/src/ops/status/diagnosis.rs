@@ -1,0 +1,147 @@
+//! The facts in a node's status from which `capstan cluster doctor` finds problems.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{
+    lrp::actual::Phase,
+    nodes::Nodes,
+    settings::Settings,
+    state::State,
+    time::Timestamp,
+    workflow::request::{LiveRequest, RequestState},
+};
+use capstan_types::cluster::{Diagnosis, StateBudget, Waiting};
+
+use crate::service::Inner;
+
+/// A request that has waited for less time may just be moving to another node.
+const WAITS_MIN: Duration = Duration::from_secs(60);
+/// With fewer voters, the loss of one stops the cluster. If the setting `voters` is lower, it has one voter.
+const VOTERS_MIN: usize = 3;
+/// The most requests or instances that are counted.
+const COUNTED_MAX: usize = 1_000;
+
+pub(crate) fn of(api: &Inner, state: &State) -> Diagnosis {
+    let cluster = &api.parts.cluster;
+    let readiness = cluster.readiness();
+    let fsync_ms = cluster.fsync_time().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    Diagnosis {
+        led: readiness.has_leader,
+        auth_required: state.auth.policy().required,
+        held: state.is_held(),
+        one_voter_is_enough: is_one_voter_enough(&state.nodes, &state.settings),
+        waiting_requests: waiting_requests(state, api.parts.clock.wall()),
+        unplaced_instances: unplaced_instances(state),
+        fsync_ms,
+        state_budget: state_budget(state),
+        unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
+        diverged: !readiness.state_agrees,
+        bugs: cluster.status().bugs,
+        plain_http: api.plain_callers.recent().iter().map(ToString::to_string).collect(),
+        ..api.parts.health.machine()
+    }
+}
+
+fn state_budget(state: &State) -> Option<StateBudget> {
+    let (budget, parts) = (state.budget()?, state.usage().largest());
+    Some(StateBudget {
+        used_bytes: state.usage().total(),
+        budget_bytes: budget.bytes,
+        node: budget.node.0,
+        parts: parts.iter().map(|(part, bytes)| (part.name().to_owned(), *bytes)).collect(),
+        remedy: parts.iter().find_map(|(part, _)| part.remedy()).map(str::to_owned),
+    })
+}
+
+/// Whether the operators want only one voter. `nodes` includes removed nodes.
+fn is_one_voter_enough(nodes: &Nodes, settings: &Settings) -> bool {
+    nodes.len() <= 1 || settings.voters_max() < VOTERS_MIN
+}
+
+fn waiting_requests(state: &State, now: Timestamp) -> Option<Waiting> {
+    let states = [RequestState::Pending, RequestState::Suspended];
+    let unowned = states.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
+    let since = |live: &LiveRequest| live.progress.suspended_at.unwrap_or(live.progress.created_at);
+    let mut waiting = unowned.take(COUNTED_MAX).filter(|live| now.since(since(live)) >= WAITS_MIN);
+    let example = waiting.next()?;
+    Some(Waiting {
+        count: 1 + waiting.count() as u64,
+        example: example.id().to_string(),
+        reason: why_unowned(&state.nodes, example.chain().job_types()),
+    })
+}
+
+/// Why no node takes a request with jobs of these types.
+fn why_unowned(nodes: &Nodes, job_types: &[Arc<str>]) -> String {
+    let available = || nodes.values().filter(|record| record.is_available());
+    if available().next().is_none() {
+        return "no node takes work".to_owned();
+    }
+    let is_missing = |job_type: &&str| !available().any(|record| record.offers(job_type));
+    let missing: Vec<&str> = job_types.iter().map(|job_type| &**job_type).filter(is_missing).collect();
+    if missing.is_empty() {
+        return "no node that takes work can run all its jobs".to_owned();
+    }
+    format!("no node that takes work has the job type {}", missing.join(", "))
+}
+
+fn unplaced_instances(state: &State) -> Option<Waiting> {
+    let mut unplaced = state.lrps.unplaced().take(COUNTED_MAX);
+    let example = unplaced.next()?;
+    let reason = match &example.actual.phase {
+        Phase::Unclaimed { placement_error } => placement_error.to_string(),
+        Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => String::new(),
+    };
+    Some(Waiting { count: 1 + unplaced.count() as u64, example: example.key.guid.to_string(), reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::{
+        ids::{DiskId, Incarnation, NodeId},
+        nodes::NodeRecord,
+    };
+
+    use super::*;
+
+    fn node(id: u64, job_types: &[&str], draining: bool) -> (NodeId, Arc<NodeRecord>) {
+        let record = NodeRecord {
+            incarnation: Incarnation { node: NodeId(id), boot: 1, nonce: 1 },
+            disk: DiskId(id.into()),
+            peer_address: Arc::from("a:1"),
+            http_address: Arc::from("a:2"),
+            slots: 1,
+            job_types: job_types.iter().map(|job_type| Arc::from(*job_type)).collect(),
+            lost: false,
+            draining,
+            leaving: false,
+            state_bytes_max: None,
+        };
+        (NodeId(id), Arc::new(record))
+    }
+
+    #[test]
+    fn one_voter_is_enough_until_another_node_has_joined() {
+        let is_enough = |ids: &[u64]| {
+            let nodes = ids.iter().map(|id| node(*id, &[], false)).collect();
+            is_one_voter_enough(&nodes, &Settings::default())
+        };
+        assert_eq!([is_enough(&[1]), is_enough(&[1, 2])], [true, false]);
+    }
+
+    #[test]
+    fn a_request_without_a_node_has_a_reason() {
+        let job_types: [Arc<str>; 2] = ["pack", "sleep"].map(Arc::from);
+        let why = |nodes: Vec<_>| why_unowned(&nodes.into_iter().collect(), &job_types);
+        let all = ["pack", "sleep"];
+        assert_eq!(why(vec![node(1, &all, true)]), "no node takes work");
+        assert_eq!(
+            why(vec![node(1, &all, true), node(2, &["sleep"], false)]),
+            "no node that takes work has the job type pack"
+        );
+        assert_eq!(
+            why(vec![node(1, &["pack"], false), node(2, &["sleep"], false)]),
+            "no node that takes work can run all its jobs"
+        );
+    }
+}
