@@ -1,19 +1,15 @@
 //! The HTTP API of a node.
 //!
-//! * [`Api`] serves calls: [`Api::call`] serves one, as in the simulator, and [`server::serve`] those of
-//!   connections.
-//! * `service` makes the checks that all calls share, and runs the handler of the route. Handlers are in
-//!   `cluster/` for `/cluster/v1`, in `spin_cycle/` for `/api/v1` and in `receptor/` for `/v1`. Each API has
-//!   its own shapes, also for errors.
-//! * `routes` is the table of all calls. `openapi` describes them to programs.
-//! * `auth` identifies the caller and checks what the caller may do. `browsers` refuses calls that a browser
-//!   sends for pages of other sites. `plain_callers` remembers who calls without encryption.
-//! * `error` turns every failure into a status and a body.
-//! * `events` and `streams` serve answers without an end. Only one piece of each is in memory.
-//! * `endpoints` keeps the lists of healthy endpoints, and serves them.
-//! * `ui` serves the pages of `capstan-ui`, and streams their changes.
-//! * `query` and `output_query` read the parameters of calls.
-//! * [`ports`] are the traits that the node implements.
+//! [`Api::call`] serves one HTTP request, as in the simulator, and [`server::serve`] those of connections.
+//! Each layer uses only the layers below it:
+//!
+//! 1. `routes` is the table of all API calls, and `openapi` describes them. `service` makes the checks that
+//!    all of them share, and runs the handler of the route.
+//! 2. The handlers: `cluster` for `/cluster/v1`, `spin_cycle` for `/api/v1`, `receptor` for `/v1` and `ui` for
+//!    the pages. They never use each other, and each renders its own errors.
+//! 3. `ops` has the operations that they share, such as creating a request or reading output.
+//! 4. `context` has the cluster handle, the [`ports`] that the node implements, auth and streams.
+//! 5. `http` has requests, responses, limits, and the status of each error.
 //!
 //! Only this crate knows warp and status codes. It has no business rules, and reaches the cluster through
 //! `capstan_raft_store::handle::ClusterHandle` alone.
@@ -34,6 +30,7 @@ mod ui;
 pub use self::{
     cluster::endpoints::TRAEFIK_NAME_BYTES_MAX,
     context::{
+        Parts,
         access::{Access, Credentials},
         auth::{permission::Permission, secret::DrawnToken},
         endpoints::Tables,
@@ -45,5 +42,5 @@ pub use self::{
         browsers::HostNames,
     },
     routes::{Route, routes},
-    service::{Api, Parts},
+    service::Api,
 };

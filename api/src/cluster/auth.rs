@@ -3,31 +3,31 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{AuthCommand, AuthPolicy, Caller, Credential, PolicyChange},
+    auth::{AuthCommand, Credential, PolicyChange},
     command::Command,
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
-use capstan_types::cluster::{AuthChange, AuthStatus, CallerStatus};
+use capstan_types::cluster::AuthChange;
 use http::StatusCode;
 
 use crate::{
-    context::{auth, read},
+    context::{Context, auth, read},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::ApiError,
         json_body,
     },
-    service::Inner,
+    ops::auth::shown,
 };
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     Ok(status(&view, head))
 }
 
 /// Changes the members that the body has.
-pub(crate) async fn change(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn change(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let AuthChange { required, strict, admin_roles, confine_monitoring } = json_body::read(body)?;
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());
     let command =
@@ -46,16 +46,4 @@ fn status(view: &View, head: &Head<'_>) -> Answer {
     };
     let status = shown(view.state().auth.policy(), &head.caller(), token);
     at_index(answer::json(StatusCode::OK, &status), view.index())
-}
-
-/// The rules for callers, and the caller; `token` is the id of the token that the caller sent.
-pub(crate) fn shown(policy: &AuthPolicy, caller: &Caller, token: Option<String>) -> AuthStatus {
-    let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
-    AuthStatus {
-        required: policy.required,
-        strict: policy.strict,
-        admin_roles: texts(&policy.admin_roles),
-        confine_monitoring: policy.confine_monitoring,
-        caller: CallerStatus { name: caller.name.to_string(), roles: texts(&caller.roles), token },
-    }
 }

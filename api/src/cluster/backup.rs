@@ -8,18 +8,17 @@ use capstan_raft_store::{backup::Backup, handle::Consistency};
 use tokio::sync::mpsc::Receiver;
 
 use crate::{
-    context::streams::Open,
+    context::{Context, streams::Open},
     http::{
         answer::{self, Answer, Pieces, StreamError, at_index},
         call::Head,
         error::{ApiError, InputError},
         query,
     },
-    service::Inner,
 };
 
 /// Answers with a whole backup, or breaks the connection.
-pub(crate) async fn save(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let consistency = consistency(head.query)?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let Backup { header, pieces } = api.parts.cluster.backup(consistency).await?;

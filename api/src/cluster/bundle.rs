@@ -6,16 +6,17 @@
 use capstan_types::cluster::NodeBundle;
 use http::StatusCode;
 
-use super::{settings, status};
+use super::settings;
 use crate::{
+    context::Context,
     http::{
         answer::{self, Answer},
         times::utc,
     },
-    service::Inner,
+    ops::status,
 };
 
-pub(crate) fn bundle(api: &Inner) -> Answer {
+pub(crate) fn bundle(api: &Context) -> Answer {
     let parts = &api.parts;
     let bundle = NodeBundle {
         program: env!("CARGO_PKG_VERSION").to_owned(),

@@ -1,46 +1,21 @@
 //! `/cluster/v1/events`: all events in one order, as server-sent events. `past_events` lists past ones.
 
-use capstan_model::{
-    history::{
-        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, TaskHead, TaskNews,
-        TaskState, VariableNews,
-    },
-    ids::RequestId,
-    lrp::{
-        event::LrpEvent,
-        rollout::{UpdateNews, UpdateStep},
-    },
-    workflow::{job::JobState, request::RequestState},
-};
-use capstan_types::{
-    cluster::{
-        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, TaskEvent,
-        VariableEvent,
-    },
-    spin_cycle::UtcTime,
-};
 use http::{HeaderMap, header::ACCEPT};
-use serde::Serialize;
 
 use super::past_events;
 use crate::{
+    context::Context,
     http::{
         answer::Answer,
         call::Head,
         error::{ApiError, InputError},
         query,
-        times::utc,
     },
-    ops::{
-        events::{self, Frame, filter::EventFilter},
-        lrps::shapes::cell_id,
-    },
-    receptor,
-    service::Inner,
+    ops::events::{self, filter::EventFilter, shapes::shown},
 };
 
 /// Streams events, or lists past ones.
-pub(crate) async fn get(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     if wants_page(head.headers, head.query)? {
         past_events::list(api, head).await
     } else {
@@ -68,153 +43,9 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     }
 }
 
-async fn stream(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+async fn stream(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let filter = EventFilter::of(head.query)?;
     events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| shown(recorded))?).await
-}
-
-/// An event as streams and lists show it.
-pub(super) fn shown(recorded: &Recorded) -> Option<Frame> {
-    let at = utc(recorded.at);
-    Some(match &recorded.event {
-        PublicEvent::Lrp(LrpEvent::Updated(news)) => of_update(at, news),
-        PublicEvent::Lrp(event) => return receptor::events::shown(event, Some(at)),
-        PublicEvent::Request(news) => of_request(at, news),
-        PublicEvent::Job(news) => of_job(at, news),
-        PublicEvent::Node(news) => of_node(at, *news),
-        PublicEvent::Variable(news) => of_variable(at, news),
-        PublicEvent::Task(news) => of_task(at, news),
-    })
-}
-
-fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
-    let bare = |id: &RequestId| {
-        let (request_type, user, state, by, node) = (None, None, None, None, None);
-        RequestEvent { at, id: id.to_string(), request_type, user, state, by, node }
-    };
-    let event = |id: &RequestId, state: RequestState| RequestEvent {
-        state: Some(state.name().to_owned()),
-        ..bare(id)
-    };
-    let by = |id: &RequestId, by: &str| RequestEvent { by: Some(by.to_owned()), ..bare(id) };
-    match news {
-        RequestNews::Created { request, request_type, user } => {
-            let (request_type, user) = (Some(request_type.to_string()), Some(user.to_string()));
-            let created = event(request, RequestState::Pending);
-            frame("request_created", &RequestEvent { request_type, user, ..created })
-        }
-        RequestNews::Owned { request, owner } => {
-            let owned = event(request, RequestState::Running);
-            frame("request_changed", &RequestEvent { node: Some(owner.0), ..owned })
-        }
-        RequestNews::Suspended { request } => {
-            frame("request_changed", &event(request, RequestState::Suspended))
-        }
-        RequestNews::Ended { request, state } => frame("request_ended", &event(request, *state)),
-        RequestNews::Paused { request, by: who } => frame("request_paused", &by(request, who)),
-        RequestNews::Resumed { request, by: who } => frame("request_resumed", &by(request, who)),
-        RequestNews::TimedOut { request } => frame("request_timed_out", &bare(request)),
-    }
-}
-
-fn of_job(at: UtcTime, news: &JobNews) -> Frame {
-    let event = |job: &JobTry, state: JobState| JobEvent {
-        at,
-        request_id: job.request.to_string(),
-        id: job.job.to_string(),
-        name: job.name.to_string(),
-        try_no: job.try_no.0,
-        state: state.name().to_owned(),
-        decision: None,
-    };
-    match news {
-        JobNews::Started(job) => frame("job_started", &event(job, JobState::Running)),
-        JobNews::Ended { job, state } => frame("job_ended", &event(job, *state)),
-        JobNews::Decided { job, approved, by, comment } => {
-            let (by, comment) = (by.to_string(), comment.to_string());
-            let decision = Some(JobDecision { approved: *approved, by, comment });
-            frame("job_decided", &JobEvent { decision, ..event(job, JobState::Running) })
-        }
-    }
-}
-
-fn of_node(at: UtcTime, NodeNews { incarnation, step }: NodeNews) -> Frame {
-    let name = match step {
-        NodeStep::Joined => "node_joined",
-        NodeStep::Lost => "node_lost",
-        NodeStep::Drained => "node_drained",
-        NodeStep::Undrained => "node_undrained",
-        NodeStep::Leaving => "node_leaving",
-        NodeStep::Left => "node_left",
-    };
-    frame(name, &NodeEvent { at, id: incarnation.node.0, incarnation: incarnation.boot })
-}
-
-fn of_variable(at: UtcTime, news: &VariableNews) -> Frame {
-    match news {
-        VariableNews::Set { name, revision } => {
-            let name = name.as_str().to_owned();
-            frame("variable_set", &VariableEvent { at, name, revision: Some(*revision) })
-        }
-        VariableNews::Deleted { name } => {
-            let name = name.as_str().to_owned();
-            frame("variable_deleted", &VariableEvent { at, name, revision: None })
-        }
-    }
-}
-
-fn of_task(at: UtcTime, news: &TaskNews) -> Frame {
-    let event = |task: &TaskHead, state: Option<TaskState>| TaskEvent {
-        at,
-        task_guid: task.guid.to_string(),
-        domain: task.domain.to_string(),
-        state: state.map(|state| name(state).to_owned()),
-        cell_id: None,
-        failed: false,
-    };
-    match news {
-        TaskNews::Created(task) => frame("task_created", &event(task, Some(TaskState::Pending))),
-        TaskNews::Changed { task, state, cell, failed } => {
-            let cell_id = cell.map(cell_id);
-            let changed = TaskEvent { cell_id, failed: *failed, ..event(task, Some(*state)) };
-            frame("task_changed", &changed)
-        }
-        TaskNews::Removed(task) => frame("task_removed", &event(task, None)),
-    }
-}
-
-fn of_update(at: UtcTime, news: &UpdateNews) -> Frame {
-    let (step, by, reason, back_to) = match &news.step {
-        UpdateStep::Begun { by } => (LrpUpdateStep::Begun, Some(by), None, None),
-        UpdateStep::Waiting => (LrpUpdateStep::Waiting, None, None, None),
-        UpdateStep::Promoted { by } => (LrpUpdateStep::Promoted, Some(by), None, None),
-        UpdateStep::Complete => (LrpUpdateStep::Complete, None, None, None),
-        UpdateStep::Failed { reason, back_to } => (LrpUpdateStep::Failed, None, Some(reason), *back_to),
-    };
-    let event = LrpUpdateEvent {
-        at,
-        process_guid: news.guid.to_string(),
-        domain: news.domain.to_string(),
-        version: news.version,
-        step,
-        by: by.map(ToString::to_string),
-        reason: reason.map(ToString::to_string),
-        back_to,
-    };
-    frame("lrp_update", &event)
-}
-
-fn name(state: TaskState) -> &'static str {
-    match state {
-        TaskState::Pending => "PENDING",
-        TaskState::Running => "RUNNING",
-        TaskState::Completed => "COMPLETED",
-        TaskState::Resolving => "RESOLVING",
-    }
-}
-
-fn frame(name: &'static str, data: &impl Serialize) -> Frame {
-    Frame { name, data: serde_json::to_vec(data).expect("wire types are plain data with text keys") }
 }
 
 #[cfg(test)]

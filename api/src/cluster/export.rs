@@ -14,7 +14,7 @@ use capstan_types::cluster::ExportedRequest;
 use futures::FutureExt;
 
 use crate::{
-    context::{archive, read, streams::Open},
+    context::{Context, archive, read, streams::Open},
     http::{
         answer::{self, Answer, Pieces, StreamError, at_index},
         call::Head,
@@ -25,7 +25,6 @@ use crate::{
         filters::{self, Wanted},
         shapes,
     },
-    service::Inner,
 };
 
 /// The least bytes of a piece, except the last one.
@@ -33,7 +32,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most requests of one look-up.
 const LOOK_UP_MAX: usize = 64;
 
-pub(crate) async fn export(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let Wanted { filter, page } = filters::read(head.query)?;
     let with_logs = query::flag(head.query, "logs")?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;

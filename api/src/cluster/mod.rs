@@ -7,6 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod bundle;
 pub(crate) mod cells;
 pub(crate) mod endpoints;
+pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod export;
@@ -32,5 +33,5 @@ use crate::http::{
 
 /// A refusal with the index of the state that refused. The node may have applied more since.
 fn refused(error: impl Into<ApiError>, index: u64) -> Answer {
-    at_index(error.into().answer(Surface::Cluster), index)
+    at_index(error::response(&error.into(), Surface::Cluster), index)
 }

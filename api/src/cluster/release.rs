@@ -6,17 +6,16 @@ use capstan_types::cluster::ClusterRelease;
 use http::StatusCode;
 
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::ApiError,
     },
-    service::Inner,
 };
 
 /// Answers with the nodes that take work now, so that the caller notices if there are none.
-pub(crate) async fn release(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn release(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let cluster = &api.parts.cluster;
     let Committed { reply, index } = cluster.propose(Command::Release, auth::options(head, b"")?).await?;
     reply?;

@@ -19,7 +19,10 @@ use capstan_types::{
 use http::StatusCode;
 
 use crate::{
-    context::auth::secret::{self, DrawnToken},
+    context::{
+        Context,
+        auth::secret::{self, DrawnToken},
+    },
     http::{
         answer::{self, Answer, at_index},
         call::Head,
@@ -27,14 +30,13 @@ use crate::{
         json_body,
         times::utc,
     },
-    service::Inner,
 };
 
 /// Creates a code for the caller's token.
 ///
 /// # Errors
 /// [`InputError::NoSessionNeeded`] if the cluster requires no tokens.
-pub(crate) async fn create_code(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let is_required = api.parts.cluster.view().state().auth.policy().required;
     let Some(by) = token_of(head).filter(|_| is_required) else {
         return Err(InputError::NoSessionNeeded.into());
@@ -50,7 +52,7 @@ pub(crate) async fn create_code(api: &Inner, head: &Head<'_>) -> Result<Answer, 
 ///
 /// # Errors
 /// [`InputError::NoSuchCode`].
-pub(crate) async fn open(api: &Inner, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Answer, ApiError> {
     let SessionCreate { code } = json_body::read(body)?;
     let cluster = &api.parts.cluster;
     let known_here = known(cluster.view().state(), &code);
@@ -76,7 +78,7 @@ pub(crate) async fn open(api: &Inner, body: &[u8]) -> Result<Answer, ApiError> {
 ///
 /// # Errors
 /// [`InputError::NoSession`] for a call without one.
-pub(crate) async fn end(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = api.parts.cluster.view();
     let session = token_of(head).filter(|id| view.state().auth.origin(*id).is_some());
     let id = session.ok_or(InputError::NoSession)?;
@@ -102,7 +104,7 @@ fn known(state: &State, code: &str) -> Option<TokenId> {
 }
 
 /// Creates a token that expires. Returns its end, and the log index.
-async fn create_token(api: &Inner, command: AuthCommand, id: TokenId) -> Result<(UtcTime, u64), ApiError> {
+async fn create_token(api: &Context, command: AuthCommand, id: TokenId) -> Result<(UtcTime, u64), ApiError> {
     let Committed { reply, index } = propose(api, command).await?;
     reply?;
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
@@ -112,6 +114,6 @@ async fn create_token(api: &Inner, command: AuthCommand, id: TokenId) -> Result<
 }
 
 /// Proposes a command for the cluster itself, because it needs no role. The node has checked the caller.
-async fn propose(api: &Inner, command: AuthCommand) -> Result<Committed, ApiError> {
+async fn propose(api: &Context, command: AuthCommand) -> Result<Committed, ApiError> {
     Ok(api.parts.cluster.propose(Command::Auth(command), ProposeOptions::client()).await?)
 }

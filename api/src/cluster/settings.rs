@@ -8,26 +8,25 @@ use http::StatusCode;
 
 use super::refused;
 use crate::{
-    context::{auth, read},
+    context::{Context, auth, read},
     http::{
         answer::{self, Answer, at_index},
         call::{Head, decode_segment},
         error::ApiError,
     },
-    service::Inner,
 };
 
 /// The longest value, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256;
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let settings = SettingList { settings: entries(view.state()) };
     Ok(at_index(answer::json(StatusCode::OK, &settings), view.index()))
 }
 
 /// The body is the value, as text.
-pub(crate) async fn put(api: &Inner, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
+pub(crate) async fn put(api: &Context, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
     let text = String::from_utf8_lossy(&body);
     let setting = Setting::parse(&decode_segment(name)?, text.trim())?;
     let options = auth::options(head, &body)?;

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{
-        Auth, AuthCommand, CreateToken,
-        sign_in::Origin,
-        token::{Token, TokenId},
-    },
+    auth::{AuthCommand, CreateToken, token::TokenId},
     command::Command,
     reply::Answer as Reply,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
-use capstan_types::cluster::{TokenCreate, TokenCreated, TokenEntry, TokenList};
+use capstan_types::cluster::{TokenCreate, TokenCreated};
 use http::StatusCode;
 
 use crate::{
     context::{
+        Context,
         auth::{self, secret::DrawnToken},
         read,
     },
@@ -27,13 +24,13 @@ use crate::{
         json_body, query,
         times::utc,
     },
-    service::Inner,
+    ops::auth::page,
 };
 
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
     let drawn = DrawnToken::draw(&*api.parts.entropy);
     let create = CreateToken {
@@ -58,7 +55,7 @@ pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<
     Ok(at_index(answer::json(StatusCode::CREATED, &created), index))
 }
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let after = query::first(head.query, "after").map(|id| id.parse::<TokenId>()).transpose();
     let after = after.map_err(InputError::Name)?;
@@ -67,33 +64,11 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
     Ok(at_index(answer::json(StatusCode::OK, &list), view.index()))
 }
 
-/// At most `limit` tokens and sessions after an id.
-pub(crate) fn page(auth: &Auth, after: Option<TokenId>, limit: usize) -> TokenList {
-    // The list omits codes, which expire after a minute.
-    let is_code = |token: &&Token| auth.origin(token.id).is_some_and(Origin::is_code);
-    let mut rest = auth.tokens_after(after).filter(|token| !is_code(token)).peekable();
-    let tokens: Vec<_> = rest.by_ref().take(limit).map(|token| entry(auth, token)).collect();
-    let next = rest.peek().and_then(|_| tokens.last()).map(|token: &TokenEntry| token.id.clone());
-    TokenList { tokens, next }
-}
-
-pub(crate) async fn revoke(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn revoke(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let id = decode_segment(id)?.parse().map_err(InputError::Name)?;
     let command = Command::Auth(AuthCommand::RevokeToken { id });
     let options = auth::options(head, b"")?;
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
     Ok(at_index(answer::empty(StatusCode::NO_CONTENT), index))
-}
-
-fn entry(auth: &Auth, token: &Token) -> TokenEntry {
-    TokenEntry {
-        id: token.id.to_string(),
-        name: token.caller.to_string(),
-        roles: token.roles.iter().map(ToString::to_string).collect(),
-        created_at: utc(token.created_at),
-        created_by: token.created_by.to_string(),
-        expires_at: token.expires_at.map(utc),
-        session_of: auth.origin(token.id).map(|origin| origin.parent.to_string()),
-    }
 }

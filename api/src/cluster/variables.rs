@@ -1,33 +1,28 @@
 //! `/cluster/v1/variables`: named values of any bytes.
 
 use bytes::Bytes;
-use capstan_model::{
-    command::Command,
-    ids::VariableName,
-    reply::Answer as Reply,
-    variables::{Variable, Variables},
-};
+use capstan_model::{command::Command, ids::VariableName, reply::Answer as Reply};
 use capstan_raft_store::handle::Committed;
-use capstan_types::cluster::{VariableEntry, VariableList, VariablePut};
+use capstan_types::cluster::VariablePut;
 use http::{StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    context::{auth, read},
+    context::{Context, auth, read},
     http::{
         answer::{self, Answer, at_index},
         call::{Head, decode_segment},
         error::{ApiError, InputError},
         headers, query,
     },
-    service::Inner,
+    ops::variables::page,
 };
 
 /// The largest page, and the default. A larger limit counts as this one.
 const PAGE_MAX: usize = 1_000;
 
 /// The body is the value.
-pub(crate) async fn put(api: &Inner, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
+pub(crate) async fn put(api: &Context, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, &body)?;
     let command = Command::PutVariable { name: name.clone(), value: body, condition };
@@ -43,7 +38,7 @@ pub(crate) async fn put(api: &Inner, head: &Head<'_>, name: &str, body: Bytes) -
     Ok(at_index(answer, index))
 }
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
     let name = variable_name(name)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(variable) = view.state().variables.get(&name) else {
@@ -55,7 +50,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answ
     Ok(at_index(answer, view.index()))
 }
 
-pub(crate) async fn delete(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn delete(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, b"")?;
     let command = Command::DeleteVariable { name, condition };
@@ -66,30 +61,13 @@ pub(crate) async fn delete(api: &Inner, head: &Head<'_>, name: &str) -> Result<A
     })
 }
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let prefix = query::first(head.query, "prefix").unwrap_or_default();
     let after = query::first(head.query, "after");
     let view = read::view(&api.parts.cluster, head).await?;
     let list = page(&view.state().variables, &prefix, after.as_deref(), limit);
     Ok(at_index(answer::json(StatusCode::OK, &list), view.index()))
-}
-
-/// At most `limit` variables whose names begin with `prefix` and come after `after`.
-pub(crate) fn page(variables: &Variables, prefix: &str, after: Option<&str>, limit: usize) -> VariableList {
-    let page = variables.list(prefix, after, limit);
-    VariableList {
-        variables: page.variables.iter().map(|(name, variable)| entry(name, variable)).collect(),
-        next: page.next.map(|name| name.as_str().to_owned()),
-    }
-}
-
-pub(crate) fn entry(name: &VariableName, variable: &Variable) -> VariableEntry {
-    VariableEntry {
-        name: name.as_str().to_owned(),
-        revision: variable.revision,
-        size: variable.value.len() as u64,
-    }
 }
 
 fn variable_name(segment: &str) -> Result<VariableName, InputError> {

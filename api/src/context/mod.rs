@@ -5,9 +5,93 @@ pub(crate) mod archive;
 pub(crate) mod auth;
 pub(crate) mod busy;
 pub(crate) mod endpoints;
+pub(crate) mod metric;
 pub(crate) mod output_query;
 pub(crate) mod plain_callers;
 pub mod ports;
 pub(crate) mod read;
 pub(crate) mod specs_in_use;
 pub(crate) mod streams;
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::state::State;
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    ports::{Clock, Entropy},
+};
+use serde_json::Value;
+
+use crate::{
+    context::{
+        plain_callers::PlainCallers,
+        ports::{
+            Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
+            MetricsPage, NodeHealth, OtherNodes, Workflows,
+        },
+        specs_in_use::{SpecsInUse, Versioned},
+        streams::Streams,
+    },
+    http::error::ApiError,
+};
+
+/// The parts of a node that [`Api`] uses.
+pub struct Parts {
+    pub cluster: ClusterHandle,
+    /// The specs of this node, used until the cluster has its own.
+    pub workflows: Arc<dyn Workflows>,
+    pub job_types: Arc<dyn JobTypes>,
+    /// Reads the status of running jobs on any node.
+    pub live_status: Arc<dyn LiveStatus>,
+    /// Reads the output of instances on any node.
+    pub output: Arc<dyn InstanceOutput>,
+    /// Reads the output of running tries on any node.
+    pub job_output: Arc<dyn JobOutput>,
+    /// Measures instances on any node.
+    pub instance_usage: Arc<dyn InstanceUsage>,
+    /// Reads the status of other nodes.
+    pub other_nodes: Arc<dyn OtherNodes>,
+    pub health: Arc<dyn NodeHealth>,
+    pub metrics: Arc<dyn MetricsPage>,
+    pub log_lines: Arc<dyn LogLines>,
+    /// The configuration of this node without secrets, for the support bundle.
+    pub configuration: Value,
+    /// Makes the certificate authority that replaces the present one.
+    pub authorities: Arc<dyn Authorities>,
+    /// The source of the time in new request ids.
+    pub clock: Arc<dyn Clock>,
+    /// The source of new ids and secrets.
+    pub entropy: Arc<dyn Entropy>,
+    /// The time without events after which a stream sends a heartbeat;
+    /// [`HEARTBEAT_AFTER`](crate::HEARTBEAT_AFTER) suits every client.
+    pub heartbeat_after: Duration,
+}
+
+/// The parts of a node, and what its handlers share.
+pub(crate) struct Context {
+    pub(crate) parts: Parts,
+    pub(crate) streams: Streams,
+    pub(crate) endpoints: endpoints::Kept,
+    pub(crate) plain_callers: PlainCallers,
+    specs: SpecsInUse,
+}
+
+impl Context {
+    pub(crate) fn new(parts: Parts) -> Self {
+        Self {
+            streams: Streams::new(parts.heartbeat_after),
+            endpoints: endpoints::Kept::default(),
+            plain_callers: PlainCallers::new(),
+            specs: SpecsInUse::default(),
+            parts,
+        }
+    }
+
+    /// The specs that new requests are built from.
+    ///
+    /// # Errors
+    /// As [`SpecsInUse::of`].
+    pub(crate) async fn specs_in_use(&self, state: &State) -> Result<Versioned, ApiError> {
+        self.specs.of(state, &*self.parts.workflows).await
+    }
+}

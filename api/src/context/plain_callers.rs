@@ -11,7 +11,7 @@ use std::{
 use metrics::Counter;
 use tokio::time::Instant;
 
-use crate::metrics::Metric;
+use crate::context::metric::Metric;
 
 const CALLS: Metric = Metric::counter(
     "capstan_http_plain_calls_total",

@@ -21,6 +21,7 @@ pub use self::{
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput},
 };
+pub use crate::http::error::OutputError;
 
 /// Provides the specs of this node, which are in use until the cluster has its own.
 pub trait Workflows: Send + Sync + 'static {
@@ -90,17 +91,6 @@ pub struct MeasuredInstance {
     pub memory_bytes: u64,
     /// The processor time since the instance started.
     pub cpu_ms: u64,
-}
-
-/// Why output could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum OutputError {
-    /// The node with the output does not answer.
-    #[error("the output is on node {node}, which does not answer: {reason}")]
-    Unreachable { node: NodeId, reason: String },
-    /// The node cannot read the output.
-    #[error("the output on node {node} cannot be read: {reason}")]
-    Unreadable { node: NodeId, reason: String },
 }
 
 /// Reads the status of other nodes.

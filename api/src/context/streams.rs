@@ -6,15 +6,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use capstan_model::auth::{Author, Credential, Operation, token::TokenId};
 use capstan_raft_store::handle::{ClusterHandle, View};
 use metrics::Gauge;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    context::{auth::permission, ports::NodeHealth},
+    context::{auth::permission, metric::Metric, ports::NodeHealth},
     http::{answer::StreamError, call::Head, error::InputError},
-    metrics::Metric,
 };
 
 const OPEN: Metric = Metric::gauge(
@@ -240,6 +240,12 @@ fn refusal(broken: StreamError) -> InputError {
         _ => InputError::Draining,
     }
 }
+
+/// An empty line, which clients skip.
+pub(crate) const HEARTBEAT: Bytes = Bytes::from_static(b"\n");
+
+/// The time between two checks for new lines.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -16,9 +16,9 @@ use futures::{
 use http::{HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use serde::Serialize;
 
-use crate::{
-    context::ports::OutputError,
-    http::{error::ArchiveError, headers},
+use crate::http::{
+    error::{ArchiveError, OutputError},
+    headers,
 };
 
 pub(crate) type Answer = Response<Body>;

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use capstan_model::{auth::Caller, ids::RequestId};
+use capstan_model::{
+    auth::{Acl, Author, Caller, Credential},
+    ids::RequestId,
+};
 use http::{HeaderMap, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 
-use crate::{
-    context::auth::Identity,
-    http::{error::InputError, quote::excerpt},
-};
+use crate::http::{error::InputError, quote::excerpt};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Head<'a> {
@@ -115,6 +115,20 @@ pub(crate) fn request_id(segment: &str) -> Result<RequestId, InputError> {
 
 pub(crate) fn no_such_request(id: &str) -> InputError {
     InputError::NoSuchRequest { id: excerpt(id) }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Identity {
+    /// The caller, with the roles from the time when the call arrived.
+    pub(crate) caller: Caller,
+    pub(crate) credential: Credential,
+}
+
+impl Identity {
+    /// The author of a command; `acl` is that of the request it changes.
+    pub(crate) fn author(&self, acl: Option<Acl>) -> Author {
+        Author { name: self.caller.name.clone().into(), credential: self.credential, acl }
+    }
 }
 
 #[cfg(test)]

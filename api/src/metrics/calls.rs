@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use http::StatusCode;
 use metrics::{Counter, Histogram};
 
-use super::Metric;
-use crate::routes;
+use crate::{context::metric::Metric, routes};
 
 const CALLS: Metric = Metric::counter(
     "capstan_http_calls_total",

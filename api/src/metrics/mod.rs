@@ -1,83 +1,9 @@
-//! Definitions of metrics. Each is beside the code that counts, and has the texts for `/metrics` and for
-//! `docs/reference/metrics.md`.
+//! The metrics of this crate, and the type that defines a metric.
 
 pub(crate) mod calls;
 
-use metrics::{Counter, Gauge, Histogram, Label};
-
+pub use crate::context::metric::{Kind, Metric};
 use crate::context::{plain_callers, streams};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Metric {
-    /// Counters end in `_total`; a unit comes last.
-    pub name: &'static str,
-    pub kind: Kind,
-    /// The names of the labels. A label has few and fixed values, because a node keeps each one as long as it
-    /// runs.
-    pub labels: &'static [&'static str],
-    /// One sentence without a full stop.
-    pub help: &'static str,
-}
-
-/// The kinds of metrics that Prometheus knows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// Only grows.
-    Counter,
-    /// Goes up and down.
-    Gauge,
-    /// Counts durations by their length.
-    Histogram,
-}
 
 /// The metrics of this crate, by module.
 pub const METRICS: [&[Metric]; 3] = [calls::METRICS, plain_callers::METRICS, streams::METRICS];
-
-impl Metric {
-    /// A number that only grows.
-    pub const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Counter, labels, help }
-    }
-
-    /// A number that goes up and down.
-    pub const fn gauge(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Gauge, labels, help }
-    }
-
-    /// Durations in seconds.
-    pub const fn histogram(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Self {
-        Self { name, kind: Kind::Histogram, labels, help }
-    }
-
-    /// The counter with these values of the labels, in the order of [`Self::labels`].
-    pub fn as_counter(&self, values: &[&str]) -> Counter {
-        debug_assert_eq!(self.kind, Kind::Counter, "{}", self.name);
-        metrics::counter!(self.name, self.labelled(values))
-    }
-
-    /// The gauge with these values of the labels.
-    pub fn as_gauge(&self, values: &[&str]) -> Gauge {
-        debug_assert_eq!(self.kind, Kind::Gauge, "{}", self.name);
-        metrics::gauge!(self.name, self.labelled(values))
-    }
-
-    /// The histogram with these values of the labels.
-    pub fn as_histogram(&self, values: &[&str]) -> Histogram {
-        debug_assert_eq!(self.kind, Kind::Histogram, "{}", self.name);
-        metrics::histogram!(self.name, self.labelled(values))
-    }
-
-    /// Sets the text of the line `# HELP`.
-    pub fn describe(&self) {
-        match self.kind {
-            Kind::Counter => metrics::describe_counter!(self.name, self.help),
-            Kind::Gauge => metrics::describe_gauge!(self.name, self.help),
-            Kind::Histogram => metrics::describe_histogram!(self.name, self.help),
-        }
-    }
-
-    fn labelled(&self, values: &[&str]) -> Vec<Label> {
-        debug_assert_eq!(self.labels.len(), values.len(), "{}", self.name);
-        self.labels.iter().zip(values).map(|(name, value)| Label::new(*name, (*value).to_owned())).collect()
-    }
-}

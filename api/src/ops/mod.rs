@@ -1,7 +1,14 @@
 //! Operations that more than one API needs, and the wire types that they return.
 
+pub(crate) mod audit;
+pub(crate) mod auth;
+pub(crate) mod cells;
 pub(crate) mod events;
+pub(crate) mod instance_output;
 pub(crate) mod job_output;
 pub(crate) mod lrps;
+pub(crate) mod nodes;
 pub(crate) mod requests;
+pub(crate) mod specs;
 pub(crate) mod status;
+pub(crate) mod variables;

@@ -10,19 +10,18 @@ use capstan_model::{
 use capstan_types::receptor::ActualLrp;
 use http::StatusCode;
 
-use super::{answer, at_index, draw, error::Refusal, page::Wanted, propose};
+use super::{answer, at_index, error, page::Wanted, propose};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, empty},
-        call::{Head, Surface, decode_segment},
-        error::ApiError,
+        call::{Head, decode_segment},
+        error::{ApiError, lrps::Refusal},
     },
-    ops::lrps::shapes,
-    service::Inner,
+    ops::lrps::{draw, shapes},
 };
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let wanted = Wanted::of(head.query)?;
     let after = wanted.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
@@ -35,7 +34,7 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
 }
 
 /// An unknown LRP has an empty list.
-pub(crate) async fn of_lrp(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let guid = decode_segment(guid)?.parse().ok();
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = guid.iter().flat_map(|guid| view.state().lrps.groups_of(guid));
@@ -43,7 +42,7 @@ pub(crate) async fn of_lrp(api: &Inner, head: &Head<'_>, guid: &str) -> Result<A
     Ok(at_index(answer::json(StatusCode::OK, &shown), view.index()))
 }
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
     let path = InstancePath::of(guid, index)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = path.key.as_ref().and_then(|key| shown(key, view.state().lrps.group(key)?));
@@ -51,7 +50,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -
         Some(actual) => answer::json(StatusCode::OK, &actual),
         None => {
             let nothing = Refusal::NothingAtIndex { guid: path.guid, index: path.index };
-            ApiError::from(nothing).answer(Surface::Receptor)
+            error::response(&nothing.into())
         }
     };
     Ok(at_index(answer, view.index()))
@@ -59,7 +58,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -
 
 /// Stops the instance. A new one replaces it.
 pub(crate) async fn kill(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     index: &str,

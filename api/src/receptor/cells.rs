@@ -4,14 +4,13 @@ use http::StatusCode;
 
 use super::{answer, at_index};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{answer::Answer, call::Head, error::ApiError},
     ops::lrps::shapes,
-    service::Inner,
 };
 
 /// Drained cells are listed, silent ones are not.
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let present = view.state().lrps.cells().filter(|(_, cell)| !cell.silent);
     let cells: Vec<_> = present.map(|(node, cell)| shapes::cell(node, cell)).collect();

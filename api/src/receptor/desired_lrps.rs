@@ -12,32 +12,27 @@ use capstan_model::{
 };
 use http::{StatusCode, header::ETAG};
 
-use super::{
-    answer, at_index, draw,
-    enforcement::{self, Requirements},
-    error::Refusal,
-    go_json,
-    page::Wanted,
-    propose, tag,
-};
+use super::{answer, at_index, enforcement, error, go_json, page::Wanted, propose, tag};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, empty},
-        call::{Head, Surface, decode_segment},
-        error::{ApiError, CreateError},
+        call::{Head, decode_segment},
+        error::{ApiError, CreateError, lrps::Refusal},
     },
-    ops::lrps::shapes,
-    service::Inner,
+    ops::{
+        self,
+        lrps::{draw, enforcement::Requirements, shapes},
+    },
 };
 
-pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let ValidDesired { process_guid: guid, definition, changeable } =
         validate::desired(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
     enforcement::reject_placement_tags(body)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
+    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
     let location = format!("/v1/desired_lrps/{guid}");
     let draw = draw(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };
@@ -46,7 +41,7 @@ pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let wanted = Wanted::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().lrps.desired_after(wanted.after.as_deref());
@@ -55,7 +50,7 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
     Ok(at_index(page, view.index()))
 }
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let answer = match view.state().lrps.desired(&guid) {
@@ -64,14 +59,14 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answ
             answer.headers_mut().insert(ETAG, tag::etag(desired.tag));
             answer
         }
-        None => ApiError::from(no_such_lrp(&guid)).answer(Surface::Receptor),
+        None => error::response(&no_such_lrp(&guid).into()),
     };
     Ok(at_index(answer, view.index()))
 }
 
 /// Changes the members that the body has.
 pub(crate) async fn update(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
@@ -86,7 +81,7 @@ pub(crate) async fn update(
 
 /// Removes an LRP. Its instances stop after the answer.
 pub(crate) async fn remove(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     body: &[u8],

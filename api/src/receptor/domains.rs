@@ -7,16 +7,15 @@ use http::StatusCode;
 
 use super::{answer, at_index, max_age, propose};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, empty},
         call::{Head, decode_segment},
         error::ApiError,
     },
-    service::Inner,
 };
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     // Log time stands still without writes, but domains still expire.
     let now = view.state().log_time().max(api.parts.clock.wall());
@@ -25,7 +24,7 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
 }
 
 pub(crate) async fn upsert(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     domain: &str,
     body: &[u8],

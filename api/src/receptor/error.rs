@@ -1,47 +1,21 @@
 //! Errors in Diego's words. [`crate::http::error`] has their status codes.
 
-use capstan_model::{lrp::validate::Faults, rejection::Rejection};
+use capstan_model::rejection::Rejection;
 use http::StatusCode;
 
 use super::{answer, go_json::InvalidJson};
 use crate::http::{
     answer::Answer,
-    error::{ApiError, CreateError, InputError},
+    call::Surface,
+    error::{ApiError, CreateError, InputError, lrps::Refusal},
 };
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
-    /// The message of the decoder, or `EOF`.
-    #[error("{0}")]
-    Json(String),
-    #[error(transparent)]
-    Lrp(Faults),
-    #[error(transparent)]
-    Task(Faults),
-    /// A malformed part of the path, or a malformed header.
-    #[error("{0}")]
-    Request(String),
-    #[error("Desired LRP with guid '{guid}' not found")]
-    NoSuchLrp { guid: String },
-    /// For a read: the Go client expects the body `null`.
-    #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
-    NothingAtIndex { guid: String, index: i64 },
-    /// For a kill.
-    #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
-    NoSuchIndex { guid: String, index: i64 },
-    /// For output. Diego has no versions.
-    #[error(
-        "process-guid '{guid}' has not run version {version} at index {index}, or its events were deleted"
-    )]
-    NothingOfVersion { guid: String, index: i64, version: u32 },
-    #[error("task with guid '{guid}' not found")]
-    NoSuchTask { guid: String },
-    #[error("Unauthorized")]
-    Unauthorized,
+pub(crate) fn response(error: &ApiError) -> Answer {
+    error.render(Surface::Receptor, |status, _, message| write(error, status, message))
 }
 
 /// `message` is used for errors that Diego does not have.
-pub(crate) fn answered(error: &ApiError, status: StatusCode, message: String) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
     match error {
         ApiError::Input(InputError::UnknownRoute) => answer::no_route(),
         ApiError::Input(InputError::MethodNotAllowed { allow }) => answer::method_not_allowed(allow),
@@ -57,7 +31,7 @@ pub(crate) fn answered(error: &ApiError, status: StatusCode, message: String) ->
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {
             answer::error(status, "Unauthorized", message)
         }
-        ApiError::Input(InputError::Receptor(refusal)) => answer::error(status, refusal.name(), message),
+        ApiError::Input(InputError::Receptor(refusal)) => answer::error(status, name(refusal), message),
         ApiError::Input(_) if status == StatusCode::BAD_REQUEST => {
             answer::error(status, "InvalidRequest", message)
         }
@@ -72,6 +46,21 @@ pub(crate) fn answered(error: &ApiError, status: StatusCode, message: String) ->
         | ApiError::Archive(_)
         | ApiError::Output(_)
         | ApiError::Backup(_) => answer::error(status, "UnknownError", message),
+    }
+}
+
+fn name(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Json(_) => "InvalidJSON",
+        Refusal::Lrp(_) => "InvalidLRP",
+        Refusal::Task(_) => "InvalidTask",
+        Refusal::Request(_) => "InvalidRequest",
+        Refusal::NoSuchLrp { .. } => "DesiredLRPNotFound",
+        Refusal::NothingAtIndex { .. } | Refusal::NoSuchIndex { .. } | Refusal::NothingOfVersion { .. } => {
+            "ActualLRPIndexNotFound"
+        }
+        Refusal::NoSuchTask { .. } => "TaskNotFound",
+        Refusal::Unauthorized => "Unauthorized",
     }
 }
 
@@ -101,29 +90,6 @@ fn in_diegos_words(rejection: &Rejection) -> Option<(&'static str, String)> {
         ),
         _ => return None,
     })
-}
-
-impl Refusal {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Json(_) => "InvalidJSON",
-            Self::Lrp(_) => "InvalidLRP",
-            Self::Task(_) => "InvalidTask",
-            Self::Request(_) => "InvalidRequest",
-            Self::NoSuchLrp { .. } => "DesiredLRPNotFound",
-            Self::NothingAtIndex { .. } | Self::NoSuchIndex { .. } | Self::NothingOfVersion { .. } => {
-                "ActualLRPIndexNotFound"
-            }
-            Self::NoSuchTask { .. } => "TaskNotFound",
-            Self::Unauthorized => "Unauthorized",
-        }
-    }
-}
-
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        InputError::from(refusal).into()
-    }
 }
 
 impl From<InvalidJson> for ApiError {

@@ -1,74 +1,18 @@
 //! `GET /v1/events`: the events of LRPs, as server-sent events.
 
-use capstan_model::{
-    history::{PublicEvent, Recorded},
-    lrp::event::LrpEvent,
-};
-use capstan_types::{
-    receptor::{self as wire, ActualLrpChange, ActualLrpEvent, DesiredLrpChange, DesiredLrpEvent},
-    spin_cycle::UtcTime,
-};
-use serde::Serialize;
+use capstan_model::history::{PublicEvent, Recorded};
 
 use crate::{
-    http::{answer::Answer, call::Head, error::ApiError, go_escape::escape},
-    ops::{
-        events::{self, Frame},
-        lrps::shapes,
-    },
-    service::Inner,
+    context::Context,
+    http::{answer::Answer, call::Head, error::ApiError},
+    ops::events::{self, lrps::shown},
 };
 
 /// Streams only events of LRPs, because the Go client fails at other names.
-pub(crate) async fn stream(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn stream(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let show = |recorded: &Recorded| match &recorded.event {
         PublicEvent::Lrp(event) => shown(event, None),
         _ => None,
     };
     events::stream(api, head, show).await
-}
-
-/// `at` is `Some` only under `/cluster/v1`.
-pub(crate) fn shown(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
-    Some(match event {
-        LrpEvent::DesiredCreated(desired) => {
-            frame(wire::DESIRED_LRP_CREATED, &DesiredLrpEvent { at, desired_lrp: shapes::desired(desired) })
-        }
-        LrpEvent::DesiredRemoved(desired) => {
-            frame(wire::DESIRED_LRP_REMOVED, &DesiredLrpEvent { at, desired_lrp: shapes::desired(desired) })
-        }
-        LrpEvent::DesiredChanged { before, after } => {
-            let (desired_lrp_before, desired_lrp_after) = (shapes::desired(before), shapes::desired(after));
-            frame(wire::DESIRED_LRP_CHANGED, &DesiredLrpChange { at, desired_lrp_before, desired_lrp_after })
-        }
-        LrpEvent::ActualCreated { key, presence, actual } => {
-            let actual_lrp = shapes::actual(key, *presence, actual);
-            frame(wire::ACTUAL_LRP_CREATED, &ActualLrpEvent { at, actual_lrp })
-        }
-        LrpEvent::ActualRemoved { key, presence, actual } => {
-            let actual_lrp = shapes::actual(key, *presence, actual);
-            frame(wire::ACTUAL_LRP_REMOVED, &ActualLrpEvent { at, actual_lrp })
-        }
-        LrpEvent::ActualChanged { key, presence, before, after } => {
-            let actual_lrp_before = shapes::actual(key, *presence, before);
-            let actual_lrp_after = shapes::actual(key, *presence, after);
-            frame(wire::ACTUAL_LRP_CHANGED, &ActualLrpChange { at, actual_lrp_before, actual_lrp_after })
-        }
-        // Diego has no updates.
-        LrpEvent::Updated(_)
-        | LrpEvent::StopAsked { .. }
-        | LrpEvent::DomainFresh { .. }
-        | LrpEvent::DomainExpired { .. }
-        | LrpEvent::CellChanged(_)
-        | LrpEvent::CellEnded { .. }
-        | LrpEvent::VersionChanged { .. }
-        | LrpEvent::RolloutChanged { .. }
-        | LrpEvent::Adopted { .. }
-        | LrpEvent::Restarted { .. } => return None,
-    })
-}
-
-fn frame(name: &'static str, data: &impl Serialize) -> Frame {
-    let data = serde_json::to_vec(data).expect("wire types are plain data with text keys");
-    Frame { name, data: escape(data) }
 }

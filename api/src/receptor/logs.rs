@@ -5,46 +5,35 @@ mod end;
 mod of_version;
 mod wanted;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use capstan_model::{
-    ids::NodeId,
-    lrp::actual::{ActualKey, Presence},
-    state::State,
-};
-use capstan_raft_store::handle::View;
+use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
 use capstan_types::receptor as wire;
 use futures::FutureExt;
 use http::StatusCode;
 use tokio::time::{Instant, sleep};
 
 use self::{end::End, wanted::Wanted};
-use super::{actual_lrps::InstancePath, at_index, error::Refusal, tasks::task_guid};
+use super::{actual_lrps::InstancePath, at_index, tasks::task_guid};
 use crate::{
     context::{
-        archive,
-        ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
+        Context, archive,
+        ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
         read,
-        streams::Open,
+        streams::{HEARTBEAT, LOOK_EVERY, Open},
     },
     http::{
         answer::{self, Answer, Pieces, StreamError},
         call::Head,
-        error::ApiError,
-        times::utc,
+        error::{ApiError, OutputError, lrps::Refusal},
     },
-    service::Inner,
+    ops::instance_output::{first_page, holder, shown},
 };
-
-/// An empty line, which clients skip.
-pub(crate) const HEARTBEAT: Bytes = Bytes::from_static(b"\n");
-/// The time between two checks for new lines.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Answers with the selected lines. With `follow` the answer continues until the index is gone or runs on
 /// another cell.
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
     let wanted = Wanted::of(head.query)?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
@@ -79,7 +68,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str, index: &str) -
 
 /// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
 /// response continues until the task ends.
-pub(crate) async fn of_task(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let (guid, wanted) = (task_guid(guid)?, Wanted::of(head.query)?);
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     if wanted.follow {
@@ -107,41 +96,6 @@ pub(crate) async fn of_task(api: &Inner, head: &Head<'_>, guid: &str) -> Result<
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, version: None, selection, end };
     Ok(at_index(answer::in_pieces(answer::LINES, reader.pieces(page)), at))
-}
-
-/// The node with the output, and the first page. While an index waits for a cell, its last node is unknown.
-/// Then the first node with output counts, starting with this one.
-pub(crate) async fn first_page(
-    api: &Inner,
-    view: &View,
-    selection: &ReadOutput,
-) -> Result<(NodeId, OutputPage), ApiError> {
-    if let Some(node) = holder(view.state(), &selection.key) {
-        return Ok((node, api.parts.output.read(node, selection.clone()).await?));
-    }
-    let me = api.parts.cluster.node_id();
-    let mut nothing = api.parts.output.read(me, selection.clone()).await?;
-    let others = view.state().nodes.iter().filter(|(id, record)| **id != me && !record.lost);
-    for (node, _) in others {
-        if nothing.is_known {
-            break;
-        }
-        match api.parts.output.read(*node, selection.clone()).await {
-            Ok(page) if page.is_known => return Ok((*node, page)),
-            Ok(_) => {}
-            // The output may have been on that node.
-            Err(error) => tracing::debug!(%node, %error, "a node did not report whether it has output"),
-        }
-    }
-    nothing.is_last |= !nothing.is_known;
-    Ok((me, nothing))
-}
-
-/// The node that runs or starts an instance of the index.
-pub(crate) fn holder(state: &State, key: &ActualKey) -> Option<NodeId> {
-    let group = state.lrps.group(key)?;
-    let on = |presence| Some(group.get(presence)?.instance()?.cell.node);
-    on(Presence::Ordinary).or_else(|| on(Presence::Evacuating))
 }
 
 /// The end of an answer without `follow` whose first page is `first`.
@@ -267,13 +221,4 @@ fn encode(lines: &[OutputLine]) -> Bytes {
         encoded.push(b'\n');
     }
     encoded.into()
-}
-
-pub(crate) fn shown(line: &OutputLine) -> wire::OutputLine {
-    wire::OutputLine {
-        at: utc(line.at),
-        stream: line.stream.into(),
-        source: line.source.clone(),
-        text: line.text.clone(),
-    }
 }

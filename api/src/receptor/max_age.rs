@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, header::CACHE_CONTROL};
 
-use super::error::Refusal;
+use crate::http::error::lrps::Refusal;
 
 const DIRECTIVE: &str = "max-age=";
 

@@ -22,21 +22,19 @@ mod page;
 pub(crate) mod tag;
 
 use capstan_model::command::Command;
-use capstan_raft_store::ports::Entropy;
 
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{Answer, at_index},
-        call::{Head, Surface},
+        call::Head,
         error::ApiError,
     },
-    service::Inner,
 };
 
 /// Proposes a client's command. Answers with `done`, or with the refusal and the log index that refused.
 async fn propose(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     body: &[u8],
     command: Command,
@@ -46,15 +44,10 @@ async fn propose(
     Ok(at_index(
         match committed.reply {
             Ok(_) => done,
-            Err(rejection) => ApiError::from(rejection).answer(Surface::Receptor),
+            Err(rejection) => error::response(&rejection.into()),
         },
         committed.index,
     ))
-}
-
-/// The random bits of a new epoch.
-pub(crate) fn draw(entropy: &dyn Entropy) -> u128 {
-    u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
 }
 
 #[cfg(test)]

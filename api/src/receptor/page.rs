@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
-use super::{answer, error::Refusal};
-use crate::http::{answer::Answer, query};
+use super::answer;
+use crate::http::{answer::Answer, error::lrps::Refusal, query};
 
 const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 

@@ -1,19 +1,9 @@
 //! Modification tags on the wire: a UUID and a number.
 
 use capstan_model::lrp::tag::ModificationTag;
-use capstan_types::receptor;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 
-use super::error::Refusal;
-
-pub(crate) fn shown(tag: ModificationTag) -> receptor::ModificationTag {
-    receptor::ModificationTag { epoch: uuid(tag.epoch), index: tag.index }
-}
-
-pub(crate) fn uuid(bits: u128) -> String {
-    let digits = format!("{bits:032x}");
-    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
-}
+use crate::{http::error::lrps::Refusal, ops::lrps::tag::uuid};
 
 /// The entity tag of a modification tag: `"<epoch>/<index>"`.
 pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {

@@ -12,38 +12,35 @@ use capstan_model::{
 };
 use http::StatusCode;
 
-use super::{
-    answer, at_index,
-    enforcement::{self, Requirements},
-    error::Refusal,
-    go_json, propose,
-};
+use super::{answer, at_index, enforcement, error, go_json, propose};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, empty},
-        call::{Head, Surface, decode_segment},
-        error::{ApiError, CreateError},
+        call::{Head, decode_segment},
+        error::{ApiError, CreateError, lrps::Refusal},
         query,
     },
-    ops::lrps::shapes,
-    service::Inner,
+    ops::{
+        self,
+        lrps::{enforcement::Requirements, shapes},
+    },
 };
 
-pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let (guid, definition) = validate::task(&go_json::from_body(body)?).map_err(Refusal::Task)?;
     enforcement::reject_placement_tags(body)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
-    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
+    let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
     let desire = DesireTask { guid, definition: Arc::new(definition) };
     let command = Command::Task(TaskCommand::Desire(Arc::new(desire)));
     let proposed = propose(api, head, body, command, created).await;
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let domain = query::first(head.query, "domain").filter(|domain| !domain.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().tasks.iter();
@@ -52,18 +49,18 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
     Ok(at_index(answer::json(StatusCode::OK, &shown), view.index()))
 }
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let answer = match view.state().tasks.get(&guid) {
         Some(task) => answer::json(StatusCode::OK, &shapes::task(task)),
-        None => ApiError::from(no_such_task(&guid)).answer(Surface::Receptor),
+        None => error::response(&no_such_task(&guid).into()),
     };
     Ok(at_index(answer, view.index()))
 }
 
 pub(crate) async fn cancel(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
@@ -74,7 +71,7 @@ pub(crate) async fn cancel(
 
 /// Removes a finished task.
 pub(crate) async fn delete(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     body: &[u8],

@@ -39,7 +39,10 @@ use crate::{
     context::auth::permission::Permission::{BySpec, Granted, Known, Open},
     http::limits::REQUEST_BYTES_MAX,
     openapi,
-    ops::requests::{outline, tries},
+    ops::{
+        self,
+        requests::{outline, tries},
+    },
 };
 
 /// The largest body of a decision, in bytes: a comment with every character escaped.
@@ -135,7 +138,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("read_request")
         .reads()
         .answers(&[(200, json::<RequestDetail>())])
-        .by(serve!(|api, call| requests::get(api, call.head, call.params[0], requests::detail).await)),
+        .by(serve!(|api, call| requests::get(api, call.head, call.params[0], ops::requests::detail).await)),
     get(
         "outline_request",
         "/cluster/v1/requests/{request_id}/outline",

@@ -8,10 +8,19 @@
 //!
 //! To add a call, write its handler and its row.
 
-/// Makes a [`Handler`] from an expression that may await.
+/// Makes a [`Handler`] from an expression that may await. It gets the [`Context`], or with `ui` the [`Ui`].
 macro_rules! serve {
     (|$api:pat_param, $call:pat_param| $answer:expr) => {
-        |$api, $call| Box::pin(async move { $answer })
+        |handlers, $call| {
+            let $api = &*handlers.context;
+            Box::pin(async move { $answer })
+        }
+    };
+    (ui, |$ui:pat_param, $call:pat_param| $answer:expr) => {
+        |handlers, $call| {
+            let $ui = &handlers.ui;
+            Box::pin(async move { $answer })
+        }
     };
 }
 
@@ -26,23 +35,32 @@ mod spin_cycle;
 mod ui;
 mod updates;
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-pub(crate) use self::find::{Found, find};
 use self::parameters::{Parameter, SEGMENTS};
 use crate::{
-    context::auth::permission::Permission,
+    context::{Context, auth::permission::Permission},
     http::{
         answer::Answer,
         call::{Call, Surface},
         error::{ApiError, InputError},
         limits::REQUEST_BYTES_MAX,
     },
-    service::Inner,
+    ui::Ui,
 };
 
-pub(crate) type Handler = for<'a> fn(&'a Inner, Call<'a>) -> BoxFuture<'a, Result<Answer, ApiError>>;
+pub(crate) use self::find::{Found, find};
+
+/// The state of all handlers.
+pub(crate) struct Handlers {
+    pub(crate) context: Arc<Context>,
+    pub(crate) ui: Arc<Ui>,
+}
+
+pub(crate) type Handler = for<'a> fn(&'a Handlers, Call<'a>) -> BoxFuture<'a, Result<Answer, ApiError>>;
 
 /// Adds the schema of a wire type to a document and refers to it.
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;

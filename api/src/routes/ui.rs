@@ -22,11 +22,11 @@ pub(super) const ROUTES: &[Route] = &[
     page("show_page", "/ui/{page}", "Show a page"),
     page("show_object", "/ui/{page}/{object}", "Show the page of one object"),
     get("follow_page", "/ui/live", Known, "Stream the changes of an open page")
-        .by(serve!(|api, call| ui::follow(api, call.head).await)),
+        .by(serve!(ui, |pages, call| ui::follow(pages, call.head).await)),
 ];
 
 const fn page(id: &'static str, path: &'static str, description: &'static str) -> Route {
     get(id, path, Known, description)
         .counted_as("show_page")
-        .by(serve!(|api, call| ui::show(api, call.head).await))
+        .by(serve!(ui, |pages, call| ui::show(pages, call.head).await))
 }

@@ -7,11 +7,16 @@ use http::StatusCode;
 use super::json;
 use crate::http::{
     answer::Answer,
+    call::Surface,
     error::{ApiError, InputError},
 };
 
+pub(crate) fn response(error: &ApiError) -> Answer {
+    error.render(Surface::SpinCycle, |status, _, message| write(error, status, message))
+}
+
 /// Spin Cycle has one shape for errors of its framework, and another for errors of its handlers.
-pub(crate) fn answered(error: &ApiError, status: StatusCode, message: String) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
     let by_framework = match error {
         ApiError::Input(e) => match e {
             InputError::UnknownRoute | InputError::MethodNotAllowed { .. } => {

@@ -15,7 +15,7 @@ use http::HeaderValue;
 
 use super::{archive, json::Layout, requests};
 use crate::{
-    context::{read, streams::Open},
+    context::{Context, read, streams::Open},
     http::{
         answer::{self, Answer, Pieces, StreamError, at_index},
         call::Head,
@@ -23,12 +23,11 @@ use crate::{
         headers,
     },
     ops::requests::{filters, shapes},
-    service::Inner,
 };
 
 const PIECE_REQUESTS: usize = 1_000;
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let filters::Wanted { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };

@@ -4,7 +4,7 @@ use capstan_model::{archive as model, ids::JobId};
 
 use super::{archive, requests};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::Answer,
         call::{Head, no_such_request, request_id},
@@ -12,11 +12,10 @@ use crate::{
         quote::excerpt,
     },
     ops::requests::shapes,
-    service::Inner,
 };
 
 /// The logs of all finished tries, by job and then by try.
-pub(crate) async fn of_request(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = archive::read(view.clone(), move |view| {
@@ -30,7 +29,7 @@ pub(crate) async fn of_request(api: &Inner, head: &Head<'_>, id: &str) -> Result
 }
 
 /// The log of a job's last finished try.
-pub(crate) async fn of_job(api: &Inner, head: &Head<'_>, id: &str, job: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_job(api: &Context, head: &Head<'_>, id: &str, job: &str) -> Result<Answer, ApiError> {
     let not_found = || InputError::NoSuchJobLog { id: excerpt(id), job: excerpt(job) };
     let request = request_id(id).map_err(|_| not_found())?;
     let job_id: JobId = job.parse().map_err(|_| not_found())?;

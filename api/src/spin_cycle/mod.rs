@@ -3,7 +3,6 @@
 //! Intended differences: an invalid call gets a 4xx and stores nothing, a stored chain shows real states, an
 //! empty list is `[]`, and any node answers.
 
-pub(crate) mod closed;
 pub(crate) mod create;
 pub(crate) mod error;
 pub(crate) mod json;
@@ -16,7 +15,6 @@ pub(crate) mod stop;
 
 mod archive;
 
-use capstan_model::ids::RequestId;
 use http::StatusCode;
 
 use crate::http::answer::{self, Answer};
@@ -26,9 +24,4 @@ pub(crate) const VERSION: &str = "2.1.1";
 
 pub(crate) fn version() -> Answer {
     answer::with_body(StatusCode::OK, answer::TEXT, VERSION)
-}
-
-/// The path of a request.
-fn location(id: RequestId) -> String {
-    format!("/api/v1/requests/{id}")
 }

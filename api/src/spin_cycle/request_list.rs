@@ -1,40 +1,16 @@
 //! `GET /api/v1/request-list`: the types of requests, with their args.
 
-use capstan_model::spec::{ListedArg, ListedRequest, Specs};
-use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use http::StatusCode;
-use serde_json::Value;
 
 use super::json;
 use crate::{
+    context::Context,
     http::{answer::Answer, call::Head, error::ApiError},
-    ops::requests::shapes,
-    service::Inner,
+    ops::requests::types::entries,
 };
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let view = api.parts.cluster.view();
     let in_use = api.specs_in_use(view.state()).await?;
     Ok(json::answer(StatusCode::OK, &entries(&in_use.specs), json::Layout::of(head)))
-}
-
-/// The requests that callers may start, by name.
-pub(crate) fn entries(specs: &Specs) -> Vec<RequestListEntry> {
-    let entry = |request: ListedRequest| RequestListEntry {
-        name: request.name.to_string(),
-        args: request.args.iter().map(arg).collect(),
-    };
-    specs.request_list().into_iter().map(entry).collect()
-}
-
-fn arg(arg: &ListedArg) -> RequestArg {
-    RequestArg {
-        pos: 0,
-        name: arg.name.to_string(),
-        desc: arg.desc.to_string(),
-        kind: shapes::arg_kind(arg.kind),
-        given: false,
-        default: arg.default.as_ref().map_or(Value::Null, |text| Value::String(text.to_string())),
-        value: Value::Null,
-    }
 }

@@ -4,20 +4,19 @@ use capstan_model::workflow::view::RequestDetail;
 use capstan_raft_store::handle::View;
 use http::StatusCode;
 
-use super::{archive, json};
+use super::{archive, error, json};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, at_index},
-        call::{Head, Surface, no_such_request, request_id},
+        call::{Head, no_such_request, request_id},
         error::{ApiError, InputError},
         headers,
     },
     ops::requests::shapes,
-    service::Inner,
 };
 
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
         Some(detail) => {
@@ -29,7 +28,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer
     })
 }
 
-pub(crate) async fn job_chain(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn job_chain(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
         Some(detail) => answer(head, &view, &shapes::chain(&detail)),
@@ -38,7 +37,7 @@ pub(crate) async fn job_chain(api: &Inner, head: &Head<'_>, id: &str) -> Result<
 }
 
 /// Always refused: the cluster starts requests by itself.
-pub(crate) async fn start(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn start(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     let Some(detail) = detail else { return Ok(missing(&view, id)) };
     Err(InputError::NotStartable { state: detail.summary.state.name() }.into())
@@ -48,7 +47,7 @@ pub(super) fn answer(head: &Head<'_>, view: &View, body: &impl serde::Serialize)
     at_index(json::answer(StatusCode::OK, body, json::Layout::of(head)), view.index())
 }
 
-async fn look(api: &Inner, head: &Head<'_>, id: &str) -> Result<(View, Option<RequestDetail>), ApiError> {
+async fn look(api: &Context, head: &Head<'_>, id: &str) -> Result<(View, Option<RequestDetail>), ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let detail = archive::request(view.clone(), request).await?;
@@ -57,5 +56,5 @@ async fn look(api: &Inner, head: &Head<'_>, id: &str) -> Result<(View, Option<Re
 
 /// A refusal with the index of the view. The node may have applied more since.
 fn missing(view: &View, id: &str) -> Answer {
-    at_index(ApiError::from(no_such_request(id)).answer(Surface::SpinCycle), view.index())
+    at_index(error::response(&no_such_request(id).into()), view.index())
 }

@@ -17,16 +17,15 @@ use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 
 use super::requests;
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{answer::Answer, call::Head, error::ApiError, query, times::unix_nanos},
     ops::requests::shapes,
-    service::Inner,
 };
 
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;
 
-pub(crate) async fn running(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
@@ -48,7 +47,7 @@ pub(crate) async fn running(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiE
     Ok(requests::answer(head, &view, &status))
 }
 
-async fn statuses(api: &Inner, wanted: &[&LiveRequest], only_one: bool) -> Statuses {
+async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Statuses {
     let owners: BTreeSet<NodeId> = wanted.iter().filter_map(|live| Some(live.progress.owner?.node)).collect();
     if owners.is_empty() {
         return Statuses::new();

@@ -12,21 +12,20 @@ use tokio::time::{Instant, timeout_at};
 
 use super::archive;
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer},
         call::{Head, no_such_request, request_id},
         error::ApiError,
         headers,
     },
-    service::Inner,
 };
 
 /// The longest time until the answer. The command `spinc` waits five seconds for it.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Stops a request. A finished one stays as it is.
-pub(crate) async fn stop(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let answer_by = Instant::now() + STOP_WAIT_MAX;
     let (cluster, request) = (&api.parts.cluster, request_id(id)?);
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;

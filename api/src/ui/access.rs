@@ -15,12 +15,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    cluster::{audit, auth, tokens},
     context::archive,
     http::{
         error::{ApiError, InputError},
         query,
     },
+    ops::{audit, auth},
 };
 
 /// # Errors
@@ -60,7 +60,7 @@ fn tokens(reading: &Reading) -> Result<Tokens, InputError> {
         .collect();
     let name = text(reading, "name").trim().to_owned();
     Ok(Tokens {
-        list: tokens::page(&reading.view.state().auth, after, ROWS_MAX),
+        list: auth::page(&reading.view.state().auth, after, ROWS_MAX),
         is_later,
         new: NewToken { name, roles: roles.into_iter().collect(), days: text(reading, "days") },
     })

@@ -15,8 +15,8 @@ use capstan_types::{
 use capstan_ui::{document::Around, pages::cluster::behind};
 use tokio::time::Instant;
 
-use super::Reading;
-use crate::{cluster::nodes, http::times::utc, service::Inner};
+use super::{Reading, Ui};
+use crate::{context::Context, http::times::utc, ops::nodes};
 
 /// The time between two looks at all nodes, while a browser has a page open.
 const FINDINGS_EVERY: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ impl Watch {
         }))
     }
 
-    pub(super) fn condition(&self, api: &Inner) -> Condition {
+    pub(super) fn condition(&self, api: &Context) -> Condition {
         let cluster = &api.parts.cluster;
         let status = cluster.status();
         let behind = behind(status.committed, status.applied);
@@ -68,18 +68,18 @@ impl Watch {
     }
 
     /// Looks for problems in the background, if that is due.
-    pub(super) fn look(&self, api: &Arc<Inner>) {
+    pub(super) fn look(&self, ui: &Arc<Ui>) {
         let mut seen = self.seen();
         if seen.looks_at > Instant::now() {
             return;
         }
         seen.looks_at = Instant::now() + FINDINGS_EVERY;
-        let api = Arc::clone(api);
+        let ui = Arc::clone(ui);
         drop(runtime::spawn(async move {
-            let views = nodes::views(&api).await;
+            let views = nodes::views(&ui.api).await;
             let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-            let found = doctor::findings(&statuses, utc(api.parts.clock.wall()));
-            let mut seen = api.watch.seen();
+            let found = doctor::findings(&statuses, utc(ui.api.parts.clock.wall()));
+            let mut seen = ui.watch.seen();
             seen.lasting = doctor::lasting(&seen.last, found.clone()).len();
             if seen.lasting < found.len() {
                 // The page of the cluster shows new problems at once, so their number follows soon.
@@ -126,7 +126,7 @@ pub(super) fn others(reading: &Reading, state: &State) -> Vec<(u64, String)> {
 
 /// When the lease of the last leader ended, by the wall clock. For a node that never had a leader, it is the
 /// present time.
-fn lease_end(api: &Inner) -> UtcTime {
+fn lease_end(api: &Context) -> UtcTime {
     let (clock, end) = (&api.parts.clock, *api.parts.cluster.lease().borrow());
     let ago = end.map_or(Duration::ZERO, |end| clock.monotonic().saturating_sub(end));
     utc(clock.wall().before(ago))

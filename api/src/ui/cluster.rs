@@ -22,9 +22,8 @@ use capstan_ui::{
 
 use super::Reading;
 use crate::{
-    cluster::{cells, nodes},
     http::{error::ApiError, query},
-    ops::lrps::shapes::cell_id,
+    ops::{cells, lrps::shapes::cell_id, nodes},
 };
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {

@@ -7,14 +7,19 @@ use http::StatusCode;
 use super::html;
 use crate::http::{
     answer::Answer,
+    call::Surface,
     error::{ApiError, InputError},
 };
+
+pub(crate) fn response(error: &ApiError) -> Answer {
+    error.render(Surface::Ui, |status, _, message| write(error, status, &message))
+}
 
 /// The answer to a call that was refused before its page was read. It has no data of the cluster.
 ///
 /// The first call of a browser has no token, because only the script of a page can send one. So its answer is
 /// a frame, whose script makes the call again or lets the user sign in.
-pub(crate) fn answered(error: &ApiError, status: StatusCode, message: &str) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: &str) -> Answer {
     if matches!(error, ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::Nothing))) {
         return html(StatusCode::OK, document::frame());
     }

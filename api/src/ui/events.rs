@@ -8,7 +8,11 @@ mod steps;
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
-    archive as model, history::EventId, ids::RequestId, rows::LoadError, workflow::view::RequestSummary,
+    archive as model,
+    history::{EventId, EventPlace},
+    ids::RequestId,
+    rows::LoadError,
+    workflow::view::RequestSummary,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{cluster::PastEvent, input::when, spin_cycle::UtcTime};
@@ -20,12 +24,15 @@ use capstan_ui::{
 use self::steps::Steps;
 use super::{Reading, listed::Remembered};
 use crate::{
-    cluster::past_events::{EventFilter, EventPlace, event_id, select},
     context::archive,
     http::{
         error::{ApiError, InputError},
         query,
         times::timestamp,
+    },
+    ops::events::{
+        filter::EventFilter,
+        past::{event_id, select},
     },
 };
 
@@ -45,8 +52,8 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     };
     let found = match Wanted::read(query, reading.now) {
         Ok(wanted) => {
-            let api = Arc::clone(&reading.api);
-            Ok(archive::read(reading.view.clone(), move |view| wanted.find(&api.listed, view)).await?)
+            let ui = Arc::clone(&reading.ui);
+            Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view)).await?)
         }
         Err(message) => Err(message),
     };

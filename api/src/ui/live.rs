@@ -9,7 +9,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::open_pages::{Address, OpenPage, Shown};
+use super::{
+    Ui,
+    open_pages::{Address, OpenPage, Shown},
+};
 use crate::{
     context::streams::Open,
     http::{
@@ -19,7 +22,6 @@ use crate::{
         error::{ApiError, InputError},
         query,
     },
-    service::Inner,
     ui::pages::Screen,
 };
 
@@ -32,7 +34,7 @@ const PAGES: &str = "/ui/";
 
 /// A browser that shows a page.
 struct Follower {
-    api: Arc<Inner>,
+    ui: Arc<Ui>,
     open: Open,
     page: Arc<OpenPage>,
     _counted: Arc<()>,
@@ -50,17 +52,18 @@ struct Follower {
 /// # Errors
 /// [`InputError::TooManyStreams`], [`InputError::TooManyPages`], [`InputError::Draining`], and
 /// [`InputError::Query`] for an address that belongs to no page.
-pub(crate) async fn follow(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiError> {
+    let api = &ui.api;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?.of_requests();
     open.may_begin_stale()?;
     let (address, screen) = page(head)?;
-    let page = api.open_pages.join(address, screen, head.caller())?;
+    let page = ui.open_pages.join(address, screen, head.caller())?;
     let version = query::first(head.query, "version").unwrap_or_default();
     let follower = Follower {
         applied: api.parts.cluster.watch(),
-        api: api.shared(),
+        ui: Arc::clone(ui),
         page,
-        _counted: api.open_pages.count_reader(),
+        _counted: ui.open_pages.count_reader(),
         shown: Shown::named(&version),
         looks_at: Instant::now(),
         beat_at: open.next_heartbeat(),
@@ -89,7 +92,7 @@ impl Follower {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 () = sleep_until(self.looks_at) => {}
             }
-            self.looks_at = Instant::now() + self.api.open_pages.look_every();
+            self.looks_at = Instant::now() + self.ui.open_pages.look_every();
             // This comes before the look, so that any later change wakes the follower.
             self.applied.borrow_and_update();
             let allowed = self.open.may_continue_stale(&self.open.cluster().view());
@@ -98,10 +101,10 @@ impl Follower {
                 matches!(allowed, Err(StreamError::Draining))
             );
             allowed?;
-            self.api.watch.look(&self.api);
+            self.ui.watch.look(&self.ui);
             let look = tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
-                look = self.page.look(&self.api) => look,
+                look = self.page.look(&self.ui) => look,
             };
             let is_due = self.beat_at <= Instant::now();
             let lines = self.shown.follow(&look);

@@ -46,12 +46,16 @@ use http::{
 };
 use tokio::time::timeout;
 
-pub(crate) use self::{
-    around::Watch, csp::guard, listed::Remembered, live::follow, open_pages::OpenPages, process::Pasts,
+use self::{
+    around::{Watch, around},
+    listed::Remembered,
+    open_pages::OpenPages,
+    pages::Screen,
+    process::Pasts,
 };
-use self::{around::around, pages::Screen};
+pub(crate) use self::{csp::guard, live::follow};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{Answer, at_index, empty, with_body},
         browsers,
@@ -59,7 +63,6 @@ use crate::{
         error::{ApiError, InputError},
         times::utc,
     },
-    service::Inner,
 };
 
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -69,9 +72,26 @@ const FOR_EVER: HeaderValue = HeaderValue::from_static("public, max-age=31536000
 /// this node.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 
+/// The state that the pages of a node share.
+pub(crate) struct Ui {
+    api: Arc<Context>,
+    open_pages: OpenPages,
+    watch: Watch,
+    listed: Remembered,
+    pasts: Pasts,
+}
+
+impl Ui {
+    pub(crate) fn new(api: Arc<Context>) -> Self {
+        let (open_pages, watch) = (OpenPages::new(), Watch::new());
+        Self { api, open_pages, watch, listed: Remembered::default(), pasts: Pasts::default() }
+    }
+}
+
 /// The input of a screen.
 pub(crate) struct Reading {
-    pub(crate) api: Arc<Inner>,
+    pub(crate) api: Arc<Context>,
+    pub(crate) ui: Arc<Ui>,
     /// The state to show. A page reads nothing newer.
     pub(crate) view: View,
     pub(crate) caller: Caller,
@@ -85,9 +105,10 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    fn new(api: Arc<Inner>, view: View, caller: Caller, query: String, is_asked: bool) -> Self {
+    fn new(ui: Arc<Ui>, view: View, caller: Caller, query: String, is_asked: bool) -> Self {
+        let api = Arc::clone(&ui.api);
         let now = utc(Timestamp(api.parts.clock.wall().as_secs() * 1_000_000_000));
-        Self { api, view, caller, query, is_asked, now }
+        Self { api, ui, view, caller, query, is_asked, now }
     }
 
     /// The reason why the reader lacks the right to an operation; `None` if it is allowed. For
@@ -103,19 +124,19 @@ impl Reading {
 /// # Errors
 /// [`InputError::UnknownRoute`], and those of reads. An error of the page itself is shown inside the
 /// document, which follows the page until the error is gone.
-pub(crate) async fn show(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiError> {
     let screen = Screen::at(head.path.strip_prefix("/ui/").unwrap_or_default())?;
-    let view = view(api, head).await?;
+    let view = view(&ui.api, head).await?;
     let index = view.index();
     let is_asked = browsers::is_asked(head.headers);
-    let reading = Reading::new(api.shared(), view, head.caller(), head.query.to_owned(), is_asked);
+    let reading = Reading::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
     let shown = |page: &Page| {
-        let condition = api.watch.condition(api);
+        let condition = ui.watch.condition(&ui.api);
         document::document(page, &around(&reading, condition, Sent::of(page).version()))
     };
     let answer = match pages::read(&reading, &screen).await {
         Ok(page) => html(StatusCode::OK, shown(&page)),
-        Err(error) => error.answer_by(Surface::Ui, |status, _, message| {
+        Err(error) => error.render(Surface::Ui, |status, _, message| {
             let page = problem::page(status.as_u16(), &message);
             html(status, shown(&Page { section: screen.section(), ..page }))
         }),
@@ -124,7 +145,7 @@ pub(crate) async fn show(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiErro
 }
 
 /// The same state as other reads get. Without a leader, it is the state of this node, and the page says so.
-async fn view(api: &Inner, head: &Head<'_>) -> Result<View, ApiError> {
+async fn view(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
     let cluster = &api.parts.cluster;
     if cluster.is_acknowledged()
         && let Ok(read) = timeout(CONFIRMED_WITHIN, read::view(cluster, head)).await

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::Operation,
+    history::EventPlace,
     ids::{Incarnation, NodeId},
     rows::LoadError,
     workflow::{request::LiveRequest, view::RequestSummary},
@@ -25,12 +26,9 @@ use futures::future::join3;
 
 use super::{Reading, around::others, events::types, listed::Remembered};
 use crate::{
-    cluster::{
-        cells, nodes,
-        past_events::{self, EventFilter, EventPlace},
-    },
     context::archive,
     http::error::{ApiError, InputError},
+    ops::{self, cells, events::filter::EventFilter, nodes},
 };
 
 /// The events on the page.
@@ -40,9 +38,9 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     let state = reading.view.state();
     let node = nodes::node_id(id)?;
     let incarnation = state.nodes.get(&node).map(|record| record.incarnation);
-    let api = Arc::clone(&reading.api);
+    let ui = Arc::clone(&reading.ui);
     let of_disk =
-        archive::read(reading.view.clone(), move |view| Work::read(&api.listed, view, node, incarnation));
+        archive::read(reading.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
     let (views, cell, work) = join3(nodes::views(&reading.api), cell(reading, node), of_disk).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let best = doctor::best(&statuses).cloned();
@@ -90,7 +88,7 @@ impl Work {
         let owned = incarnation.into_iter().flat_map(|owner| view.state().requests.owned_by(owner));
         let owned: Vec<RequestSummary> = owned.take(ROWS_MAX).map(LiveRequest::summary).collect();
         let filter = EventFilter { node: Some(node), ..EventFilter::default() };
-        let events = past_events::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;
+        let events = ops::events::past::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;
         let types = types(view, &events.events)?;
         Ok(Self { requests: remembered.list(view, &owned)?, events, types })
     }

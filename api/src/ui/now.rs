@@ -37,13 +37,13 @@ use super::{
     updates,
 };
 use crate::{
-    cluster::{approvals, lrps, nodes},
     context::{archive, auth::requests::acl_of},
     http::{
         error::ApiError,
         query,
         times::{timestamp, utc},
     },
+    ops::{self, nodes, requests::approvals},
 };
 
 /// The default of the parameter `since`.
@@ -67,12 +67,13 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         Ok(when) => timestamp(when.from(reading.now)),
         Err(fault) => return Err(query::refused("since", &since, &format!("is {fault}")).into()),
     };
-    let (api, now) = (Arc::clone(&reading.api), timestamp(reading.now));
-    let read = move |view: &View| of_requests(&api.listed, view, failed_since, now);
+    let (ui, now) = (Arc::clone(&reading.ui), timestamp(reading.now));
+    let read = move |view: &View| of_requests(&ui.listed, view, failed_since, now);
     let (requests, mut findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
     let OfRequests { failed, running, day } = requests?;
     let (approvals, approvals_next) = approvals(reading).await;
-    let lrps = lrps::summaries(reading.view.state(), timestamp(reading.now), true, None, COUNTED_MAX);
+    let lrps =
+        ops::lrps::summary::summaries(reading.view.state(), timestamp(reading.now), true, None, COUNTED_MAX);
     if !lrps.is_empty() {
         // The list of LRPs shows the same problem in more detail.
         findings.retain(|finding| finding.code != Problem::UnplacedInstances);

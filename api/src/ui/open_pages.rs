@@ -16,13 +16,16 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Reading,
+    Reading, Ui,
     around::{Condition, around},
     error,
     pace::Pace,
     pages::{self, Screen},
 };
-use crate::{context::busy::measured, http::error::InputError, service::Inner};
+use crate::{
+    context::{Context, busy::measured},
+    http::error::InputError,
+};
 
 /// The least time between two versions of a page.
 pub(super) const VERSION_EVERY: Duration = Duration::from_millis(250);
@@ -163,19 +166,19 @@ impl OpenPages {
 impl OpenPage {
     /// The newest version, with all data that this node has at the time of the call. May wait until a new
     /// version is allowed.
-    pub(super) async fn look(&self, api: &Arc<Inner>) -> Look {
+    pub(super) async fn look(&self, ui: &Arc<Ui>) -> Look {
         let called_at = Instant::now();
         let mut newest = self.newest.lock().await;
         if let Some(known) = &mut *newest {
             // Another reader may have made a version during the wait.
-            if known.rendered_at > called_at || known.is_current(&self.screen, api) {
-                return self.shown(known, api);
+            if known.rendered_at > called_at || known.is_current(&self.screen, &ui.api) {
+                return self.shown(known, ui);
             }
             sleep_until(known.rendered_at + VERSION_EVERY).await;
-            api.open_pages.turn(known.cost).await;
+            ui.open_pages.turn(known.cost).await;
         }
         let rendered_at = Instant::now();
-        let reading = self.reading(api);
+        let reading = self.reading(ui);
         let (read, cost) = measured(pages::read(&reading, &self.screen)).await;
         let state = reading.view.state().clone();
         let refresh = match &read {
@@ -184,7 +187,7 @@ impl OpenPage {
         };
         let page = read.unwrap_or_else(|error| error::page(&error));
         let version = Version::after((*newest).as_ref().map(|newest| &newest.version), page);
-        let condition = api.watch.condition(api);
+        let condition = ui.watch.condition(&ui.api);
         let known = newest.insert(Newest {
             notices: notices(&reading, condition, &version),
             version,
@@ -194,30 +197,30 @@ impl OpenPage {
             cost,
             condition,
         });
-        self.shown(known, api)
+        self.shown(known, ui)
     }
 
     /// The newest version, with the present condition of this node.
-    fn shown(&self, newest: &mut Newest, api: &Arc<Inner>) -> Look {
-        let condition = api.watch.condition(api);
+    fn shown(&self, newest: &mut Newest, ui: &Arc<Ui>) -> Look {
+        let condition = ui.watch.condition(&ui.api);
         if condition != newest.condition {
             newest.condition = condition;
-            newest.notices = notices(&self.reading(api), condition, &newest.version);
+            newest.notices = notices(&self.reading(ui), condition, &newest.version);
         }
         let Newest { version, notices, refreshes_at, .. } = newest;
         Look { version: Arc::clone(version), notices: notices.clone(), refreshes_at: *refreshes_at }
     }
 
-    fn reading(&self, api: &Arc<Inner>) -> Reading {
+    fn reading(&self, ui: &Arc<Ui>) -> Reading {
         let Address { query, is_asked, .. } = &self.address;
-        let (view, caller) = (api.parts.cluster.view(), self.caller.clone());
-        Reading::new(Arc::clone(api), view, caller, query.clone(), *is_asked)
+        let (view, caller) = (ui.api.parts.cluster.view(), self.caller.clone());
+        Reading::new(Arc::clone(ui), view, caller, query.clone(), *is_asked)
     }
 }
 
 impl Newest {
     /// Whether the page would look the same now. Notes the newer state, so that the old one can be freed.
-    fn is_current(&mut self, screen: &Screen, api: &Inner) -> bool {
+    fn is_current(&mut self, screen: &Screen, api: &Context) -> bool {
         if self.refreshes_at.is_some_and(|at| at <= Instant::now()) {
             return false;
         }

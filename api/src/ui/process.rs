@@ -24,19 +24,21 @@ use capstan_ui::{
 };
 use futures::future::{join_all, join3, try_join};
 
-pub(crate) use self::past::Pasts;
 use super::Reading;
 use crate::{
-    cluster::{cells, explain, lrps},
     context::busy,
     http::{
-        error::{ApiError, ArchiveError, InputError},
+        error::{ApiError, ArchiveError, InputError, lrps::Refusal},
         query,
         times::timestamp,
     },
-    ops::lrps::shapes,
-    receptor::error::Refusal,
+    ops::{
+        cells,
+        lrps::{explain, shapes, versions},
+    },
 };
+
+pub(crate) use self::past::Pasts;
 
 /// The most lines of output on the page.
 const LINES_MAX: usize = 200;
@@ -96,7 +98,7 @@ async fn versions(reading: &Reading, guid: &ProcessGuid) -> Result<Vec<Version>,
     }
     let (view, guid) = (reading.view.clone(), guid.clone());
     let compared = busy::elsewhere(move || {
-        let found = lrps::versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
+        let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
         found.map(|found| Version::compared(&found)).unwrap_or_default()
     });
     Ok(compared.await?)

@@ -15,13 +15,13 @@ use capstan_ui::{
 
 use super::{Reading, updates};
 use crate::{
-    cluster::lrps::summaries,
     http::{
         error::ApiError,
         query,
         quote::excerpt,
         times::{timestamp, utc},
     },
+    ops::lrps::summary::summaries,
 };
 
 /// The most processes with problems before the list of all.

@@ -9,6 +9,7 @@ use capstan_model::{
         audit::{self, Wanted},
         roles_that_grant,
     },
+    history::EventPlace,
     ids::{JobId, RequestId, TryNo},
     rows::LoadError,
 };
@@ -27,13 +28,13 @@ use tokio::time::timeout;
 
 use super::Reading;
 use crate::{
-    cluster::{
-        past_events::{EventFilter, EventPlace, past},
-        requests::{self, output::last_lines},
-    },
     context::{archive, auth::requests::acl_of},
     http::{error::ApiError, query},
-    ops::requests::{outline::outline, shapes, tries::tries},
+    ops::{
+        events::{filter::EventFilter, past::past},
+        job_output::last_lines,
+        requests::{self, outline::outline, shapes, tries::tries},
+    },
 };
 
 /// The most lines of output that are read for one try.

@@ -34,8 +34,7 @@ use crate::{
         query,
         times::utc,
     },
-    ops::requests::filters,
-    spin_cycle::request_list,
+    ops::{self, requests::filters},
 };
 
 const DAY_SECS: u64 = 24 * 60 * 60;
@@ -66,8 +65,8 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let part = Part { first: place(&reading.query, "first")?, after: place(&reading.query, "after")? };
     let list = match Wanted::read(&find, reading.now) {
         Ok(wanted) => {
-            let api = Arc::clone(&reading.api);
-            let read = move |view: &View| list(&api.listed, view, wanted, part);
+            let ui = Arc::clone(&reading.ui);
+            let read = move |view: &View| list(&ui.listed, view, wanted, part);
             Ok(archive::read(reading.view.clone(), read).await?)
         }
         Err(message) => Err(message),
@@ -78,7 +77,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 
 async fn startable(reading: &Reading) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(reading.view.state()).await?.specs;
-    let startable = request_list::entries(&specs).into_iter().map(|entry| {
+    let startable = ops::requests::types::entries(&specs).into_iter().map(|entry| {
         let acl = acl_of(&specs, &entry.name);
         Startable { entry, refused: reading.refusal(Operation::Start, acl.as_ref()) }
     });

@@ -19,12 +19,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    cluster::specs::{find, finding, shown, versions},
     context::busy,
     http::{
         error::{ApiError, ArchiveError},
         query,
     },
+    ops::specs::{find, finding, shown, versions},
 };
 
 /// # Errors

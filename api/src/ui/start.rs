@@ -30,15 +30,17 @@ use crate::{
         error::{ApiError, InputError},
         query,
     },
-    ops::requests::{outline::outline_of_plan, shapes},
-    spin_cycle::{create::build_in_time, request_list},
+    ops::{
+        self,
+        requests::{create::build_in_time, outline::outline_of_plan, shapes},
+    },
 };
 
 /// # Errors
 /// Unusable specs, and failed reads.
 pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, ApiError> {
     let in_use = reading.api.specs_in_use(reading.view.state()).await?;
-    let mut offered = request_list::entries(&in_use.specs);
+    let mut offered = ops::requests::types::entries(&in_use.specs);
     let Some(at) = offered.iter().position(|entry| entry.name == request_type) else {
         let near = nearest(request_type, offered.iter().map(|entry| entry.name.as_str()));
         return Ok(start::unknown(request_type, near));

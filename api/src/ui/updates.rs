@@ -12,7 +12,7 @@ use capstan_model::{
 };
 use capstan_types::cluster::{LrpSummary, LrpUpdate};
 
-use crate::cluster::lrps::versions;
+use crate::ops::lrps::versions;
 
 /// The updates of these processes, by guid.
 pub(super) fn of<'a>(

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use capstan_model::{
     auth::Operation,
-    history::{PublicEvent, VariableNews},
+    history::{EventPlace, PublicEvent, VariableNews},
     ids::VariableName,
     rows::LoadError,
 };
@@ -17,12 +17,12 @@ use capstan_ui::{
 
 use super::{Reading, request::missing_role};
 use crate::{
-    cluster::{
-        past_events::{EventFilter, EventPlace, select},
-        variables::{self, entry},
-    },
     context::archive,
     http::{error::ApiError, query},
+    ops::{
+        events::{filter::EventFilter, past::select},
+        variables::{self, entry},
+    },
 };
 
 /// The most changes on the page of a variable.

@@ -12,6 +12,7 @@ mod endpoints;
 mod events;
 mod history;
 mod job_output;
+mod layers;
 mod logs;
 mod members;
 mod node;

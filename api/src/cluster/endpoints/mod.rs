@@ -20,16 +20,14 @@ use tokio::time::sleep;
 pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
 pub(crate) use self::formats::any_format;
 use self::wanted::{Format, Wanted};
-use crate::context::endpoints::Tables;
 use crate::{
-    context::busy,
+    context::{Context, busy, endpoints::Tables},
     http::{
         answer::{self, Answer, StreamError, at_index},
         call::{Head, decode_segment},
         error::{ApiError, ArchiveError, InputError},
         quote::excerpt,
     },
-    service::Inner,
 };
 
 /// A version of a list that a caller may have.
@@ -41,7 +39,7 @@ struct Version<'a> {
 }
 
 /// Answers with the endpoints under all names.
-pub(crate) async fn list(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let wanted = Wanted::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
     // A large cluster has hundreds of thousands of names.
@@ -64,7 +62,7 @@ fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Answer {
 }
 
 /// Answers with the endpoints under one name.
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
     let name = decode_segment(name)?;
     let wanted = Wanted::of(head.query)?;
     let (table, stale_for) = newest(api, head, Some(&name), &wanted).await?;
@@ -84,7 +82,7 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, name: &str) -> Result<Answ
 /// The newest table, and its age as in [`age`]. If the caller has its version already, waits for the next
 /// one.
 async fn newest(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     name: Option<&str>,
     wanted: &Wanted,
@@ -136,7 +134,7 @@ impl Version<'_> {
 ///
 /// # Errors
 /// [`InputError::TooStale`] if the caller does not accept that.
-fn age(api: &Inner, wanted: &Wanted) -> Result<Option<u64>, InputError> {
+fn age(api: &Context, wanted: &Wanted) -> Result<Option<u64>, InputError> {
     let cluster = &api.parts.cluster;
     let Some(silence) = cluster.silence() else { return Ok(None) };
     if wanted.max_stale.is_some_and(|max| silence > max) {

@@ -6,11 +6,9 @@ use std::sync::Arc;
 
 use capstan_model::{
     command::Command,
-    ids::RequestId,
     lrp::{
-        command::{Apply, LrpCommand, OfVersion},
+        command::{LrpCommand, OfVersion},
         guid::ProcessGuid,
-        validate::{self, ValidManifest},
         version,
     },
     reply::Answer as Reply,
@@ -22,37 +20,35 @@ use http::{StatusCode, header::ETAG};
 use super::{manifest, plan};
 use crate::{
     cluster::refused,
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer, at_index},
         call::{Head, decode_segment},
-        error::{ApiError, InputError},
+        error::{ApiError, InputError, lrps::Refusal},
         headers, json_body, query,
     },
-    receptor::{
-        draw,
+    ops::lrps::{
+        apply, draw,
         enforcement::{Requirements, name_unenforced},
-        error::Refusal,
     },
-    service::Inner,
 };
 
 /// Creates an LRP, or updates it if the manifest differs from its present one. With `?plan`, only shows the
 /// effect.
-pub(crate) async fn apply(api: &Inner, head: &Head<'_>, guid: &str, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn apply(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &str,
+    body: &[u8],
+) -> Result<Answer, ApiError> {
     let is_plan = query::bare_flag(head.query, "plan")?;
     let if_version = headers::expected_version(head.headers)?;
     let manifest = manifest::read(&decode_segment(guid)?, body)?;
-    let valid = validate::manifest(&manifest).map_err(Refusal::Lrp)?;
-    let ValidManifest { process_guid: guid, definition, health, changeable, rules } = valid;
-    let definition = Arc::new(definition);
-    let (by, draw) = (author(api, head)?, draw(&*api.parts.entropy));
-    let apply =
-        Apply { guid, definition: definition.clone(), health, changeable, rules, if_version, by, draw };
+    let apply = apply::command(api, head, &manifest, if_version)?;
     if is_plan {
         return plan::plan(api, head, apply).await;
     }
-    let guid = apply.guid.clone();
+    let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
     let answer = propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?;
     if !answer.status().is_success() {
         return Ok(answer);
@@ -61,28 +57,15 @@ pub(crate) async fn apply(api: &Inner, head: &Head<'_>, guid: &str, body: &[u8])
     Ok(name_unenforced(answer, &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged }))
 }
 
-/// The author of a version. A job names its request. The caller stays in the string, because any caller can
-/// name any request.
-fn author(api: &Inner, head: &Head<'_>) -> Result<Arc<str>, InputError> {
-    let caller = head.caller().name;
-    let Some(id) = query::first(head.query, "request") else { return Ok(caller) };
-    let request: RequestId = id.parse().map_err(|_| query::refused("request", &id, "is not a request id"))?;
-    let view = api.parts.cluster.view();
-    let user = view.state().requests.get(&request).map(|live| live.summary().user);
-    let named = |word, name: &str| if name.is_empty() { String::new() } else { format!(" {word} {name}") };
-    let (of, via) = (named("of", user.as_deref().unwrap_or("")), named("via", &caller));
-    Ok(format!("request {request}{of}{via}").into())
-}
-
 /// Continues an update after its canaries.
-pub(crate) async fn promote(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), b"", LrpCommand::Promote(of)).await
 }
 
 /// Returns to an earlier version.
 pub(crate) async fn revert(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
@@ -93,7 +76,7 @@ pub(crate) async fn revert(
 }
 
 /// Replaces all instances by a new version that is equal to the present one.
-pub(crate) async fn restart(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), b"", LrpCommand::RestartAll(of)).await
 }
@@ -104,7 +87,7 @@ pub(super) fn process_guid(segment: &str) -> Result<ProcessGuid, InputError> {
     guid.parse().map_err(|_| Refusal::NoSuchLrp { guid: guid.into_owned() }.into())
 }
 
-fn of_version(api: &Inner, head: &Head<'_>, guid: &str) -> Result<OfVersion, InputError> {
+fn of_version(api: &Context, head: &Head<'_>, guid: &str) -> Result<OfVersion, InputError> {
     Ok(OfVersion {
         guid: process_guid(guid)?,
         if_version: headers::expected_version(head.headers)?,
@@ -115,7 +98,7 @@ fn of_version(api: &Inner, head: &Head<'_>, guid: &str) -> Result<OfVersion, Inp
 
 /// Proposes a change, and answers with the version that the LRP leads to.
 async fn propose(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     guid: &ProcessGuid,
     body: &[u8],

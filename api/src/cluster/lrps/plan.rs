@@ -12,18 +12,17 @@ use http::StatusCode;
 
 use crate::{
     cluster::refused,
-    context::{busy, read},
+    context::{Context, busy, read},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::{ApiError, ArchiveError},
     },
     ops::lrps::shapes::cell_id,
-    service::Inner,
 };
 
 /// Answers with the plan of an update, and proposes nothing.
-pub(super) async fn plan(api: &Inner, head: &Head<'_>, apply: Apply) -> Result<Answer, ApiError> {
+pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result<Answer, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let (version, index) = (view.state().version(), view.index());
     if version < versions::UPDATES {

@@ -1,37 +1,24 @@
 //! `GET /cluster/v1/lrps/{process_guid}/versions`: the versions of an LRP, and its last update.
 
-use std::sync::Arc;
-
-use capstan_model::{
-    lrp::{
-        desired::Desired,
-        guid::ProcessGuid,
-        rollout::{self, Stage},
-    },
-    state::State,
-};
-use capstan_types::cluster::{FailedVersion, LrpUpdate, LrpVersion, LrpVersions, UpdateStage};
 use http::{StatusCode, header::ETAG};
 
 use super::changes::process_guid;
 use crate::{
     cluster::refused,
-    context::read,
+    context::{Context, read},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
-        error::{ApiError, InputError},
+        error::{ApiError, InputError, lrps::Refusal},
         headers, query,
-        times::utc,
     },
-    receptor::error::Refusal,
-    service::Inner,
+    ops::lrps::versions::versions,
 };
 
 /// The largest page, and the default. The cluster keeps fewer versions of an LRP.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
     let (guid, limit) = (process_guid(guid)?, query::limit(head.query, PAGE_MAX)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let (state, index) = (view.state(), view.index());
@@ -46,82 +33,4 @@ pub(crate) async fn list(api: &Inner, head: &Head<'_>, guid: &str) -> Result<Ans
     let mut answer = answer::json(StatusCode::OK, &found);
     answer.headers_mut().insert(ETAG, headers::etag(found.update.version.into()));
     Ok(at_index(answer, index))
-}
-
-/// At most `limit` versions, newest first. `None` if the LRP has none.
-pub(crate) fn versions(state: &State, guid: &ProcessGuid, limit: usize) -> Option<LrpVersions> {
-    let update = update(state, state.lrps.desired(guid.as_str())?)?;
-    let mut stored: Vec<_> = state.lrps.versions_of(guid).collect();
-    stored.reverse();
-    let versions = stored.into_iter().take(limit).filter_map(|(number, version)| {
-        Some(LrpVersion {
-            version: number,
-            created_at: utc(version.at),
-            by: version.by.to_string(),
-            complete: version.was_complete,
-            running: running(state, guid, number),
-            manifest: rollout::manifest(state, guid, number)?,
-        })
-    });
-    Some(LrpVersions { process_guid: guid.to_string(), update, versions: versions.collect() })
-}
-
-/// The last update; `None` if the LRP has no versions.
-pub(crate) fn update(state: &State, desired: &Arc<Desired>) -> Option<LrpUpdate> {
-    let rollout = state.lrps.rollout(desired.guid.as_str())?;
-    let status = rollout::status(state, desired, state.log_time())?;
-    Some(LrpUpdate {
-        version: rollout.wanted,
-        good: rollout.good,
-        stage: stage(rollout.stage, status.waits_for_promotion, rollout.failed.is_some()),
-        instances: desired.instances(),
-        updated: status.updated,
-        replacing: status.replacing,
-        waits_for: status.waits_for,
-        promoted_at: status.promoted_at.map(utc),
-        failed: rollout.failed.as_ref().map(|failed| FailedVersion {
-            version: failed.version,
-            reason: failed.reason.to_string(),
-            at: utc(failed.at),
-        }),
-    })
-}
-
-fn stage(of: Stage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {
-    match of {
-        Stage::Canaries if waits_for_promotion => UpdateStage::Waiting,
-        Stage::Canaries => UpdateStage::Canaries,
-        // An update that a caller begins clears the last failure.
-        Stage::Rolling if has_failed => UpdateStage::Reverting,
-        Stage::Rolling => UpdateStage::Rolling,
-        Stage::Complete => UpdateStage::Complete,
-        Stage::Halted => UpdateStage::Halted,
-    }
-}
-
-/// Counts the instances of a version on all cells, including those that are about to stop.
-fn running(state: &State, guid: &ProcessGuid, version: u32) -> u32 {
-    let records = state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
-    let running = records.filter(|(_, actual)| actual.version == version && actual.instance().is_some());
-    u32::try_from(running.count()).unwrap_or(u32::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stage_shows_whether_an_update_waits_or_returns() {
-        let cases = [
-            (Stage::Canaries, false, false, UpdateStage::Canaries),
-            (Stage::Canaries, true, false, UpdateStage::Waiting),
-            (Stage::Rolling, false, false, UpdateStage::Rolling),
-            (Stage::Rolling, false, true, UpdateStage::Reverting),
-            (Stage::Complete, false, true, UpdateStage::Complete),
-            (Stage::Halted, false, true, UpdateStage::Halted),
-        ];
-        for (of, waits_for_promotion, has_failed, expected) in cases {
-            assert_eq!(stage(of, waits_for_promotion, has_failed), expected, "{of:?}");
-        }
-    }
 }

@@ -14,25 +14,24 @@ use sha2::{Digest, Sha256};
 
 use super::check_version;
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::{ApiError, members::Refusal},
     },
-    service::Inner,
 };
 
 /// Characters in a line of PEM.
 const LINE_LEN: usize = 64;
 
 /// Answers from memory, because new clients need the certificate even when there is no leader.
-pub(crate) fn get(api: &Inner) -> Result<Answer, ApiError> {
+pub(crate) fn get(api: &Context) -> Result<Answer, ApiError> {
     show(&api.parts.cluster.view())
 }
 
 /// Replaces the authority, and answers with the new certificates.
-pub(crate) async fn rotate(api: &Inner, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();

@@ -15,10 +15,9 @@ use capstan_raft_store::{
 use capstan_types::cluster::{InvitationCreate, InvitationCreated};
 use http::StatusCode;
 
-use super::address;
 use crate::{
     cluster::refused,
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
@@ -27,7 +26,7 @@ use crate::{
         quote::excerpt,
         times::utc,
     },
-    service::Inner,
+    ops::status::members::address,
 };
 
 /// The lifetime of a token unless the caller chooses another.
@@ -35,7 +34,7 @@ const LIFETIME_SECS: u64 = 3_600;
 /// The most addresses in a token.
 const ADDRESSES_MAX: usize = 3;
 
-pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     let InvitationCreate { uses, expires_in_seconds, learner, replaces } = json_body::read_or_default(body)?;
     let mut token = draw(&*api.parts.entropy);
     let invite = Invite {
@@ -63,7 +62,7 @@ pub(crate) async fn create(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<
     Ok(at_index(answer::json(StatusCode::CREATED, &created), index))
 }
 
-pub(crate) async fn withdraw(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let id = invitation_id(id)?;
     let command = Command::Members(MembersCommand::Withdraw { id });
     let options = auth::options(head, b"")?;

@@ -8,9 +8,7 @@ pub(crate) mod invitations;
 pub(crate) mod removal;
 pub(crate) mod version;
 
-use std::sync::Arc;
-
-use capstan_model::{ids::NodeId, members::Present, state::State, versions};
+use capstan_model::{state::State, versions};
 use capstan_raft_store::handle::ProposeError;
 
 /// Refuses a call about members while the cluster has none.
@@ -22,10 +20,4 @@ fn check_version(state: &State) -> Result<(), ProposeError> {
         return Ok(());
     }
     Err(ProposeError::NotYet { since: versions::MEMBERS, version: state.version() })
-}
-
-/// The newest address of a member for its peers.
-pub(crate) fn address(state: &State, node: NodeId, member: &Present) -> String {
-    let reported: Option<&Arc<str>> = state.nodes.get(&node).map(|record| &record.peer_address);
-    reported.unwrap_or(&member.address).to_string()
 }

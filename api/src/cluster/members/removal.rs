@@ -16,18 +16,18 @@ use http::StatusCode;
 
 use super::check_version;
 use crate::{
-    cluster::{nodes::node_id, refused},
-    context::auth,
+    cluster::refused,
+    context::{Context, auth},
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::{ApiError, InputError, members::Refusal},
         headers, query,
     },
-    service::Inner,
+    ops::nodes::node_id,
 };
 
-pub(crate) async fn remove(api: &Inner, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
     let (node, lost) = (node_id(id)?, query::flag(head.query, "lost")?);
     let seen = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;

@@ -10,16 +10,16 @@ use capstan_types::cluster::{VersionChange, VersionChanged};
 use http::StatusCode;
 
 use crate::{
+    context::Context,
     http::{
         answer::{self, Answer},
         error::{ApiError, InputError, members::Refusal},
         json_body,
     },
-    service::Inner,
 };
 
 /// Stores the choice at this node. The leader learns of it within a second, and then changes the version.
-pub(crate) async fn change(api: &Inner, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Answer, ApiError> {
     let VersionChange { finalize, hold, without } = json_body::read(body)?;
     let wish = match (finalize, hold) {
         (true, false) => Wish::Now,

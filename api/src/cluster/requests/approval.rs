@@ -12,7 +12,7 @@ use capstan_types::cluster::Decide;
 
 use super::{change, not_live};
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::Answer,
         call::{Head, Params, request_id},
@@ -20,12 +20,11 @@ use crate::{
         headers, json_body,
         quote::excerpt,
     },
-    service::Inner,
 };
 
 /// Approves or rejects a job for a caller who may start such requests.
 pub(crate) async fn decide(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     [id, job]: Params<'_>,
     approved: bool,

@@ -6,19 +6,18 @@ use tokio::time::Instant;
 
 use super::plan;
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::{self, Answer},
         call::Head,
         error::{ApiError, InputError, requests::Refusal},
         query,
     },
-    service::Inner,
-    spin_cycle::create,
+    ops::requests::create,
 };
 
 /// Answers with the plan of the request.
-pub(crate) async fn dry_run(api: &Inner, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
     match query::first(head.query, "dry_run").as_deref() {
         Some("" | "true") => {}
         Some(other) => return Err(query::refused("dry_run", other, "is not true").into()),

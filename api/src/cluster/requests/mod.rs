@@ -13,19 +13,17 @@ use capstan_model::{
     archive, command::Command, ids::RequestId, rejection::Rejection, reply::Answer as Reply, rows::LoadError,
 };
 use capstan_raft_store::handle::{Consistency, ProposeOptions, View};
-use capstan_types::cluster::RequestDetail;
 use http::StatusCode;
 use serde::Serialize;
 
 use crate::{
-    context::{archive::read as read_archive, read},
+    context::{Context, archive::read as read_archive, read},
     http::{
         answer::{self, Answer, at_index},
         call::{Head, no_such_request, request_id},
         error::{ApiError, InputError, requests::Refusal},
     },
-    ops,
-    service::Inner,
+    ops::requests::detail,
 };
 
 /// Reads a part of a request; `None` for an unknown request.
@@ -33,7 +31,7 @@ type Find<T> = fn(&View, RequestId) -> Result<Option<T>, LoadError>;
 
 /// Answers with a part of a request.
 pub(crate) async fn get<T: Serialize + Send + 'static>(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     id: &str,
     find: Find<T>,
@@ -60,16 +58,9 @@ async fn answer_with<T: Serialize + Send + 'static>(
     Ok(at_index(answer::json(status, &found), index))
 }
 
-/// A request in full.
-pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
-    let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
-    let extras = archive::extras(view.state(), view, request)?;
-    Ok(Some(ops::requests::detail::detail(&detail, &extras, view.state().requests.get(&request))))
-}
-
 /// Commits a change of a live request, and answers with the changed request.
 async fn change(
-    api: &Inner,
+    api: &Context,
     options: ProposeOptions,
     request: RequestId,
     command: Command,

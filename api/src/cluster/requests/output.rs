@@ -8,33 +8,25 @@ mod follow;
 mod wanted;
 
 use bytes::Bytes;
-use capstan_model::ids::{JobId, RequestId, TryNo};
-use capstan_raft_store::handle::{Consistency, View};
+use capstan_model::ids::{JobId, TryNo};
 use capstan_types::cluster::JobOutputLine;
 use http::StatusCode;
 
-use self::{
-    follow::Follower,
-    wanted::{Wanted, keep_last},
-};
+use self::{follow::Follower, wanted::Wanted};
 use crate::{
-    context::read,
+    context::{Context, read},
     http::{
         answer::{self, Answer, at_index},
         call::{Head, Params, request_id},
         error::{ApiError, InputError},
         quote::excerpt,
     },
-    ops::job_output::{
-        reader::{Looked, Reader},
-        tries,
-    },
-    service::Inner,
+    ops::job_output::{last_lines, reader::Reader, tries},
 };
 
 /// Answers with the lines of one try. With `follow`, the answer continues until the try has ended. If the
 /// call names no try, it continues with the next tries until the job has ended.
-pub(crate) async fn get(api: &Inner, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Answer, ApiError> {
     let mut wanted = Wanted::of(head.query)?;
     let request = request_id(id)?;
     let no_such_job = |_| InputError::NoSuchJobLog { id: excerpt(id), job: excerpt(job) };
@@ -53,28 +45,6 @@ pub(crate) async fn get(api: &Inner, head: &Head<'_>, [id, job]: Params<'_>) -> 
     let mut lines = last_lines(api, &view, request, job, wanted.try_no, usize::MAX).await?;
     wanted.select(&mut lines);
     Ok(at_index(answer::with_body(StatusCode::OK, answer::LINES, encode(&lines)), view.index()))
-}
-
-/// The last lines of a try, from the node that runs it or from the archive. Without `try_no`, these are the
-/// lines of the newest try.
-pub(crate) async fn last_lines(
-    api: &Inner,
-    view: &View,
-    request: RequestId,
-    job: JobId,
-    try_no: Option<TryNo>,
-    tail: usize,
-) -> Result<Vec<JobOutputLine>, ApiError> {
-    let try_no = tries::find(view, request, job, try_no).await?;
-    let mut reader = Reader::new(api, request, job, try_no);
-    let mut lines = Vec::new();
-    let mut view = view.clone();
-    while let Looked::Outdated { index } = reader.look::<ApiError>(&view, &mut lines).await? {
-        view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
-    }
-    reader.finish(&mut lines);
-    keep_last(&mut lines, tail);
-    Ok(lines)
 }
 
 fn encode(lines: &[JobOutputLine]) -> Bytes {

@@ -8,18 +8,22 @@ use capstan_model::{
 
 use super::change;
 use crate::{
-    context::auth,
+    context::{Context, auth},
     http::{
         answer::Answer,
         call::{Head, request_id},
         error::ApiError,
         headers,
     },
-    service::Inner,
 };
 
 /// Pauses or resumes a request for a caller who may stop it.
-pub(crate) async fn pause(api: &Inner, head: &Head<'_>, id: &str, paused: bool) -> Result<Answer, ApiError> {
+pub(crate) async fn pause(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    paused: bool,
+) -> Result<Answer, ApiError> {
     let (request, by) = (request_id(id)?, head.caller().name);
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let command = if paused {

@@ -20,27 +20,23 @@ use tokio::time::Instant;
 
 use super::{plan, show};
 use crate::{
-    context::{archive::read as read_archive, auth},
+    context::{Context, archive::read as read_archive, auth},
     http::{
         answer::{self, Answer},
         call::{Head, no_such_request, request_id},
         error::{ApiError, CreateError, InputError, requests::Refusal},
         headers, json_body,
     },
-    service::Inner,
-    spin_cycle::{
-        closed,
-        create::{self, Rebuilds},
-    },
+    ops::requests::create::{self, Rebuilds},
 };
 
 /// Stores the new request, or answers with its plan.
-pub(crate) async fn retry(api: &Inner, head: &Head<'_>, id: &str, sent: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn retry(api: &Context, head: &Head<'_>, id: &str, sent: &[u8]) -> Result<Answer, ApiError> {
     let started = Instant::now();
     let request = request_id(id)?;
     let RetryRequest { args, preview } = json_body::read_or_default(sent)?;
     if !preview {
-        closed::check(api).map_err(InputError::from)?;
+        create::check_open(api).map_err(InputError::from)?;
     }
     auth::requests::may_change(api, head, Operation::Start, request).await?;
     let idempotency = headers::idempotency(head, sent)?;
@@ -88,7 +84,7 @@ async fn find(view: View, request: RequestId) -> Result<Finished, ApiError> {
 /// Plans the new request. With the same args it keeps the chain of the finished one. With other args it gets
 /// a new chain from the current specs. Also returns the ACL of the request's spec.
 async fn plan_retry(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     finished: &Finished,
     given: &JsonMap,

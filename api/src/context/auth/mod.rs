@@ -9,7 +9,7 @@ pub(crate) mod requests;
 pub(crate) mod secret;
 
 use capstan_model::{
-    auth::{Acl, Author, Caller, Credential, NotAuthenticated},
+    auth::{Acl, Author, Credential, NotAuthenticated},
     command::Idempotency,
     state::State,
 };
@@ -19,25 +19,11 @@ use self::credentials::Credentials;
 use crate::{
     context::access::Access,
     http::{
-        call::{Head, Surface},
+        call::{Head, Identity, Surface},
         error::InputError,
         headers,
     },
 };
-
-#[derive(Debug, Clone)]
-pub(crate) struct Identity {
-    /// The caller, with the roles from the time when the call arrived.
-    pub(crate) caller: Caller,
-    pub(crate) credential: Credential,
-}
-
-impl Identity {
-    /// The author of a command; `acl` is that of the request it changes.
-    pub(crate) fn author(&self, acl: Option<Acl>) -> Author {
-        Author { name: self.caller.name.clone().into(), credential: self.credential, acl }
-    }
-}
 
 /// Identifies the caller. A call without credentials is anonymous, unless the cluster requires auth.
 ///

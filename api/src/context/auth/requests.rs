@@ -10,12 +10,11 @@ use capstan_model::{
 use capstan_raft_store::handle::{Consistency, View};
 
 use crate::{
-    context::archive,
+    context::{Context, archive},
     http::{
         call::Head,
         error::{ApiError, InputError},
     },
-    service::Inner,
 };
 
 /// Checks that the caller may start a request. Returns the ACL, so that apply can check it again. A type
@@ -24,7 +23,7 @@ use crate::{
 /// # Errors
 /// [`InputError::Denied`].
 pub(crate) fn may_start(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     specs: &Specs,
     request_type: &str,
@@ -40,7 +39,7 @@ pub(crate) fn may_start(
 /// # Errors
 /// [`InputError::Denied`]; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
 pub(crate) async fn may_change(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     operation: Operation,
     request: RequestId,
@@ -64,7 +63,7 @@ pub(crate) async fn may_change(
 }
 
 fn decide(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     operation: Operation,
     acl: Option<Acl>,

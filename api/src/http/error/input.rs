@@ -10,12 +10,8 @@ use capstan_model::{
 };
 use http::HeaderValue;
 
-use super::{members, requests};
-use crate::{
-    http::{browsers, quote::quoted},
-    receptor,
-    spin_cycle::closed::Closed,
-};
+use super::{lrps, members, requests};
+use crate::http::{browsers, error::closed::Closed, quote::quoted};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
@@ -170,5 +166,5 @@ pub(crate) enum InputError {
     #[error(transparent)]
     Members(#[from] members::Refusal),
     #[error(transparent)]
-    Receptor(#[from] receptor::error::Refusal),
+    Receptor(#[from] lrps::Refusal),
 }

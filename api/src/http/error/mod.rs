@@ -1,32 +1,27 @@
 //! Errors of calls, and the answers to them.
 
+pub(crate) mod closed;
 mod input;
+pub(crate) mod lrps;
 pub(crate) mod members;
 pub(crate) mod requests;
 mod table;
 
 use std::time::Duration;
 
-use capstan_model::{auth::NotAuthenticated, rejection::Rejection, rows::LoadError};
+use capstan_model::{auth::NotAuthenticated, ids::NodeId, rejection::Rejection, rows::LoadError};
 use capstan_raft_store::{
     backup::BackupFailure,
     handle::{ProposeError, ReadError},
 };
-use capstan_types::cluster::ErrorBody;
 use http::{
     HeaderValue, StatusCode,
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
+use crate::http::{answer::Answer, call::Surface};
+
 pub(crate) use self::input::InputError;
-use crate::{
-    context::ports::OutputError,
-    http::{
-        answer::{self, Answer},
-        call::Surface,
-    },
-    receptor, spin_cycle, ui,
-};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
@@ -86,20 +81,8 @@ impl ApiError {
         )
     }
 
-    /// The answer in the shapes of `surface`.
-    pub(crate) fn answer(&self, surface: Surface) -> Answer {
-        self.answer_by(surface, |status, code, message| match surface {
-            Surface::Cluster | Surface::Live => {
-                answer::json(status, &ErrorBody { code: code.to_owned(), message })
-            }
-            Surface::SpinCycle => spin_cycle::error::answered(self, status, message),
-            Surface::Receptor => receptor::error::answered(self, status, message),
-            Surface::Ui => ui::error::answered(self, status, &message),
-        })
-    }
-
-    /// As [`Self::answer`], with a body that `write` makes of the status, the code and the message.
-    pub(crate) fn answer_by(
+    /// The response of an API, with a body that `write` makes of the status, the code and the message.
+    pub(crate) fn render(
         &self,
         surface: Surface,
         write: impl FnOnce(StatusCode, &'static str, String) -> Answer,
@@ -162,5 +145,13 @@ impl ApiError {
     }
 }
 
-#[cfg(test)]
-mod tests;
+/// Why output could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum OutputError {
+    /// The node with the output does not answer.
+    #[error("the output is on node {node}, which does not answer: {reason}")]
+    Unreachable { node: NodeId, reason: String },
+    /// The node cannot read the output.
+    #[error("the output on node {node} cannot be read: {reason}")]
+    Unreadable { node: NodeId, reason: String },
+}

@@ -17,8 +17,11 @@ use capstan_raft_store::{
 };
 use http::StatusCode;
 
-use super::{ApiError, ArchiveError, CreateError, InputError, members, requests};
-use crate::{context::ports::OutputError, http::browsers, receptor, spin_cycle::closed::Closed};
+use super::{ApiError, ArchiveError, CreateError, InputError, lrps, members, requests};
+use crate::http::{
+    browsers,
+    error::{OutputError, closed::Closed},
+};
 
 pub(super) struct Verdict {
     pub(super) status: StatusCode,
@@ -57,8 +60,8 @@ const UNAUTHENTICATED: Row = (StatusCode::UNAUTHORIZED, "unauthenticated");
 impl ApiError {
     pub(super) fn verdict(&self) -> Verdict {
         use StatusCode as S;
+        use lrps::Refusal;
         use members::Refusal as MembersRefusal;
-        use receptor::error::Refusal;
         use requests::Refusal as RequestRefusal;
         let (status, code) = match self {
             Self::Input(e) => match e {

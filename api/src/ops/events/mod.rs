@@ -6,7 +6,10 @@
 mod cursor;
 pub(crate) mod filter;
 mod frame;
+pub(crate) mod lrps;
+pub(crate) mod past;
 mod position;
+pub(crate) mod shapes;
 
 use capstan_model::history::Recorded;
 use http::{
@@ -17,12 +20,12 @@ use http::{
 pub(crate) use self::frame::Frame;
 use self::{cursor::Cursor, position::Position};
 use crate::{
+    context::Context,
     http::{
         answer::{self, Answer, at_index},
         call::Head,
         error::ApiError,
     },
-    service::Inner,
 };
 
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream; charset=utf-8");
@@ -31,7 +34,7 @@ const KEPT_ALIVE: HeaderValue = HeaderValue::from_static("keep-alive");
 
 /// Streams the events that `show` selects, from the next one on or after `Last-Event-ID`.
 pub(crate) async fn stream(
-    api: &Inner,
+    api: &Context,
     head: &Head<'_>,
     show: impl Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
 ) -> Result<Answer, ApiError> {

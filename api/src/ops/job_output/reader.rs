@@ -16,11 +16,10 @@ use super::{
 };
 use crate::{
     context::{
-        archive,
-        ports::{JobOutput, JobOutputRead, OutputError, ReadJobOutput},
+        Context, archive,
+        ports::{JobOutput, JobOutputRead, ReadJobOutput},
     },
-    http::error::ArchiveError,
-    service::Inner,
+    http::error::{ArchiveError, OutputError},
 };
 
 /// The line in place of the output of a try on another node, while the version of the cluster does not let
@@ -55,7 +54,7 @@ pub(crate) enum Looked {
 }
 
 impl Reader {
-    pub(crate) fn new(api: &Inner, request: RequestId, job: JobId, try_no: TryNo) -> Self {
+    pub(crate) fn new(api: &Context, request: RequestId, job: JobId, try_no: TryNo) -> Self {
         Self {
             cluster: api.parts.cluster.clone(),
             output: Arc::clone(&api.parts.job_output),

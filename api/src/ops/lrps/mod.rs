@@ -1,3 +1,17 @@
 //! Operations on LRPs.
 
+pub(crate) mod apply;
+pub(crate) mod enforcement;
+pub(crate) mod explain;
 pub(crate) mod shapes;
+pub(crate) mod summary;
+pub(crate) mod tag;
+pub(crate) mod usage;
+pub(crate) mod versions;
+
+use capstan_raft_store::ports::Entropy;
+
+/// The random bits of a new epoch.
+pub(crate) fn draw(entropy: &dyn Entropy) -> u128 {
+    u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
+}

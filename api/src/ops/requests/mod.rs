@@ -1,8 +1,22 @@
 //! Operations on requests.
 
+pub(crate) mod approvals;
+pub(crate) mod create;
 pub(crate) mod create_body;
 pub(crate) mod detail;
 pub(crate) mod filters;
 pub(crate) mod outline;
 pub(crate) mod shapes;
 pub(crate) mod tries;
+pub(crate) mod types;
+
+use capstan_model::{archive, ids::RequestId, rows::LoadError};
+use capstan_raft_store::handle::View;
+use capstan_types::cluster::RequestDetail;
+
+/// A request in full.
+pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
+    let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
+    let extras = archive::extras(view.state(), view, request)?;
+    Ok(Some(detail::detail(&detail, &extras, view.state().requests.get(&request))))
+}

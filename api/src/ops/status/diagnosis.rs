@@ -12,7 +12,7 @@ use capstan_model::{
 };
 use capstan_types::cluster::{Diagnosis, StateBudget, Waiting};
 
-use crate::service::Inner;
+use crate::context::Context;
 
 /// A request that has waited for less time may just be moving to another node.
 const WAITS_MIN: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ const VOTERS_MIN: usize = 3;
 /// The most requests or instances that are counted.
 const COUNTED_MAX: usize = 1_000;
 
-pub(crate) fn of(api: &Inner, state: &State) -> Diagnosis {
+pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     let cluster = &api.parts.cluster;
     let readiness = cluster.readiness();
     let fsync_ms = cluster.fsync_time().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));

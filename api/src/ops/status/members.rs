@@ -1,6 +1,6 @@
 //! The members and the next version in `GET /cluster/v1/status`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     ids::NodeId,
@@ -15,7 +15,7 @@ use capstan_model::{
 use capstan_raft_store::handle::ClusterHandle;
 use capstan_types::cluster::{MemberRole, MemberStatus, NextVersion};
 
-use crate::{cluster::members::address, http::times::utc};
+use crate::http::times::utc;
 
 /// The time in which a new node usually gets all data.
 const FIT_WITHIN: Duration = Duration::from_secs(300);
@@ -102,6 +102,12 @@ fn no_vote_reason(
         },
     };
     Some(reason.to_owned())
+}
+
+/// The newest address of a member for its peers.
+pub(crate) fn address(state: &State, node: NodeId, member: &Present) -> String {
+    let reported: Option<&Arc<str>> = state.nodes.get(&node).map(|record| &record.peer_address);
+    reported.unwrap_or(&member.address).to_string()
 }
 
 #[cfg(test)]

@@ -16,7 +16,10 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 
-use crate::context::ports::{InstanceOutput, OutputError, OutputFrom, OutputLine, ReadOutput};
+use crate::{
+    context::ports::{InstanceOutput, OutputFrom, OutputLine, ReadOutput},
+    http::error::OutputError,
+};
 
 /// The most events of one search, and the most searches. Each reads at most 10,000 events of the cluster.
 const EVENTS_MAX: usize = 1_000;

@@ -6,9 +6,12 @@ use capstan_ui::pages::process::{InstanceStep, Output, Past};
 
 use super::Reading;
 use crate::{
-    context::ports::{OutputError, OutputFrom, ReadOutput},
-    receptor::logs,
-    service::Inner,
+    context::{
+        Context,
+        ports::{OutputFrom, ReadOutput},
+    },
+    http::error::OutputError,
+    ops,
 };
 
 /// The most cells whose output is read: the present one, and former ones.
@@ -20,7 +23,7 @@ pub(super) async fn newest(reading: &Reading, key: &ActualKey, past: &Past, line
     let mut output = Output::default();
     let mut nodes = nodes(reading, key, past);
     if nodes.is_empty() {
-        match logs::first_page(&reading.api, &reading.view, &select(key, lines_max)).await {
+        match ops::instance_output::first_page(&reading.api, &reading.view, &select(key, lines_max)).await {
             Ok((node, _)) => nodes.push(node),
             Err(error) => output.problem = Some(error.to_string()),
         }
@@ -52,7 +55,9 @@ fn nodes(reading: &Reading, key: &ActualKey, past: &Past) -> Vec<NodeId> {
     });
     let answers = |node: NodeId| state.lrps.cells().any(|(of, cell)| of == node && !cell.silent);
     let mut nodes: Vec<NodeId> = Vec::new();
-    for node in logs::holder(state, key).into_iter().chain(former.filter(|node| answers(*node))) {
+    for node in
+        ops::instance_output::holder(state, key).into_iter().chain(former.filter(|node| answers(*node)))
+    {
         if nodes.len() < CELLS_MAX && !nodes.contains(&node) {
             nodes.push(node);
         }
@@ -61,7 +66,7 @@ fn nodes(reading: &Reading, key: &ActualKey, past: &Past) -> Vec<NodeId> {
 }
 
 async fn last(
-    api: &Inner,
+    api: &Context,
     node: NodeId,
     key: &ActualKey,
     lines_max: usize,
@@ -70,7 +75,7 @@ async fn last(
     let mut lines = Vec::new();
     loop {
         let page = api.parts.output.read(node, selection.clone()).await?;
-        lines.extend(page.lines.iter().map(logs::shown));
+        lines.extend(page.lines.iter().map(ops::instance_output::shown));
         if page.is_last || lines.len() >= lines_max {
             return Ok(lines);
         }

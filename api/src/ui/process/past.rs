@@ -78,7 +78,7 @@ pub(super) async fn read(
     indices: &Range<u32>,
 ) -> Result<Past, ArchiveError> {
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
-    let known = reading.api.pasts.of(&subject);
+    let known = reading.ui.pasts.of(&subject);
     let mut known = known.lock().await;
     let (mut earlier, now) = (std::mem::take(&mut *known), timestamp(reading.now));
     let (later, past) = archive::read(reading.view.clone(), move |view| {

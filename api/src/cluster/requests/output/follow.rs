@@ -7,10 +7,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{encode, wanted::Wanted};
 use crate::{
-    context::streams::Open,
+    context::streams::{HEARTBEAT, LOOK_EVERY, Open},
     http::answer::{Pieces, StreamError},
     ops::job_output::reader::{Looked, Reader},
-    receptor::logs::{HEARTBEAT, LOOK_EVERY},
 };
 
 /// Looks at a running try at fixed times, however much it writes. So a flood of output costs little, and a

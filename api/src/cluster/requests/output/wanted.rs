@@ -6,7 +6,7 @@ use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};
 use crate::{
     context::output_query,
     http::{error::InputError, query},
-    ops::job_output::reader::APPEARS_LATER,
+    ops::job_output::{keep_last, reader::APPEARS_LATER},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,10 +41,6 @@ impl Wanted {
             keep_last(lines, tail);
         }
     }
-}
-
-pub(crate) fn keep_last(lines: &mut Vec<JobOutputLine>, count: usize) {
-    lines.drain(..lines.len().saturating_sub(count));
 }
 
 fn try_no(text: &str) -> Result<TryNo, InputError> {

@@ -14,8 +14,9 @@ use capstan_model::{
 };
 use capstan_types::receptor as wire;
 
+use crate::{http::times::unix_nanos, ops::lrps::tag};
+
 pub(crate) use self::task::task;
-use crate::{http::times::unix_nanos, receptor::tag};
 
 pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
     wire::DesiredLrp { manifest: desired.manifest(), modification_tag: tag::shown(desired.tag) }

@@ -1,18 +1,10 @@
 //! Serves calls: the checks that all calls share, then the handler of the route.
 
-use std::{
-    error::Error,
-    net::IpAddr,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
-use capstan_model::{auth::Credential, buggify, settings::PlainHttp, sometimes, state::State};
-use capstan_raft_store::{
-    handle::{ClusterHandle, Consistency, View},
-    ports::{Clock, Entropy},
-};
+use capstan_model::{auth::Credential, buggify, settings::PlainHttp, sometimes};
+use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 use capstan_types::cluster::ClusterStatus;
 use futures::{FutureExt, Stream, StreamExt};
 use http::{
@@ -20,41 +12,36 @@ use http::{
     header::{Entry, WWW_AUTHENTICATE},
 };
 use http_body_util::Full;
-use hyper::body::Body;
+use hyper::{body::Body, service::Service};
 use hyper_util::service::TowerToHyperService;
-use serde_json::Value;
 use tokio::time::Instant;
+use warp::Filter;
 
 use crate::{
-    cluster::{self, endpoints},
+    cluster,
     context::{
+        Context, Parts,
         access::Access,
         auth::{
-            self, Identity,
+            self,
             permission::{self, Permission},
         },
-        endpoints::{Kept, Tables},
-        plain_callers::PlainCallers,
-        ports::{
-            Authorities, InstanceOutput, InstanceUsage, JobOutput, JobTypes, LiveStatus, LogLines,
-            MetricsPage, NodeHealth, OtherNodes, Workflows,
-        },
-        specs_in_use::{SpecsInUse, Versioned},
-        streams::Streams,
+        endpoints::Tables,
     },
     http::{
         answer::Answer,
         answer_body::{self, AnswerBody},
         browsers::{self, HostNames},
-        call::{Call, Head, Surface},
-        error::{ApiError, InputError},
+        call::{Call, Head, Identity, Surface},
+        error::{ApiError, InputError, lrps::Refusal},
         headers,
         limits::{self, InFlight},
     },
     metrics::calls::{self, CallMetrics},
-    receptor::error::Refusal,
-    routes::{self, Found, Work},
-    spin_cycle, ui,
+    ops, receptor,
+    routes::{self, Found, Handlers, Work},
+    spin_cycle,
+    ui::{self, Ui},
 };
 
 /// The most calls that a node serves at a time. More than its command queue holds, because most calls wait
@@ -64,60 +51,18 @@ const CALLS_MAX: usize = 16_384;
 /// The delay of some calls and answers in simulations.
 const LATE: Duration = Duration::from_millis(15);
 
-/// The parts of a node that [`Api`] uses.
-pub struct Parts {
-    pub cluster: ClusterHandle,
-    /// The specs of this node, used until the cluster has its own.
-    pub workflows: Arc<dyn Workflows>,
-    pub job_types: Arc<dyn JobTypes>,
-    /// Reads the status of running jobs on any node.
-    pub live_status: Arc<dyn LiveStatus>,
-    /// Reads the output of instances on any node.
-    pub output: Arc<dyn InstanceOutput>,
-    /// Reads the output of running tries on any node.
-    pub job_output: Arc<dyn JobOutput>,
-    /// Measures instances on any node.
-    pub instance_usage: Arc<dyn InstanceUsage>,
-    /// Reads the status of other nodes.
-    pub other_nodes: Arc<dyn OtherNodes>,
-    pub health: Arc<dyn NodeHealth>,
-    pub metrics: Arc<dyn MetricsPage>,
-    pub log_lines: Arc<dyn LogLines>,
-    /// The configuration of this node without secrets, for the support bundle.
-    pub configuration: Value,
-    /// Makes the certificate authority that replaces the present one.
-    pub authorities: Arc<dyn Authorities>,
-    /// The source of the time in new request ids.
-    pub clock: Arc<dyn Clock>,
-    /// The source of new ids and secrets.
-    pub entropy: Arc<dyn Entropy>,
-    /// The time without events after which a stream sends a heartbeat;
-    /// [`HEARTBEAT_AFTER`](crate::HEARTBEAT_AFTER) suits every client.
-    pub heartbeat_after: Duration,
-}
-
 /// The HTTP API of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     inner: Arc<Inner>,
 }
 
-pub(crate) struct Inner {
-    pub(crate) parts: Parts,
+struct Inner {
+    handlers: Handlers,
     access: Access,
     names: HostNames,
     calls: InFlight,
-    pub(crate) streams: Streams,
-    pub(crate) endpoints: Kept,
-    specs: SpecsInUse,
     metrics: CallMetrics,
-    pub(crate) plain_callers: PlainCallers,
-    pub(crate) open_pages: ui::OpenPages,
-    pub(crate) watch: ui::Watch,
-    pub(crate) listed: ui::Remembered,
-    pub(crate) pasts: ui::Pasts,
-    /// A reference to this value itself, for answers that outlive their call.
-    itself: Weak<Self>,
 }
 
 impl Api {
@@ -128,28 +73,10 @@ impl Api {
 
     /// As [`Api::new`], with access rules for `/v1`, and with the host names under which browsers may call.
     pub fn guarded(parts: Parts, access: Access, names: HostNames) -> Self {
-        let calls = InFlight::new(CALLS_MAX);
-        let streams = Streams::new(parts.heartbeat_after);
-        let (specs, metrics) = (SpecsInUse::default(), CallMetrics::new());
-        let (plain_callers, open_pages) = (PlainCallers::new(), ui::OpenPages::new());
-        let watch = ui::Watch::new();
-        let inner = |itself: &Weak<Inner>| Inner {
-            parts,
-            access,
-            names,
-            calls,
-            streams,
-            endpoints: Kept::default(),
-            specs,
-            metrics,
-            plain_callers,
-            open_pages,
-            watch,
-            listed: ui::Remembered::default(),
-            pasts: ui::Pasts::default(),
-            itself: Weak::clone(itself),
-        };
-        Self { inner: Arc::new_cyclic(inner) }
+        let context = Arc::new(Context::new(parts));
+        let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
+        let (calls, metrics) = (InFlight::new(CALLS_MAX), CallMetrics::new());
+        Self { inner: Arc::new(Inner { handlers, access, names, calls, metrics }) }
     }
 
     /// Serves one call, exactly as a connection does.
@@ -170,27 +97,27 @@ impl Api {
 
     /// The cluster as this node sees it. Other nodes may ask for it.
     pub fn status(&self) -> ClusterStatus {
-        cluster::status::seen(&self.inner)
+        ops::status::seen(&self.inner.handlers.context)
     }
 
     /// Follows the lists of healthy endpoints of this node.
     pub fn endpoints(&self) -> Tables {
-        self.inner.endpoints.tables(&self.inner.parts.cluster)
+        self.inner.handlers.context.endpoints.tables(self.inner.cluster())
     }
 
     /// Ends all streams, also later ones. Their clients resume at another node.
     pub fn end_streams(&self) {
-        self.inner.streams.end();
+        self.inner.handlers.context.streams.end();
     }
 
     /// Counts a call that others could read on its way.
     pub(crate) fn note_plain_call(&self, caller: IpAddr) {
-        self.inner.plain_callers.note(caller);
+        self.inner.handlers.context.plain_callers.note(caller);
     }
 
     /// The clients that may call without encryption.
     pub(crate) fn plain_http(&self) -> PlainHttp {
-        self.inner.parts.cluster.view().state().settings.plain_http()
+        self.inner.cluster().view().state().settings.plain_http()
     }
 
     /// Answers a call with a warp filter. The filter reads only the body: warp would copy all headers.
@@ -212,17 +139,8 @@ impl Api {
 }
 
 impl Inner {
-    /// The same API, for an answer that outlives its call.
-    pub(crate) fn shared(&self) -> Arc<Self> {
-        self.itself.upgrade().expect("the caller has a reference")
-    }
-
-    /// The specs that new requests are built from.
-    ///
-    /// # Errors
-    /// As [`SpecsInUse::of`].
-    pub(crate) async fn specs_in_use(&self, state: &State) -> Result<Versioned, ApiError> {
-        self.specs.of(state, &*self.parts.workflows).await
+    fn cluster(&self) -> &ClusterHandle {
+        &self.handlers.context.parts.cluster
     }
 
     async fn serve<S, B, E>(&self, head: &Head<'_>, body: S) -> Answer
@@ -242,7 +160,7 @@ impl Inner {
                 Err(refusal.into())
             }
         };
-        let mut answer = outcome.unwrap_or_else(|e| e.answer(surface));
+        let mut answer = outcome.unwrap_or_else(|e| error_response(&e, surface));
         if surface == Surface::Receptor {
             self.access.share(head, &mut answer);
         }
@@ -256,7 +174,7 @@ impl Inner {
         {
             challenge.insert(Surface::Ui.challenge());
         }
-        let index = || HeaderValue::from(self.parts.cluster.view().index());
+        let index = || HeaderValue::from(self.cluster().view().index());
         answer.headers_mut().entry(headers::INDEX).or_insert_with(index);
         if surface == Surface::SpinCycle {
             answer
@@ -279,7 +197,7 @@ impl Inner {
             return Ok(());
         }
         let open_to = || {
-            let needs_credentials = self.parts.cluster.view().state().auth.policy().required
+            let needs_credentials = self.cluster().view().state().auth.policy().required
                 || is_receptor && self.access.is_guarded();
             (!needs_credentials).then_some(&self.names)
         };
@@ -307,14 +225,14 @@ impl Inner {
         if permission == Permission::Open {
             return self.serve_found(found?, head, body).await;
         }
-        let checked = self.check_caller(&self.parts.cluster.view(), surface, permission, head);
+        let checked = self.check_caller(&self.cluster().view(), surface, permission, head);
         let identity = match checked {
             // This node may not have applied a new token or role, so the newest state decides.
             Err(error)
                 if error.may_be_out_of_date()
                     && found.as_ref().is_ok_and(|found| found.route.work != Work::Local) =>
             {
-                let newest = self.parts.cluster.read(Consistency::Linearizable).await?;
+                let newest = self.cluster().read(Consistency::Linearizable).await?;
                 sometimes!("a denied caller is checked against the newest state");
                 self.check_caller(&newest, surface, permission, head)
             }
@@ -366,10 +284,23 @@ impl Inner {
         if buggify!("buggify: a call is taken up late") {
             tokio::time::sleep(LATE).await;
         }
-        let answer = (route.handler)(self, Call { head, params, body }).await;
+        let answer = (route.handler)(&self.handlers, Call { head, params, body }).await;
         if buggify!("buggify: an answer leaves late") {
             tokio::time::sleep(LATE).await;
         }
         answer
     }
 }
+
+/// Renders an error in the shapes of its API.
+fn error_response(error: &ApiError, surface: Surface) -> Answer {
+    match surface {
+        Surface::Cluster | Surface::Live => cluster::error::response(error, surface),
+        Surface::SpinCycle => spin_cycle::error::response(error),
+        Surface::Receptor => receptor::error::response(error),
+        Surface::Ui => ui::error::response(error),
+    }
+}
+
+#[cfg(test)]
+mod error_tests;

@@ -1,11 +1,17 @@
 use capstan_model::{
     ids::{CommandId, Incarnation, NodeId, VariableName},
     lrp::guid::Guid,
+    rejection::Rejection,
     workflow::graph::{self, BuildError},
 };
+use capstan_raft_store::handle::{ProposeError, ReadError};
+use http::header::{LOCATION, RETRY_AFTER};
 
 use super::*;
-use crate::{http::browsers, spin_cycle::closed::Closed};
+use crate::http::{
+    browsers,
+    error::{CreateError, closed::Closed},
+};
 
 fn name() -> VariableName {
     "a".parse().unwrap()
@@ -55,7 +61,7 @@ fn each_outcome_has_its_status() {
     for (error, status, retry_after) in cases {
         let shown = error.to_string();
         for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
-            let answer = error.answer(surface);
+            let answer = error_response(&error, surface);
             assert_eq!(answer.status().as_u16(), status, "{shown}");
             assert_eq!(answer.headers().contains_key(RETRY_AFTER), retry_after, "{shown}");
         }
@@ -71,7 +77,7 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
         (Closed::Held, "60", "capstan cluster release"),
     ];
     for (closed, retry_after, expected) in cases {
-        let answer = ApiError::from(InputError::from(closed)).answer(Surface::SpinCycle);
+        let answer = error_response(&ApiError::from(InputError::from(closed)), Surface::SpinCycle);
         assert_eq!(answer.headers()[RETRY_AFTER], retry_after);
         let body = String::from_utf8(answer.into_body().into_whole().into()).unwrap();
         assert!(body.contains(expected), "{body}");
@@ -83,7 +89,7 @@ fn a_browser_is_refused_with_403_everywhere() {
     let refusal = browsers::Refusal::UnknownHost { host: "a.example".to_owned() };
     for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
         // A browser would answer a 401 with a password prompt.
-        assert_eq!(ApiError::from(InputError::from(refusal.clone())).answer(surface).status(), 403);
+        assert_eq!(error_response(&ApiError::from(InputError::from(refusal.clone())), surface).status(), 403);
     }
 }
 
@@ -91,15 +97,15 @@ fn a_browser_is_refused_with_403_everywhere() {
 fn a_creation_of_unknown_outcome_has_a_location() {
     let location = "/api/v1/requests/x".to_owned();
     let error: ApiError = CreateError { source: unknown_outcome(), location }.into();
-    assert_eq!(error.answer(Surface::SpinCycle).headers()[LOCATION], "/api/v1/requests/x");
+    assert_eq!(error_response(&error, Surface::SpinCycle).headers()[LOCATION], "/api/v1/requests/x");
     let plain: ApiError = unknown_outcome().into();
-    assert!(!plain.answer(Surface::Cluster).headers().contains_key(LOCATION));
+    assert!(!error_response(&plain, Surface::Cluster).headers().contains_key(LOCATION));
 }
 
 #[test]
 fn details_of_a_bug_stay_in_our_log() {
     let error: ApiError = Rejection::Bug { message: "secret".to_owned() }.into();
-    let body = error.answer(Surface::Cluster).into_body().into_whole();
+    let body = error_response(&error, Surface::Cluster).into_body().into_whole();
     assert!(!String::from_utf8_lossy(&body).contains("secret"));
 }
 
@@ -108,10 +114,10 @@ fn each_surface_has_its_own_shapes() {
     let error: ApiError = Rejection::IdempotencyKeyReused.into();
     let message = "the idempotency key was used before with another body";
     let cluster = format!("{{\"code\":\"idempotency_key_reused\",\"message\":\"{message}\"}}\n");
-    assert_eq!(error.answer(Surface::Cluster).into_body().into_whole(), cluster);
+    assert_eq!(error_response(&error, Surface::Cluster).into_body().into_whole(), cluster);
     let handler = format!("{{\"message\":\"{message}\",\"requestId\":\"\",\"httpStatus\":422}}\n");
-    assert_eq!(error.answer(Surface::SpinCycle).into_body().into_whole(), handler);
+    assert_eq!(error_response(&error, Surface::SpinCycle).into_body().into_whole(), handler);
     let error: ApiError = InputError::UnknownRoute.into();
     let framework = "{\"message\":\"Not Found\"}\n";
-    assert_eq!(error.answer(Surface::SpinCycle).into_body().into_whole(), framework);
+    assert_eq!(error_response(&error, Surface::SpinCycle).into_body().into_whole(), framework);
 }

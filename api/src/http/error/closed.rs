@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use capstan_model::ids::NodeId;
 
-use crate::service::Inner;
-
 /// The usual time until the cluster admits a new incarnation.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
+
 /// The longest time that a node takes to stop, without the grace time of its instances.
 const STOPPED_AFTER: Duration = Duration::from_secs(35);
+
 /// The wait after a refusal by a drained node, which only an operator can undrain.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
@@ -44,24 +44,5 @@ impl Closed {
             Self::Drained(_) | Self::Held => LOOK_AGAIN_AFTER,
             Self::Starting => ADMITTED_AFTER,
         }
-    }
-}
-
-/// # Errors
-/// [`Closed`].
-pub(crate) fn check(api: &Inner) -> Result<(), Closed> {
-    let cluster = &api.parts.cluster;
-    if api.parts.health.draining() {
-        return Err(Closed::Stopping);
-    }
-    let view = cluster.view();
-    match view.state().nodes.get(&cluster.node_id()) {
-        Some(record) if record.draining && view.state().is_held() => Err(Closed::Held),
-        Some(record) if record.draining => Err(Closed::Drained(cluster.node_id())),
-        Some(record) if record.leaving && record.incarnation == cluster.incarnation() => {
-            Err(Closed::Stopping)
-        }
-        Some(record) if record.leaving => Err(Closed::Starting),
-        _ => Ok(()),
     }
 }

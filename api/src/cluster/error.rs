@@ -1,0 +1,16 @@
+//! Errors as a code and a message. [`crate::http::error`] has their statuses.
+
+use capstan_types::cluster::ErrorBody;
+
+use crate::http::{
+    answer::{self, Answer},
+    call::Surface,
+    error::ApiError,
+};
+
+/// `surface` is [`Surface::Cluster`], or [`Surface::Live`] for the script of the web UI.
+pub(crate) fn response(error: &ApiError, surface: Surface) -> Answer {
+    error.render(surface, |status, code, message| {
+        answer::json(status, &ErrorBody { code: code.to_owned(), message })
+    })
+}

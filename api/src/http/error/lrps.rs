@@ -1,0 +1,42 @@
+//! Errors about LRPs and tasks, in Diego's words.
+
+use capstan_model::lrp::validate::Faults;
+
+use super::{ApiError, InputError};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// The message of the decoder, or `EOF`.
+    #[error("{0}")]
+    Json(String),
+    #[error(transparent)]
+    Lrp(Faults),
+    #[error(transparent)]
+    Task(Faults),
+    /// A malformed part of the path, or a malformed header.
+    #[error("{0}")]
+    Request(String),
+    #[error("Desired LRP with guid '{guid}' not found")]
+    NoSuchLrp { guid: String },
+    /// For a read: the Go client expects the body `null`.
+    #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
+    NothingAtIndex { guid: String, index: i64 },
+    /// For a kill.
+    #[error("process-guid '{guid}' does not exist or has no instance at index {index}")]
+    NoSuchIndex { guid: String, index: i64 },
+    /// For output. Diego has no versions.
+    #[error(
+        "process-guid '{guid}' has not run version {version} at index {index}, or its events were deleted"
+    )]
+    NothingOfVersion { guid: String, index: i64, version: u32 },
+    #[error("task with guid '{guid}' not found")]
+    NoSuchTask { guid: String },
+    #[error("Unauthorized")]
+    Unauthorized,
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        InputError::from(refusal).into()
+    }
+}

@@ -1,0 +1,42 @@
+//! Selects and shows records of the audit log.
+
+use capstan_model::auth::{
+    Operation,
+    audit::{Record, Wanted},
+};
+use capstan_types::cluster::AuditRecord;
+
+use crate::http::{error::InputError, query, times::utc};
+
+/// Reads the parameters `caller`, `operation` and `after`.
+///
+/// # Errors
+/// [`InputError::Query`].
+pub(crate) fn wanted(query: &str) -> Result<Wanted, InputError> {
+    let operation = query::first(query, "operation").map(|name| operation(&name)).transpose()?;
+    let after = query::first(query, "after").map(|text| number(&text)).transpose()?;
+    Ok(Wanted { caller: query::first(query, "caller").map(String::from), operation, after })
+}
+
+fn operation(name: &str) -> Result<Operation, InputError> {
+    Operation::named(name).ok_or_else(|| {
+        let known = Operation::ALL.map(Operation::name).join(", ");
+        query::refused("operation", name, &format!("is none of {known}"))
+    })
+}
+
+fn number(text: &str) -> Result<u64, InputError> {
+    text.parse().map_err(|_| query::refused("after", text, "is not the number of a record"))
+}
+
+pub(crate) fn shown(record: Record) -> AuditRecord {
+    AuditRecord {
+        number: record.number,
+        index: record.index,
+        at: utc(record.at),
+        caller: record.caller.to_string(),
+        token: record.token.map(|id| id.to_string()),
+        operation: record.operation.name().to_owned(),
+        what: record.what.to_string(),
+    }
+}

@@ -1,0 +1,114 @@
+//! The capacity of cells, and its use.
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{
+        actual::{Actual, ActualKey, Presence},
+        cell::{Cell, Used},
+        isolation::Isolation,
+        restart::Restart,
+    },
+    state::State,
+};
+use capstan_types::{
+    cluster::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited},
+    receptor::CellCapacity,
+};
+
+use crate::{
+    context::Context,
+    http::times::{unix_nanos, utc},
+    ops::{
+        self,
+        lrps::shapes::{self, cell_id, placement_error, rootfs_providers},
+    },
+};
+
+/// The status of each cell, by node.
+pub(crate) fn statuses(state: &State) -> Vec<CellStatus> {
+    cells(state).map(|(node, cell)| status(state, node, cell)).collect()
+}
+
+pub(crate) fn cells(state: &State) -> impl Iterator<Item = (NodeId, &Cell)> {
+    state.nodes.keys().filter_map(move |node| Some((*node, state.lrps.cell_on(*node)?)))
+}
+
+/// A cell with its instances, and the resources that they use now.
+pub(crate) async fn detail(api: &Context, state: &State, node: NodeId, cell: &Cell) -> CellDetail {
+    let instances = state.lrps.on_cell(cell.incarnation).filter_map(|record| record.actual.instance());
+    // A node that restarts measures nothing.
+    let instances = instances.filter(|instance| !state.lrps.is_away(instance.cell));
+    let measured = ops::lrps::usage::measure(api, state, instances.collect()).await;
+    let hosted = state.lrps.on_cell(cell.incarnation).map(|record| {
+        let instance = record.actual.instance();
+        let usage = instance.and_then(|instance| measured.get(&instance.instance_guid)).copied();
+        HostedInstance { usage, ..shown(state, record.key, record.presence, record.actual) }
+    });
+    CellDetail {
+        status: status(state, node, cell),
+        hosted: hosted.collect(),
+        task_guids: state.tasks.on_cell(cell.incarnation).map(|task| task.guid.to_string()).collect(),
+    }
+}
+
+fn status(state: &State, node: NodeId, cell: &Cell) -> CellStatus {
+    let tasks = u64::from(state.tasks.count_on(cell.incarnation));
+    let used = state.used(cell.incarnation);
+    CellStatus {
+        cell_id: cell_id(node),
+        node: node.0,
+        zone: cell.zone.to_string(),
+        state: match cell {
+            _ if state.lrps.is_away(cell.incarnation) => CellState::Away,
+            Cell { silent: true, .. } => CellState::Silent,
+            Cell { evacuating: true, .. } => CellState::Evacuating,
+            _ => CellState::Open,
+        },
+        capacity: shapes::capacity(cell.capacity),
+        used: taken(used),
+        instances: used.containers - tasks,
+        tasks,
+        rootfs_providers: rootfs_providers(&cell.rootfs),
+        isolation: isolation(&cell.isolation),
+        restarted: restarted(state, cell),
+    }
+}
+
+/// The restart with which the present incarnation of a cell began; `None` if it began otherwise.
+fn restarted(state: &State, cell: &Cell) -> Option<CellRestart> {
+    match state.lrps.restart_of(cell.incarnation.node)? {
+        Restart::Over { incarnation, at, kept, lost } if *incarnation == cell.incarnation => {
+            Some(CellRestart { at: utc(*at), kept: *kept, lost: *lost })
+        }
+        Restart::Over { .. } | Restart::Away { .. } => None,
+    }
+}
+
+pub(crate) fn isolation(of: &Isolation) -> CellIsolation {
+    let unlimited = of.unlimited.iter().map(|unlimited| Unlimited {
+        limit: unlimited.limit.name().to_owned(),
+        reason: unlimited.reason.to_string(),
+    });
+    CellIsolation { own_network: of.own_network, unlimited: unlimited.collect() }
+}
+
+fn taken(used: Used) -> CellCapacity {
+    CellCapacity { memory_mb: used.memory_mb, disk_mb: used.disk_mb, containers: used.containers }
+}
+
+/// Shows an instance, without the resources that it uses.
+pub(crate) fn shown(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -> HostedInstance {
+    let evacuating = presence == Presence::Evacuating;
+    let group = state.lrps.group(key).filter(|_| evacuating);
+    let replacement = group.and_then(|group| group.get(Presence::Ordinary));
+    HostedInstance {
+        process_guid: key.guid.to_string(),
+        index: key.index,
+        state: shapes::state(&actual.phase),
+        since: unix_nanos(actual.since),
+        evacuating,
+        replacement_error: replacement.map(|actual| placement_error(&actual.phase)).unwrap_or_default(),
+        stopping: actual.stopping().is_some(),
+        usage: None,
+    }
+}

@@ -1,0 +1,120 @@
+//! Counts the instances of each LRP, and names its first problem.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    lrp::{
+        Summary,
+        actual::{Actual, ActualKey, Phase},
+        desired::Desired,
+    },
+    state::State,
+    time::Timestamp,
+};
+use capstan_types::cluster::LrpSummary;
+
+use crate::ops::lrps::shapes::cell_id;
+
+/// The LRPs after a guid, or only those with problems. See [`Summary::problem`]. `wall` is the clock of this
+/// node: log time does not advance while nobody writes.
+pub(crate) fn summaries(
+    state: &State,
+    wall: Timestamp,
+    only_problems: bool,
+    after: Option<&str>,
+    limit: usize,
+) -> Vec<LrpSummary> {
+    let (lrps, now) = (&state.lrps, state.log_time().max(wall));
+    let summary = |desired: &Arc<Desired>| shown(desired, &lrps.summary(desired, now));
+    if only_problems {
+        // An LRP whose instances all run has no problem, and costs nothing here.
+        let down = lrps.down_after(after).map(summary);
+        down.filter(|summary| !summary.problem.is_empty()).take(limit).collect()
+    } else {
+        lrps.desired_after(after).take(limit).map(summary).collect()
+    }
+}
+
+fn shown(desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
+    let problem = summary.problem.map(|record| problem(record.key, record.actual));
+    LrpSummary {
+        process_guid: desired.guid.to_string(),
+        domain: desired.definition.domain.to_string(),
+        wanted: desired.instances(),
+        running: summary.running,
+        crashed: summary.crashed,
+        unplaced: summary.unplaced,
+        problem: problem.unwrap_or_default(),
+    }
+}
+
+/// Why an instance does not run, without a time: the text stays the same until the record changes.
+pub(crate) fn problem(key: &ActualKey, actual: &Actual) -> String {
+    let index = key.index;
+    let state = match &actual.phase {
+        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+            return format!("index {index} has no cell: {placement_error}");
+        }
+        Phase::Unclaimed { .. } => format!("index {index} waits for a cell"),
+        Phase::Claimed { instance, stopping: Some(_) } => {
+            format!("index {index} is stopping on {}", cell_id(instance.cell.node))
+        }
+        Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
+            format!("index {index} is not healthy yet on {}", cell_id(instance.cell.node))
+        }
+        Phase::Crashed => format!("index {index} waits for its restart"),
+    };
+    let times = match actual.crash_count {
+        0 => return state,
+        1 => "once".to_owned(),
+        count => format!("{count} times in a row"),
+    };
+    let last = match &*actual.crash_reason {
+        "" => String::new(),
+        reason => format!(", last: {reason}"),
+    };
+    format!("{state}; it has crashed {times}{last}")
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::ids::NodeId;
+    use std::time::Duration;
+
+    use capstan_model::{
+        apply::apply,
+        command::{Command, Entry, NodeJoined, Sealed},
+        ids::{CommandId, DiskId, Incarnation},
+        lrp::{
+            command::{Desire, LrpCommand},
+            definition::Changeable,
+        },
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_slow_start_becomes_a_problem_without_a_write() {
+        let incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 7 };
+        let (peer_address, http_address) = ("p".into(), "h".into());
+        let joined = NodeJoined {
+            incarnation,
+            disk: DiskId(1),
+            peer_address,
+            http_address,
+            slots: 1,
+            job_types: vec![],
+        };
+        let changeable = Changeable { instances: 1, ..Changeable::default() };
+        let desire = Desire { guid: "web".parse().unwrap(), definition: Arc::default(), changeable, draw: 1 };
+        let commands = [Command::NodeJoined(joined), Command::Lrp(LrpCommand::Desire(Arc::new(desire)))];
+        let mut state = State::default();
+        for (seq, command) in (1..).zip(commands) {
+            let commands = vec![Sealed::new(CommandId { incarnation, seq }, None, command).unwrap()];
+            apply(&mut state, seq, &Entry::V1 { time: Timestamp(seq), settled: vec![], commands });
+        }
+        let problems =
+            |secs| summaries(&state, state.log_time().after(Duration::from_secs(secs)), true, None, 9);
+        assert_eq!([60, 61].map(|secs| problems(secs).len()), [0, 1]);
+    }
+}

@@ -1,0 +1,49 @@
+//! Collects the status of all nodes.
+
+use std::collections::BTreeSet;
+
+use capstan_model::{ids::NodeId, state::State, versions};
+use capstan_types::cluster::NodeView;
+use futures::future::join_all;
+
+use crate::{
+    context::Context,
+    http::{error::InputError, quote::excerpt},
+    ops::status,
+};
+
+/// All nodes by id, each with its own view of the cluster. Asks them at the same time, and waits for about a
+/// second at most. Before version 2, other nodes may run a program that cannot answer, so only this node
+/// reports its status.
+pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
+    let (me, view) = (api.parts.cluster.node_id(), api.parts.cluster.view());
+    let (nodes, version) = (nodes(view.state(), me), view.state().version());
+    drop(view);
+    let ask = |node: NodeId| async move {
+        let answer = if node == me {
+            Ok(status::seen(api))
+        } else if version >= versions::MEMBERS {
+            api.parts.other_nodes.status(node).await
+        } else {
+            let since = versions::MEMBERS;
+            Err(format!("the cluster has version {version}: nodes ask each other from version {since} on"))
+        };
+        let (status, error) = match answer {
+            Ok(status) => (Some(status), None),
+            Err(reason) => (None, Some(reason)),
+        };
+        NodeView { id: node.0, status, error }
+    };
+    join_all(nodes.into_iter().map(ask)).await
+}
+
+/// This node and all others, also new members that have not started yet.
+fn nodes(state: &State, me: NodeId) -> BTreeSet<NodeId> {
+    let started = state.nodes.keys().copied().filter(|node| !state.is_gone(*node));
+    started.chain(state.members.present().map(|(node, _)| node)).chain([me]).collect()
+}
+
+/// The id of a node in a path. A malformed id is an unknown one.
+pub(crate) fn node_id(segment: &str) -> Result<NodeId, InputError> {
+    segment.parse().map(NodeId).map_err(|_| InputError::NoSuchNode { id: excerpt(segment) })
+}

@@ -1,0 +1,34 @@
+//! The jobs of all requests that wait for an approval.
+
+use capstan_model::{
+    state::State,
+    workflow::{request::LiveRequest, view::Awaiting},
+};
+use capstan_types::cluster::{ApprovalList, PendingApproval};
+
+use crate::http::times::utc;
+
+/// The approvals after the cursor `after`, the oldest first. Without a valid cursor, the page begins with the
+/// oldest.
+pub(crate) fn pending(state: &State, after: Option<&str>, limit: usize) -> ApprovalList {
+    let after = after.and_then(|after| after.parse().ok());
+    let mut rest = state.requests.awaiting_after(after).peekable();
+    let page: Vec<_> = rest.by_ref().take(limit).collect();
+    let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());
+    let approvals = page.iter().map(|(_, live, awaited)| shown(live, awaited)).collect();
+    ApprovalList { approvals, next }
+}
+
+fn shown(live: &LiveRequest, awaited: &Awaiting<'_>) -> PendingApproval {
+    PendingApproval {
+        request_id: live.id().to_string(),
+        request_type: live.created.request_type.to_string(),
+        user: live.created.user.to_string(),
+        job_id: awaited.spec.id.to_string(),
+        name: awaited.spec.name.to_string(),
+        try_no: awaited.try_no.0,
+        message: awaited.message(),
+        since: utc(awaited.since),
+        deadline: awaited.deadline.map(utc),
+    }
+}

@@ -1,0 +1,173 @@
+//! Creates a request: builds the whole chain, then stores it with one command. Nothing is stored when a step
+//! fails.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{
+    command::Idempotency,
+    ids::{JobId, RequestId},
+    rejection::Rejection,
+    sometimes,
+    spec::Specs,
+    versions,
+    workflow::{
+        graph::{Builder, Built, Step},
+        json::{JsonMap, JsonText},
+    },
+};
+use capstan_raft_store::{
+    handle::{CLIENT_DEADLINE, Committed, ProposeOptions},
+    ports::Entropy,
+};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{
+    context::{Context, Parts, auth, specs_in_use::Versioned},
+    http::{
+        call::Head,
+        error::{ApiError, CreateError, InputError, closed::Closed},
+    },
+    ops::requests::create_body::{self, NewRequest},
+};
+
+/// The path of a request.
+pub(crate) fn location(id: RequestId) -> String {
+    format!("/api/v1/requests/{id}")
+}
+
+/// Checks that this node takes new requests.
+///
+/// # Errors
+/// [`Closed`].
+pub(crate) fn check_open(api: &Context) -> Result<(), Closed> {
+    let cluster = &api.parts.cluster;
+    if api.parts.health.draining() {
+        return Err(Closed::Stopping);
+    }
+    let view = cluster.view();
+    match view.state().nodes.get(&cluster.node_id()) {
+        Some(record) if record.draining && view.state().is_held() => Err(Closed::Held),
+        Some(record) if record.draining => Err(Closed::Drained(cluster.node_id())),
+        Some(record) if record.leaving && record.incarnation == cluster.incarnation() => {
+            Err(Closed::Stopping)
+        }
+        Some(record) if record.leaving => Err(Closed::Starting),
+        _ => Ok(()),
+    }
+}
+
+/// The most time for the job types of a request. The rest of [`CLIENT_DEADLINE`] is for storing it.
+const CREATE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The most times that a request is built again because the specs changed.
+const REBUILDS_MAX: u32 = 3;
+
+const JOB_ID_DIGITS: &[u8; 62] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+
+/// Builds and proposes the request, and repeats both if the specs change meanwhile. Also returns the id that
+/// it drew.
+pub(crate) async fn build_and_store(
+    api: &Context,
+    head: &Head<'_>,
+    (kind, args): (&str, &JsonMap),
+    idempotency: Option<Idempotency>,
+) -> Result<(RequestId, Committed), ApiError> {
+    let started = Instant::now();
+    let mut rebuilds = Rebuilds::default();
+    let mut drawn = None;
+    loop {
+        let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
+        let acl = auth::requests::may_start(api, head, &in_use.specs, kind)?;
+        let built = build_in_time(&api.parts, in_use, (kind, args), started).await?;
+        let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
+        let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
+        let id = *drawn.get_or_insert_with(|| draw_request_id(&api.parts));
+        let committed = api.parts.cluster.propose(built.into_command(id, head.caller().name), options).await;
+        let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
+        if !rebuilds.is_due(&committed) {
+            return Ok((id, committed));
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Rebuilds(u32);
+
+impl Rebuilds {
+    /// Whether to build the request again. This node has already applied the new specs.
+    pub(crate) fn is_due(&mut self, committed: &Committed) -> bool {
+        let is_old = matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. }));
+        let is_due = is_old && self.0 < REBUILDS_MAX;
+        sometimes!("a request is built again, because other specs are in use", is_due);
+        self.0 += u32::from(is_due);
+        is_due
+    }
+}
+
+/// The type and args in the body of a call.
+pub(crate) fn type_and_args(head: &Head<'_>, body: &[u8]) -> Result<(String, JsonMap), InputError> {
+    let NewRequest { kind, args } = create_body::read(head, body)?;
+    Ok((kind, args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()))
+}
+
+/// Builds a request, within a bound that counts from the start of the call.
+pub(crate) async fn build_in_time(
+    parts: &Parts,
+    in_use: Versioned,
+    (kind, args): (&str, &JsonMap),
+    started: Instant,
+) -> Result<Built, InputError> {
+    let wait_max = CREATE_WAIT_MAX;
+    let Versioned { specs, version } = in_use;
+    let built = timeout_at(started + wait_max, build(parts, specs, kind, args)).await;
+    let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
+    Ok(Built { specs: version, ..built })
+}
+
+async fn build(parts: &Parts, specs: Arc<Specs>, kind: &str, args: &JsonMap) -> Result<Built, InputError> {
+    let entropy = Arc::clone(&parts.entropy);
+    let mut builder = Builder::new(specs, kind, args, move || draw_job_id(&*entropy));
+    if parts.cluster.view().state().allows(versions::MEMBERS) {
+        builder = builder.with_outline();
+    }
+    let mut created = Vec::new();
+    loop {
+        match builder.step(std::mem::take(&mut created)) {
+            Step::Need(calls) => created = parts.job_types.create(calls).await,
+            Step::Done(built) => return Ok(*built),
+            Step::Refused(refusal) => return Err(refusal.into()),
+        }
+    }
+}
+
+pub(crate) fn draw_request_id(parts: &Parts) -> RequestId {
+    let unix_secs = u32::try_from(parts.clock.wall().as_secs()).unwrap_or(u32::MAX);
+    RequestId::from_parts(unix_secs, parts.entropy.u64().to_be_bytes())
+}
+
+fn draw_job_id(entropy: &dyn Entropy) -> JobId {
+    let mut bits = entropy.u64();
+    let mut digit = || {
+        let digit = JOB_ID_DIGITS[(bits % 62) as usize];
+        bits /= 62;
+        digit
+    };
+    JobId([digit(), digit(), digit(), digit()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_rebuilt_only_for_other_specs_and_not_for_ever() {
+        let refused = |rejection| Committed { reply: Err(rejection), index: 1 };
+        let other_specs = refused(Rejection::BuiltFromOtherSpecs { current: None });
+        let mut rebuilds = Rebuilds::default();
+        assert!(!rebuilds.is_due(&refused(Rejection::NotFinished { request: RequestId([1; 12]) })));
+        for _ in 0..REBUILDS_MAX {
+            assert!(rebuilds.is_due(&other_specs));
+        }
+        assert!(!rebuilds.is_due(&other_specs));
+    }
+}

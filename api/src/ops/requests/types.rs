@@ -1,0 +1,28 @@
+//! The types of requests, with their args.
+
+use capstan_model::spec::{ListedArg, ListedRequest, Specs};
+use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
+use serde_json::Value;
+
+use crate::ops::requests::shapes;
+
+/// The requests that callers may start, by name.
+pub(crate) fn entries(specs: &Specs) -> Vec<RequestListEntry> {
+    let entry = |request: ListedRequest| RequestListEntry {
+        name: request.name.to_string(),
+        args: request.args.iter().map(arg).collect(),
+    };
+    specs.request_list().into_iter().map(entry).collect()
+}
+
+fn arg(arg: &ListedArg) -> RequestArg {
+    RequestArg {
+        pos: 0,
+        name: arg.name.to_string(),
+        desc: arg.desc.to_string(),
+        kind: shapes::arg_kind(arg.kind),
+        given: false,
+        default: arg.default.as_ref().map_or(Value::Null, |text| Value::String(text.to_string())),
+        value: Value::Null,
+    }
+}

@@ -1,0 +1,79 @@
+//! The versions of the request specs.
+
+use capstan_model::{
+    spec::{Finding, Level},
+    spec_store::{SpecStore, VersionRecord},
+    state::State,
+};
+use capstan_types::cluster::{SpecFinding, SpecsList, SpecsVersion};
+
+use crate::http::{call::decode_segment, error::InputError, times::utc};
+
+/// The name of the current version in a path.
+const CURRENT: &str = "current";
+
+/// The fewest digits that name a version.
+const DIGITS_MIN: usize = 4;
+
+/// The kept versions, the newest first.
+pub(crate) fn versions(store: &SpecStore) -> SpecsList {
+    SpecsList {
+        current: store.current_id().map(|id| id.to_string()),
+        versions: store.versions().rev().map(|version| shown(version)).collect(),
+    }
+}
+
+/// The newest version with the id in a path: the whole id, its first digits, or `current`.
+pub(crate) fn find<'a>(store: &'a SpecStore, named: &str) -> Result<&'a VersionRecord, InputError> {
+    let named = decode_segment(named)?;
+    let unknown =
+        |reason: &str| InputError::NoSuchSpecs { version: named.to_string(), reason: reason.to_owned() };
+    if named == CURRENT {
+        return store.current().map(|version| &**version).ok_or_else(|| unknown("no specs were pushed yet"));
+    }
+    if named.len() < DIGITS_MIN {
+        return Err(unknown(&format!("give at least {DIGITS_MIN} of its digits")));
+    }
+    let mut found: Option<&VersionRecord> = None;
+    for version in store.versions().rev().filter(|version| version.id.to_string().starts_with(&*named)) {
+        match found {
+            None => found = Some(version),
+            Some(newer) if newer.id == version.id => {}
+            Some(_) => return Err(unknown("several versions begin with these digits")),
+        }
+    }
+    found.ok_or_else(|| unknown("GET /cluster/v1/specs lists the versions"))
+}
+
+pub(crate) fn shown(version: &VersionRecord) -> SpecsVersion {
+    SpecsVersion {
+        number: version.number.0,
+        version: version.id.to_string(),
+        parent: version.parent.map(|parent| parent.to_string()),
+        pushed_at: utc(version.pushed_at),
+        pushed_by: version.pushed_by.to_string(),
+        file_count: version.files.len() as u64,
+        bytes: version.files.iter().map(|file| file.bytes).sum(),
+    }
+}
+
+pub(crate) fn finding(finding: &Finding) -> SpecFinding {
+    let level = match finding.level {
+        Level::Error => "error",
+        Level::Warning => "warning",
+    };
+    SpecFinding {
+        level: level.to_owned(),
+        rule: finding.rule.to_string(),
+        file: finding.file.to_string(),
+        line: finding.at.map(|at| at.line),
+        column: finding.at.map(|at| at.column),
+        sequence: finding.sequence.as_ref().map(ToString::to_string),
+        node: finding.node.as_ref().map(ToString::to_string),
+        message: finding.message.clone(),
+    }
+}
+
+pub(crate) fn in_use(state: &State) -> Option<String> {
+    state.specs.current_id().map(|id| id.to_string())
+}
