@@ -28,6 +28,7 @@ use capstan_model::{
         json::{JsonMap, JsonText},
         output::{Output, Tail},
         terms::{JobData, RetryOf},
+        trace::TraceParent,
     },
 };
 use common::{Replica, command_id, entry, incarnation, joined, sealed};
@@ -75,6 +76,8 @@ fn stored_bytes_of_requests_are_as_shipped() {
     for (key, value) in labelled_rows() {
         lines.push(format!("labelled {} = {}", hex(&key), hex(&value)));
     }
+    let parent = TraceParent { trace: 0xab << 120, span: 0xcd };
+    lines.push(line(parent.adopt(Command::CreateRequest(create(1)))));
     compare("workflow.txt", &(lines.join("\n") + "\n"));
 }
 

@@ -68,6 +68,7 @@ mod tests {
             args: vec![],
             chain: parts.try_into().unwrap(),
             specs: None,
+            trace_parent: None,
         };
         LiveRequest::new(Arc::new(created), Progress::new(Timestamp(1)))
     }

@@ -10,8 +10,10 @@ use super::{
     json::{JsonMap, JsonText},
     output::Output,
     terms::{JobData, Terms},
+    trace::TraceParent,
 };
 use crate::{
+    encoding::added,
     ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
     spec::ArgKind,
     spec_store::SpecsId,
@@ -33,6 +35,8 @@ pub struct CreateRequest {
     /// The version of the cluster's specs from which it was built. It must still be the current one. `None`
     /// if it was built from other specs.
     pub specs: Option<SpecsId>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub trace_parent: Option<TraceParent>,
 }
 
 /// One arg of a request, as it is recorded.

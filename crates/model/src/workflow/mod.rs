@@ -52,6 +52,7 @@ pub mod parallel;
 pub mod request;
 pub mod request_retry;
 pub mod terms;
+pub mod trace;
 pub mod view;
 
 pub use self::{

@@ -12,6 +12,7 @@ use super::{
     json::JsonText,
     output, ownership,
     request::{LiveRequest, RequestState},
+    trace::TraceParent,
 };
 use crate::{
     archive::Place,
@@ -64,6 +65,8 @@ pub struct RunningTry<'a> {
     pub stop_requested: bool,
     /// The bytes of each of its streams that may be kept.
     pub stream_bytes_max: usize,
+    /// That of its request.
+    pub trace_parent: Option<TraceParent>,
 }
 
 /// A job between two tries.
@@ -233,6 +236,7 @@ impl State {
             job: row,
             stop_requested: hands_over || live.has_to_stop(row),
             stream_bytes_max: output::stream_bytes_max(live.tally().output_bytes),
+            trace_parent: live.created.trace_parent,
         }
     }
 

@@ -167,6 +167,7 @@ impl World {
             args,
             chain,
             specs: None,
+            trace_parent: None,
         };
         let (id, created_at) = (create.id, Timestamp(self.at));
         self.apply(Command::CreateRequest(Arc::new(create))).0.unwrap();
@@ -226,8 +227,15 @@ impl World {
 
     fn run(&mut self, number: u32, chain: ValidChain) {
         let (request_type, user) = ("noops".into(), "".into());
-        let create =
-            CreateRequest { id: numbered(number), request_type, user, args: vec![], chain, specs: None };
+        let create = CreateRequest {
+            id: numbered(number),
+            request_type,
+            user,
+            args: vec![],
+            chain,
+            specs: None,
+            trace_parent: None,
+        };
         self.apply(Command::CreateRequest(Arc::new(create))).0.unwrap();
     }
 

@@ -132,6 +132,7 @@ fn requests_are_taken_over_256_at_a_time() {
             args: vec![],
             chain,
             specs: None,
+            trace_parent: None,
         };
         Command::CreateRequest(Arc::new(create))
     }));

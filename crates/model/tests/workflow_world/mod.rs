@@ -62,7 +62,15 @@ impl World {
             let id = RequestId([number; 12]);
             let (request_type, user) = ("any".into(), "".into());
             let terms = Arc::new(terms_of(&chain, number));
-            let create = Arc::new(CreateRequest { id, request_type, user, args: vec![], chain, specs: None });
+            let create = Arc::new(CreateRequest {
+                id,
+                request_type,
+                user,
+                args: vec![],
+                chain,
+                specs: None,
+                trace_parent: None,
+            });
             world.requests.push(id);
             let command = if terms.is_empty() {
                 Command::CreateRequest(create)

@@ -142,6 +142,7 @@ impl Dataset {
             args: args.iter().map(|(name, value)| arg(name, value)).collect(),
             chain: self.chain.clone(),
             specs: None,
+            trace_parent: None,
         };
         propose(cluster, Command::CreateRequest(Arc::new(create))).await?;
         let end = match (mixed(number) >> 16) % 50 {

@@ -129,6 +129,6 @@ impl Built {
     /// The stored part, without its terms.
     pub fn into_request(self, id: RequestId, user: Arc<str>) -> CreateRequest {
         let Self { request_type, args, chain, specs, .. } = self;
-        CreateRequest { id, request_type, user, args, chain, specs }
+        CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None }
     }
 }

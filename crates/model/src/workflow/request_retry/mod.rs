@@ -198,7 +198,8 @@ impl Finished {
 impl RequestRetry {
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
         let Self { request_type, args, chain, terms, data, specs } = self;
-        let create = Arc::new(CreateRequest { id, request_type, user, args, chain, specs });
+        let create =
+            Arc::new(CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None });
         Command::CreateWithTerms(CreateWithTerms { create, terms: Arc::new(terms), data: Arc::new(data) })
     }
 }
