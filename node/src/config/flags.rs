@@ -20,14 +20,14 @@ pub struct ServerArgs {
     /// Check the configuration and exit
     #[arg(long)]
     pub check: bool,
-    /// Found a new cluster with this node; only for its first start
-    #[arg(long, conflicts_with = "join")]
+    /// Bootstrap a new cluster with this node; only for its first start
+    #[arg(long = "bootstrap", visible_alias = "found", conflicts_with = "join")]
     pub found: bool,
     /// Join a cluster with a token from capstan node invite; later starts use it only to find the cluster
     #[arg(long, value_name = "TOKEN")]
     // Its text is read later, because clap shows the wrong values of flags.
     pub join: Option<Secret>,
-    /// Found a new cluster with the content of a backup, or of a directory with backups and their log; -
+    /// Bootstrap a cluster with the content of a backup, or of a directory with backups and their log; -
     /// is standard input; only for its first start
     #[arg(long, value_name = "PATH", value_parser = home::parser(), conflicts_with_all = ["found", "join"])]
     pub restore: Option<PathBuf>,
