@@ -40,7 +40,8 @@ pub use self::{
     http::{
         answer_body::{AnswerBody, AnswerBroken},
         browsers::HostNames,
+        request_id::HttpRequestId,
     },
     routes::{Route, routes},
-    service::Api,
+    service::{ACCESS_LOG, Api},
 };

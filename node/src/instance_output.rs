@@ -37,7 +37,8 @@ impl Outputs {
         };
         async move {
             let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
-            read.flatten().map_err(|error| error.to_string())
+            let read = read.flatten().map_err(|error| error.to_string());
+            read.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance"))
         }
         .boxed()
     }

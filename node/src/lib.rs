@@ -45,6 +45,7 @@ pub mod lost;
 pub mod node_status;
 pub mod peer_calls;
 pub mod peer_net;
+mod peer_spans;
 pub mod peers_answered;
 pub mod recover;
 pub mod server;

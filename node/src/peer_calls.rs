@@ -22,6 +22,9 @@ pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::ne
 /// Measures instances on a node, by their guids. Nodes know this call from
 /// [`capstan_model::versions::MEMBERS`] on.
 pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCall::new(14, 12);
+/// Wraps another call: the id of the HTTP request that it serves, its number and its content. The reply is
+/// that of the other call. Nodes know it from [`capstan_model::versions::BUDGETS`] on.
+pub const FOR_HTTP_REQUEST: PeerCall<(String, u32, Bytes), ()> = PeerCall::new(15, 13);
 
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {

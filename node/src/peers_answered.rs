@@ -9,9 +9,10 @@ use capstan_model::{
     members::{InvitationId, KeyHash},
 };
 use capstan_raft_store::peer::{
-    Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest, PeerService,
+    Introduction, JoinRefusal, JoinRequest, Joined, Opaque, PeerIdentity, PeerReply, PeerRequest, PeerService,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
+use tracing::Instrument;
 
 use crate::{
     instance_output::Outputs,
@@ -20,6 +21,7 @@ use crate::{
     live_status::Statuses,
     node_status,
     peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
+    peer_spans,
 };
 
 /// The service of the store, and the calls that the store only passes on.
@@ -77,21 +79,29 @@ impl PeerService for PeersAnswered {
 
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
         let PeerRequest::Application(message) = request else { return self.store.handle(from, request) };
-        if let Some(request) = LIVE_STATUS.read_request(&message) {
+        let (message, span) = peer_spans::unwrap(from, message);
+        tracing::debug!(parent: &span, call = message.number, "serving a call of another node");
+        self.serve(&message).instrument(span).boxed()
+    }
+}
+
+impl PeersAnswered {
+    fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+        if let Some(request) = LIVE_STATUS.read_request(message) {
             return self.statuses.of_this_node(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
         }
-        if let Some(query) = READ_OUTPUT.read_request(&message) {
+        if let Some(query) = READ_OUTPUT.read_request(message) {
             return self.outputs.of_this_node(query).map(|page| READ_OUTPUT.reply(&page)).boxed();
         }
-        if let Some(selection) = READ_JOB_OUTPUT.read_request(&message) {
+        if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
             let read = self.job_outputs.of_this_node(&selection);
             return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
         }
-        if let Some(instances) = MEASURE_INSTANCES.read_request(&message) {
+        if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
             let measured = self.usages.of_this_node(instances);
             return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
         }
-        if NODE_STATUS.read_request(&message).is_some() {
+        if NODE_STATUS.read_request(message).is_some() {
             return ready(node_status::of_this_node(self.api.get())).boxed();
         }
         let reason = format!("this node does not know call {}: it may run an older release", message.number);

@@ -4,7 +4,7 @@ mod recent_lines;
 
 use std::{fs, io, io::IsTerminal, panic, thread};
 
-use capstan_api::{metrics::Metric, ports::MetricsPage};
+use capstan_api::{ACCESS_LOG, metrics::Metric, ports::MetricsPage};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use nix::{
     time::{ClockId, clock_gettime},
@@ -52,7 +52,9 @@ pub fn start_log(settings: &LogSettings) -> RecentLines {
 fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
     // openraft warns of every unanswered message, and the node itself logs these once. `log.level` may have a
     // level for openraft to show its warnings.
-    let filter = EnvFilter::builder().parse_lossy(format!("openraft=error,{}", settings.level));
+    let access = if settings.access { "info" } else { "off" };
+    let filter = format!("openraft=error,{ACCESS_LOG}={access},{}", settings.level);
+    let filter = EnvFilter::builder().parse_lossy(filter);
     // Each layer needs a filter. Then tracing decides once for a line of code whether to log it. Otherwise it
     // would ask every time, and a write passes hundreds of such lines in openraft.
     let level_max = filter.max_level_hint().unwrap_or(LevelFilter::TRACE);
@@ -69,9 +71,13 @@ fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
 }
 
 /// The lines that may be in a support bundle. At the level `trace`, the HTTP client logs whole calls, and
-/// whole URLs even in other lines. URLs of tasks may contain secrets.
+/// whole URLs even in other lines. URLs of tasks may contain secrets. The access log would displace all
+/// other lines.
 fn for_support() -> Targets {
-    Targets::new().with_default(LevelFilter::DEBUG).with_target("ureq", LevelFilter::INFO)
+    Targets::new()
+        .with_default(LevelFilter::DEBUG)
+        .with_target("ureq", LevelFilter::INFO)
+        .with_target(ACCESS_LOG, LevelFilter::OFF)
 }
 
 /// The metrics of the process in the format of Prometheus.

@@ -12,4 +12,5 @@ pub(crate) mod json_body;
 pub(crate) mod limits;
 pub(crate) mod query;
 pub(crate) mod quote;
+pub(crate) mod request_id;
 pub(crate) mod times;

@@ -161,7 +161,10 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
 }
 
 fn headers(of_route: &[(&str, &str)]) -> Value {
-    let index = [(INDEX_HEADER, "The log index of the state that the answer shows")];
+    let index = [
+        (INDEX_HEADER, "The log index of the state that the response shows"),
+        ("X-Request-Id", "The id of this HTTP request in the logs of the nodes"),
+    ];
     let header = |(name, description): &(&str, &str)| {
         ((*name).to_owned(), json!({ "description": description, "schema": { "type": "string" } }))
     };

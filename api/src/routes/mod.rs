@@ -1,7 +1,7 @@
 //! The table of all calls that a node serves.
 //!
 //! Each API has a file of rows: `cluster`, `spin_cycle` and `receptor`. `updates` and `endpoints` have the
-//! rest of Capstan's own API. A row determines the match of its path (`find`), the check of the permission,
+//! rest of Capstan's own API. A row determines the match of its path (`filter`), the check of the permission,
 //! the metrics of the call, its part of the OpenAPI document ([`crate::openapi`]), and a line of
 //! `docs/reference/routes.md`. The rows of the web UI are in `ui`. The OpenAPI document leaves them out,
 //! because they are not for programs.
@@ -26,7 +26,7 @@ macro_rules! serve {
 
 mod cluster;
 mod endpoints;
-mod find;
+mod filter;
 pub(crate) mod parameters;
 mod receptor;
 #[cfg(test)]
@@ -52,7 +52,7 @@ use crate::{
     ui::Ui,
 };
 
-pub(crate) use self::find::{Found, find};
+pub(crate) use self::filter::{Found, Matched, filter};
 
 /// The state of all handlers.
 pub(crate) struct Handlers {

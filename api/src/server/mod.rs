@@ -8,13 +8,12 @@ mod opening;
 use std::{
     convert::Infallible,
     io::{self, Read, Write},
-    net::{IpAddr, Shutdown, SocketAddr},
+    net::{Shutdown, SocketAddr},
     pin::pin,
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::{self, ready};
 use http::{HeaderValue, Method, StatusCode, Version, header::CONNECTION};
 use http_body_util::Either;
 use hyper::{
@@ -67,14 +66,6 @@ impl Default for Options {
     fn default() -> Self {
         Self { connections_max: CONNECTIONS_MAX, drain_max: Duration::from_secs(5), tls: None }
     }
-}
-
-/// A client without encryption whose calls others can read on their way.
-#[derive(Debug, Clone, Copy)]
-struct Exposed {
-    client: IpAddr,
-    /// The address at which it calls.
-    called: SocketAddr,
 }
 
 /// Serves connections until `stop` turns true or its sender is gone. Then it accepts no more, closes idle
@@ -130,18 +121,22 @@ async fn connection(
     };
     match opened {
         Ok(Opened::Plain(stream)) => {
-            let client = client.ip();
-            let exposed = opening::is_exposed(client).then_some(Exposed { client, called });
-            serve_calls(stream, &api, exposed, stop).await;
+            let exposed_at = opening::is_exposed(client.ip()).then_some(called);
+            serve_calls(stream, &api, client, exposed_at, stop).await;
         }
-        Ok(Opened::Tls(stream)) => serve_calls(*stream, &api, None, stop).await,
+        Ok(Opened::Tls(stream)) => serve_calls(*stream, &api, client, None, stop).await,
         Err(error) => tracing::debug!(%client, %error, "a connection ended before its first call"),
     }
 }
 
-/// Serves the calls of one connection. `exposed` is the client if others can read its calls.
-async fn serve_calls<S>(stream: S, api: &Api, exposed: Option<Exposed>, mut stop: watch::Receiver<bool>)
-where
+/// Serves the HTTP requests of one connection. `exposed_at` is its local address, if others can read it.
+async fn serve_calls<S>(
+    stream: S,
+    api: &Api,
+    client: SocketAddr,
+    exposed_at: Option<SocketAddr>,
+    mut stop: watch::Receiver<bool>,
+) where
     S: AsyncRead + AsyncWrite + ResetOnClose + Unpin,
 {
     let activity = Arc::new(Activity::new());
@@ -151,17 +146,14 @@ where
         // HTTP/1.0 has no chunks, so the end of the connection is the end of the answer.
         let has_chunks = request.version() != Version::HTTP_10 || *request.method() == Method::HEAD;
         let request = request.map(|body| WatchedBody::received(body, Arc::clone(&activity)));
-        let refusal = exposed.and_then(|Exposed { client, called }| {
+        let refusal = exposed_at.and_then(|called| {
             let refusal = opening::refusal(called, api.plain_http());
             if refusal.is_none() {
-                api.note_plain_call(client);
+                api.note_plain_call(client.ip());
             }
             refusal
         });
-        let answering = match refusal {
-            Some(refusal) => future::Either::Left(ready(refusal)),
-            None => future::Either::Right(api.answer(request)),
-        };
+        let answering = api.respond(request, Some(client), refusal);
         let activity = &activity;
         async move {
             let mut answer = answering.await;

@@ -349,18 +349,19 @@ impl Script {
     }
 }
 
-/// Every answer has its log index, and those of Spin Cycle's API alone have its version.
+/// Every response has its log index and an id, and those of Spin Cycle's API alone have its version.
 fn check_common_headers(path: &str, headers: &HeaderMap) {
     let index =
         headers.get("x-capstan-index").and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u64>().ok());
     assert!(index.is_some_and(|index| index > 0), "{path}: {headers:?}");
+    assert!(headers.contains_key("x-request-id"), "{path}: {headers:?}");
     let of_spin_cycle = path.starts_with("/api/") || path == "/api" || path == "/version";
     assert_eq!(headers.get("x-spincycle-version").is_some(), of_spin_cycle, "{path}");
 }
 
 fn shown(response: &Response<Bytes>) -> String {
     let mut text = format!("{}\n", response.status());
-    let common = ["x-capstan-index", "x-spincycle-version"];
+    let common = ["x-capstan-index", "x-request-id", "x-spincycle-version"];
     let headers = response.headers().iter().filter(|(name, _)| !common.contains(&name.as_str()));
     let mut headers: Vec<_> =
         headers.map(|(name, value)| format!("{name}: {}\n", masked(value.to_str().unwrap()))).collect();

@@ -22,6 +22,7 @@ use capstan_model::{
 use capstan_raft_store::{handle::ProposeOptions, runtime};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use super::{Tools, state_changes::StateChanges};
 use crate::{
@@ -89,7 +90,7 @@ impl Cell {
                 }
                 Step::Stop(unit) => {
                     sometimes!("a cell stops an instance or a task");
-                    tracing::debug!(%unit, "stopping");
+                    tracing::debug!(parent: &unit.span(), "stopping");
                     self.held[&unit].stop.cancel();
                 }
                 Step::Disown(unit) => self.disown(unit, view.state(), ctx),
@@ -131,7 +132,8 @@ impl Cell {
     /// `continues`: whether the guardian has kept the unit while the node restarted.
     fn start(&mut self, unit: Unit, continues: bool, state: &State, ctx: &mut Context<Self>) {
         failpoint!("instance: given, not started");
-        tracing::debug!(%unit, continues, "starting");
+        let _span = unit.span().entered();
+        tracing::debug!(continues, "starting");
         match unit {
             Unit::Instance { key, instance } => self.start_instance(key, instance, continues, state, ctx),
             Unit::Task { guid, created_at } => self.start_task(guid, created_at, continues, state, ctx),
@@ -159,7 +161,7 @@ impl Cell {
         let driven = match self.cell.drivers.instance(&key, instance, &program.definition) {
             Ok(driven) => driven,
             Err(reason) => {
-                tracing::warn!(%key, reason, "cannot make an instance");
+                tracing::warn!(reason, "cannot create the instance");
                 let reason = format!("failed to initialize container: {reason}");
                 let report = async move { reporter.failed(key, instance, &reason).await };
                 return self.run_to_its_end(unit, report, ctx);
@@ -265,6 +267,7 @@ impl Cell {
         ctx: &Context<Self>,
     ) {
         let (actor, alarm): (Addr<Self>, _) = (ctx.address(), self.tools.alarm.clone());
+        let run = run.instrument(unit.span());
         runtime::spawn(async move {
             let _alarm = alarm;
             run.await;

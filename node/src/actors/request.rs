@@ -11,6 +11,7 @@ use capstan_model::{
         request::LiveRequest,
     },
 };
+use tracing::{Span, error_span};
 
 use super::{
     Tools,
@@ -33,6 +34,7 @@ pub enum RequestMessage {
 
 pub struct Request {
     id: RequestId,
+    span: Span,
     tools: Tools,
     /// The version of the request that the sequences know. They only look at jobs that differ from it, since
     /// a request may have thousands that run.
@@ -42,7 +44,13 @@ pub struct Request {
 
 impl Request {
     pub fn new(id: RequestId, tools: Tools) -> Self {
-        Self { id, tools, known: None, sequences: BTreeMap::new() }
+        Self {
+            id,
+            span: error_span!(parent: None, "request", %id),
+            tools,
+            known: None,
+            sequences: BTreeMap::new(),
+        }
     }
 
     fn look(&mut self) {
@@ -80,7 +88,7 @@ impl Request {
 
     /// Passes a change to the actor of a sequence. Starts the actor if there is none.
     fn pass_on(&mut self, sequence: SequencePlace, change: SequenceMessage) {
-        let start = || Sequence::new(self.id, self.tools.clone()).start();
+        let start = || self.span.in_scope(|| Sequence::new(self.id, self.tools.clone())).start();
         deliver(self.sequences.entry(sequence).or_insert_with(start), change);
     }
 

@@ -26,6 +26,7 @@ use capstan_model::{
     },
 };
 use tokio::time::Instant;
+use tracing::{Span, error_span};
 
 use self::{
     plan::{HeldView, Step, plan},
@@ -35,6 +36,7 @@ use super::Tools;
 use crate::{
     executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
     jobs::{Run, RunInput},
+    traces::ids::{self, TRACEPARENT},
 };
 
 /// The time from SIGTERM to SIGKILL.
@@ -67,6 +69,8 @@ pub enum SequenceMessage {
 /// others.
 pub struct Sequence {
     request: RequestId,
+    /// That of the request, whose actor creates this one.
+    span: Span,
     tools: Tools,
     held: BTreeMap<TryKey, Held>,
     /// Retries that wait, with the ends of their waits; `None` once the retry is proposed.
@@ -79,6 +83,7 @@ pub struct Sequence {
 /// A try that this actor has started.
 struct Held {
     id: TryId,
+    span: Span,
     stream_bytes_max: usize,
     stage: Stage,
 }
@@ -95,7 +100,7 @@ enum Stage {
 impl Sequence {
     pub fn new(request: RequestId, tools: Tools) -> Self {
         let (held, waking, waits) = Default::default();
-        Self { request, tools, held, waking, waits, dismissed: false }
+        Self { request, span: Span::current(), tools, held, waking, waits, dismissed: false }
     }
 
     /// Compares all tries with the state, in which only these jobs have work.
@@ -149,7 +154,9 @@ impl Sequence {
 
     fn start(&mut self, running: &RunningTry<'_>, ctx: &mut Context<Self>) {
         let key = TryKey::from(&running.id);
-        let hold = |stage| Held { id: running.id, stream_bytes_max: running.stream_bytes_max, stage };
+        let span = self.span_of(key);
+        tracing::debug!(parent: &span, name = &*running.spec.name, "starting");
+        let hold = |stage| Held { id: running.id, span, stream_bytes_max: running.stream_bytes_max, stage };
         let Some(job_type) = self.tools.jobs.get(&running.spec.job_type) else {
             let reason =
                 format!("no job type {} on node {}", running.spec.job_type, running.id.incarnation.node);
@@ -172,7 +179,10 @@ impl Sequence {
         }
         let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: running.job.data.to_arc() };
         match job_type.run(input) {
-            Run::Process(spec) => {
+            Run::Process(mut spec) => {
+                if self.tools.executor.is_traced() {
+                    spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, running.trace_parent)));
+                }
                 self.held.insert(key, hold(Stage::Process { stopping: false }));
                 self.start_process(key, spec, ctx);
             }
@@ -186,6 +196,10 @@ impl Sequence {
                 self.ended(key, outcome, ctx);
             }
         }
+    }
+
+    fn span_of(&self, key: TryKey) -> Span {
+        error_span!(parent: &self.span, "try", job = %key.job, number = key.try_no.0)
     }
 
     fn start_process(&self, key: TryKey, spec: StartSpec, ctx: &mut Context<Self>) {
@@ -221,7 +235,7 @@ impl Sequence {
             }
             Err(refused) => {
                 sometimes!("a start is refused for a passing reason");
-                tracing::warn!(%key, %refused, "a try was not started");
+                tracing::warn!(parent: &self.span_of(key), %refused, "a try was not started");
                 if capstan_model::mutant!("refused-start-not-repeated") {
                     return;
                 }

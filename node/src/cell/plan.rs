@@ -1,10 +1,7 @@
 //! Compares State with the instances and tasks on this cell, and lists the steps that remove the difference.
 //! A pure function.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::Incarnation,
@@ -16,6 +13,7 @@ use capstan_model::{
     state::State,
     time::Timestamp,
 };
+use tracing::{Span, error_span};
 
 /// An instance, or one run of a task.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,11 +29,14 @@ pub(crate) enum Unit {
     },
 }
 
-impl fmt::Display for Unit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Unit {
+    /// Names it in the log.
+    pub(crate) fn span(&self) -> Span {
         match self {
-            Self::Instance { key, .. } => write!(f, "instance {key}"),
-            Self::Task { guid, .. } => write!(f, "task {guid}"),
+            Self::Instance { key, .. } => {
+                error_span!(parent: None, "instance", lrp = %key.guid, index = key.index)
+            }
+            Self::Task { guid, .. } => error_span!(parent: None, "task", %guid),
         }
     }
 }

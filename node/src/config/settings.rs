@@ -198,6 +198,9 @@ pub struct LogSettings {
     /// Colour text in the log [default: if standard error is a terminal]
     #[arg(id = "log.color", long, value_name = "BOOL")]
     pub color: Option<bool>,
+    /// Log a line for each HTTP request
+    #[arg(id = "log.access", long, value_name = "BOOL", action = Set, default_value_t = false)]
+    pub access: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]

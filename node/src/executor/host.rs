@@ -36,7 +36,6 @@ use super::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started, outcome::Context, result_file,
 };
-use crate::traces::ids::{self, TRACEPARENT};
 
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
@@ -184,12 +183,11 @@ impl Executor for HostExecutor {
         async move { shared.begin(incarnation, false).await }.boxed()
     }
 
-    fn start(&self, mut spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
-        if let ProcessKey::Try(key) = &spec.key
-            && self.is_traced
-        {
-            spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(key)));
-        }
+    fn is_traced(&self) -> bool {
+        self.is_traced
+    }
+
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
         Arc::clone(&self.shared).start(spec).boxed()
     }
 

@@ -28,6 +28,11 @@ pub trait Executor: Send + Sync {
     /// empty. Nothing can start before.
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>>;
 
+    /// Whether this node exports traces, so that jobs get the variable `TRACEPARENT`.
+    fn is_traced(&self) -> bool {
+        false
+    }
+
     /// Starts a process, unless its key was registered before in this incarnation. If the program is missing
     /// or not executable, the outcome has the reason.
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>>;

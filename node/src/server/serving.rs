@@ -10,7 +10,7 @@ use capstan_api::{
     server::{Options as HttpOptions, TlsConfigs},
 };
 use capstan_model::settings::PlainHttp;
-use capstan_raft_store::peer::PeerService;
+use capstan_raft_store::peer::{PeerService, Transport};
 use futures::future::{Fuse, FutureExt};
 use tokio::{net::TcpListener, signal::unix::Signal, sync::watch, task::JoinHandle, time::interval};
 
@@ -46,6 +46,7 @@ use crate::{
     job_output::JobOutputs,
     live_status::Statuses,
     node_status::AskedNodes,
+    peer_spans::WithRequestIds,
     peers_answered::PeersAnswered,
     telemetry::Metrics,
     tls::{self, authority::RealAuthorities, http::OwnCertificate},
@@ -133,22 +134,22 @@ fn answer_peers(node: &OpenNode, listener: TcpListener, store: Arc<dyn PeerServi
         cluster: node.cluster.clone(),
         executor: Arc::clone(&node.executor) as _,
         jobs: node.job_types.clone(),
-        transport: Arc::new(node.net.clone()),
+        transport: handlers_transport(node),
     };
     let outputs = Outputs {
         folders: Folders::of(&node.config.data),
         me: node.member.node,
-        transport: Arc::new(node.net.clone()),
+        transport: handlers_transport(node),
     };
     let job_outputs = JobOutputs {
         cluster: node.cluster.clone(),
         executor: Arc::clone(&node.executor) as _,
-        transport: Arc::new(node.net.clone()),
+        transport: handlers_transport(node),
     };
     let usages = Usages {
         guardian: node.executor.instances(),
         me: node.member.node,
-        transport: Arc::new(node.net.clone()),
+        transport: handlers_transport(node),
     };
     let api = Arc::new(OnceLock::new());
     let answers = PeersAnswered {
@@ -161,6 +162,10 @@ fn answer_peers(node: &OpenNode, listener: TcpListener, store: Arc<dyn PeerServi
     };
     node.net.serve(listener, Arc::new(answers));
     Answers { statuses, outputs, job_outputs, usages, api }
+}
+
+fn handlers_transport(node: &OpenNode) -> Arc<dyn Transport> {
+    Arc::new(WithRequestIds { transport: Arc::new(node.net.clone()), cluster: node.cluster.clone() })
 }
 
 /// The dependencies of the actors.
@@ -199,7 +204,7 @@ fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -
         output: Arc::new(answers.outputs),
         job_output: Arc::new(answers.job_outputs),
         instance_usage: Arc::new(answers.usages),
-        other_nodes: Arc::new(AskedNodes { transport: Arc::new(node.net.clone()) }),
+        other_nodes: Arc::new(AskedNodes { transport: handlers_transport(node) }),
         health: Arc::clone(health) as _,
         metrics: Arc::new(metrics),
         log_lines: Arc::new(shown.log_lines.clone()),

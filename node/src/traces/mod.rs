@@ -143,9 +143,10 @@ fn read(view: &View, mut place: Place, me: NodeId) -> Result<(Place, Vec<Value>)
     for request in place.pass(&events, me) {
         // The cluster may have deleted it since.
         let Some(finished) = archive::finished_request(view, request)? else { continue };
-        made.push(spans::of_request(&finished.summary));
+        let parent = finished.created.trace_parent;
+        made.push(spans::of_request(&finished.summary, parent));
         let logs = archive::job_logs(view, request)?;
-        made.extend(logs.iter().map(|log| spans::of_try(&finished.summary, log)));
+        made.extend(logs.iter().map(|log| spans::of_try(&finished.summary, log, parent)));
     }
     Ok((place, made))
 }

@@ -4,7 +4,7 @@ use capstan_model::{
     archive::JobLog,
     ids::NodeId,
     time::Timestamp,
-    workflow::{job::JobState, request::RequestState, view::RequestSummary},
+    workflow::{job::JobState, request::RequestState, trace::TraceParent, view::RequestSummary},
 };
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ const STATUS_ERROR: u8 = 2;
 const ERROR_CHARS_MAX: usize = 1_000;
 
 /// The span of a finished request.
-pub(super) fn of_request(request: &RequestSummary) -> Value {
+pub(super) fn of_request(request: &RequestSummary, parent: Option<TraceParent>) -> Value {
     let status = match request.state {
         RequestState::Complete => json!({ "code": STATUS_OK }),
         RequestState::Failed => json!({ "code": STATUS_ERROR }),
@@ -26,8 +26,10 @@ pub(super) fn of_request(request: &RequestSummary) -> Value {
         _ => json!({}),
     };
     json!({
-        "traceId": ids::of_trace(request.id),
+        "traceId": ids::of_trace(request.id, parent),
         "spanId": ids::of_request(request.id),
+        // Empty for a root.
+        "parentSpanId": parent.map(|parent| format!("{:016x}", parent.span)).unwrap_or_default(),
         "name": &*request.request_type,
         "kind": INTERNAL,
         "startTimeUnixNano": nanos(request.created_at),
@@ -42,7 +44,7 @@ pub(super) fn of_request(request: &RequestSummary) -> Value {
 }
 
 /// The span of a try, without its output. A try that could not start has no times of its own.
-pub(super) fn of_try(request: &RequestSummary, log: &JobLog) -> Value {
+pub(super) fn of_try(request: &RequestSummary, log: &JobLog, parent: Option<TraceParent>) -> Value {
     let status = match log.state {
         JobState::Complete => json!({ "code": STATUS_OK }),
         JobState::Failed | JobState::Unknown => {
@@ -54,7 +56,7 @@ pub(super) fn of_try(request: &RequestSummary, log: &JobLog) -> Value {
     let started_at = Some(log.started_at).filter(|at| *at > Timestamp::ZERO);
     let started_at = started_at.or(request.started_at).unwrap_or(request.created_at);
     json!({
-        "traceId": ids::of_trace(log.request),
+        "traceId": ids::of_trace(log.request, parent),
         "spanId": ids::of_try(log.request, log.job, log.try_no),
         "parentSpanId": ids::of_request(log.request),
         "name": &*log.name,
@@ -143,7 +145,8 @@ mod tests {
     #[test]
     fn a_try_is_a_child_of_its_request() {
         let failed = request(RequestState::Failed);
-        let (parent, child) = (of_request(&failed), of_try(&failed, &log(JobState::Failed, 20, 80)));
+        let (parent, child) =
+            (of_request(&failed, None), of_try(&failed, &log(JobState::Failed, 20, 80), None));
         assert_eq!(child["traceId"], parent["traceId"]);
         assert_eq!(child["parentSpanId"], parent["spanId"]);
         assert_eq!((&parent["name"], &child["name"]), (&json!("pack-logs"), &json!("measure")));
@@ -153,16 +156,16 @@ mod tests {
         assert_eq!(child["status"], json!({ "code": 2, "message": "exit status 3" }));
         assert!(child["attributes"].to_string().contains(r#""value":{"intValue":"2"}"#), "{child}");
         // A try that could not start.
-        let unstarted = of_try(&failed, &log(JobState::Failed, 0, 0));
+        let unstarted = of_try(&failed, &log(JobState::Failed, 0, 0), None);
         assert_eq!(times(&unstarted), [json!("11"), json!("11")]);
     }
 
     #[test]
     fn a_stop_is_neither_a_success_nor_an_error() {
         let statuses = [RequestState::Complete, RequestState::Stopped].map(request);
-        let statuses = statuses.map(|request| of_request(&request)["status"].clone());
+        let statuses = statuses.map(|request| of_request(&request, None)["status"].clone());
         assert_eq!(statuses, [json!({ "code": 1 }), json!({})]);
         let stopped = request(RequestState::Stopped);
-        assert_eq!(of_try(&stopped, &log(JobState::Stopped, 1, 2))["status"], json!({}));
+        assert_eq!(of_try(&stopped, &log(JobState::Stopped, 1, 2), None)["status"], json!({}));
     }
 }

@@ -29,6 +29,7 @@ mod job_output;
 mod jobs_and_nodes;
 mod leader_killed;
 mod leader_paused;
+mod logs;
 mod lost_majority;
 mod lrp_cli;
 mod lrp_metrics;

@@ -6,13 +6,14 @@ use std::{
 };
 
 use capstan_client::{ReadOptions, spin_cycle::CreateRequest};
+use capstan_model::versions;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
 
-use crate::harness::{Cluster, Plan, until};
+use crate::harness::{Cluster, Plan, until, wire::Wire};
 
 /// The spans of all calls that the collector accepted.
 type Spans = Arc<Mutex<Vec<Value>>>;
@@ -79,6 +80,21 @@ async fn a_finished_request_is_a_trace_that_its_jobs_can_extend() {
     assert_eq!(tries.len(), 1, "only the owner sends it: {tries:?}");
     assert_eq!((&tries[0]["traceId"], &tries[0]["name"]), (&json!(trace), &json!("hold")));
     assert_eq!(tries[0]["parentSpanId"], of_request["spanId"]);
+    assert_eq!(of_request["parentSpanId"], "");
+
+    let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+    let body = json!({ "type": "held", "args": { "args": script.to_str() } });
+    let parent = format!("00-{trace}-{span}-01");
+    let headers = [("traceparent", &*parent), ("Content-Type", "application/json")];
+    cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+    let mut wire = Wire::to(cluster.node(2).http);
+    let created = wire.call("POST", "/api/v1/requests", &headers, body.to_string().as_bytes()).await.unwrap();
+    assert_eq!(created.status, 201, "{}", created.text());
+    let child = until("a child of the caller's span", async || with_id("parentSpanId", span).pop()).await;
+    assert_eq!((&child["traceId"], &child["name"]), (&json!(trace), &json!("held")));
+    let id = child["attributes"][0]["value"]["stringValue"].as_str().unwrap();
+    let log = client.request_log(id, ReadOptions::default()).await.unwrap();
+    assert!(log.iter().any(|entry| entry.stdout.starts_with(&format!("00-{trace}-"))), "{log:?}");
     assert!(!collector.is_finished(), "the collector got a call that it does not understand");
     cluster.end().await;
 }

@@ -121,6 +121,7 @@ impl Outbox {
         let started = Instant::now();
         let (id, answer) = self.enqueue(Opened { author, idempotency, command }, lane)?;
         self.ready.notify_one();
+        tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
         let waiting = Withdraw { outbox: self, seq: id.seq };
         match tokio::time::timeout(deadline, answer).await {
             Ok(outcome) => {

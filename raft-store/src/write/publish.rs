@@ -132,13 +132,19 @@ impl Publisher {
     /// Publishes the view after a batch, then answers the commands of this node in it.
     pub(crate) fn applied(&self, view: View, effects: Effects) {
         let Effects { replies, requests, owner_changed, nodes_changed } = effects;
+        let index = view.index();
         for (id, reply) in &replies {
-            if let Err(Rejection::Bug { message }) = reply {
-                tracing::error!(%id, message, "a command panicked in apply and was contained");
-                self.bugs.fetch_add(1, Ordering::Relaxed);
+            // The macros create a span only for a line that is logged.
+            let span = || tracing::error_span!("command", %id);
+            match reply {
+                Ok(_) => tracing::debug!(parent: &span(), index, "applied"),
+                Err(Rejection::Bug { message }) => {
+                    tracing::error!(parent: &span(), message, "a command panicked in apply and was contained");
+                    self.bugs.fetch_add(1, Ordering::Relaxed);
+                }
+                Err(rejection) => tracing::debug!(parent: &span(), index, %rejection, "rejected"),
             }
         }
-        let index = view.index();
         self.publish(view);
         if nodes_changed {
             self.nodes.send_replace(index);

@@ -19,7 +19,7 @@ use http::{
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
-use crate::http::{answer::Answer, call::Surface};
+use crate::http::{answer::Answer, call::Surface, request_id::HttpRequestId};
 
 pub(crate) use self::input::InputError;
 
@@ -134,14 +134,27 @@ impl ApiError {
         }
     }
 
-    /// The message for the caller. Details of a bug go to the log only.
+    /// The message for the caller. A 5xx also goes to the log, and the details of a bug only there.
     fn public_message(&self, status: StatusCode) -> String {
-        if status == StatusCode::INTERNAL_SERVER_ERROR {
-            let cause = std::error::Error::source(self).map(ToString::to_string);
-            tracing::error!(error = %self, cause, "a call failed because of a bug or a damaged archive");
-            return "internal error: look at the node's log".to_owned();
+        if !status.is_server_error() {
+            return self.to_string();
         }
-        self.to_string()
+        let id = HttpRequestId::current();
+        let message = if status == StatusCode::INTERNAL_SERVER_ERROR {
+            let cause = std::error::Error::source(self).map(ToString::to_string);
+            tracing::error!(error = %self, cause, "failed because of a bug or damaged data");
+            "internal error: see the node's log".to_owned()
+        } else {
+            // An open page of the web UI repeats its error at every poll.
+            if id.is_some() {
+                tracing::info!(status = status.as_u16(), error = %self, "failed");
+            }
+            self.to_string()
+        };
+        match id {
+            Some(id) => format!("{message} (X-Request-Id: {})", id.as_str()),
+            None => message,
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::Idempotency,
+    command::{Command, Idempotency},
     ids::{JobId, RequestId},
     rejection::Rejection,
     sometimes,
@@ -13,10 +13,11 @@ use capstan_model::{
     workflow::{
         graph::{Builder, Built, Step},
         json::{JsonMap, JsonText},
+        trace::TraceParent,
     },
 };
 use capstan_raft_store::{
-    handle::{CLIENT_DEADLINE, Committed, ProposeOptions},
+    handle::{CLIENT_DEADLINE, Committed, ProposeError, ProposeOptions},
     ports::Entropy,
 };
 use tokio::time::{Instant, timeout_at};
@@ -82,12 +83,31 @@ pub(crate) async fn build_and_store(
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
         let id = *drawn.get_or_insert_with(|| draw_request_id(&api.parts));
-        let committed = api.parts.cluster.propose(built.into_command(id, head.caller().name), options).await;
+        let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
         if !rebuilds.is_due(&committed) {
             return Ok((id, committed));
         }
     }
+}
+
+/// Proposes a command that creates a request. The caller's `traceparent` becomes the parent of its trace.
+pub(crate) async fn propose(
+    api: &Context,
+    head: &Head<'_>,
+    command: Command,
+    options: ProposeOptions,
+) -> Result<Committed, ProposeError> {
+    let cluster = &api.parts.cluster;
+    let parent = head.headers.get("traceparent").and_then(|sent| TraceParent::parse(sent.to_str().ok()?));
+    if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::BUDGETS)) {
+        match cluster.propose(parent.adopt(command.clone()), options.clone()).await {
+            // With an added field, the whole command has the larger encoding. A trace must not cost a request.
+            Err(ProposeError::TooLarge { .. }) => {}
+            outcome => return outcome,
+        }
+    }
+    cluster.propose(command, options).await
 }
 
 #[derive(Default)]

@@ -12,6 +12,7 @@ use capstan_model::{
     workflow::{command::FinishTry, output::STREAM_BYTES_LEFT},
 };
 use capstan_raft_store::handle::ProposeOptions;
+use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
 use crate::executor::{Outcome, TryKey};
@@ -23,7 +24,8 @@ impl Sequence {
         held.stage = Stage::Reporting;
         let (id, mut stream_bytes_max, outcome) = (held.id, held.stream_bytes_max, outcome.into());
         let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
-        actix::spawn(async move {
+        tracing::debug!(parent: &held.span, "ended");
+        let report = async move {
             let _alarm = alarm;
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {
@@ -37,7 +39,7 @@ impl Sequence {
                         failpoint!("try: reported, not forgotten");
                         let Err(rejection) = committed.reply else { break };
                         sometimes!("the report of a try is refused");
-                        tracing::info!(%key, %rejection, "the report of a try was refused");
+                        tracing::info!(%rejection, "the report of a try was refused");
                         let Some(less) = cut_after(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = less;
                         report = outcome.to_report(stream_bytes_max);
@@ -47,7 +49,7 @@ impl Sequence {
                             break;
                         }
                         sometimes!("the report of a try finds no leader");
-                        tracing::debug!(%key, %error, "the report of a try is not committed yet");
+                        tracing::debug!(%error, "the report of a try is not committed yet");
                         tokio::time::sleep(TRY_AGAIN).await;
                     }
                     Err(_) => break,
@@ -55,7 +57,8 @@ impl Sequence {
             }
             // The number of running tries bounds these messages.
             actor.do_send(SequenceMessage::Reported(key));
-        });
+        };
+        actix::spawn(report.instrument(held.span.clone()));
     }
 }
 

@@ -11,6 +11,7 @@ use capstan_model::{
     workflow::command::{StartRetry, TryId},
 };
 use capstan_raft_store::handle::ProposeOptions;
+use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, TRY_AGAIN, Wait};
 use crate::executor::{StartSpec, TryKey};
@@ -33,7 +34,7 @@ impl Sequence {
         let TryKey { request, job, try_no, epoch } = key;
         let id = TryId { request, job, try_no, epoch, incarnation: self.tools.cluster.incarnation() };
         let (tools, actor, alarm) = (self.tools.clone(), ctx.address(), self.tools.alarm.clone());
-        actix::spawn(async move {
+        let retry = async move {
             let _alarm = alarm;
             if capstan_model::mutant!("retry-started-before-commit") {
                 let next = TryKey { try_no: TryNo(key.try_no.0 + 1), ..key };
@@ -43,10 +44,11 @@ impl Sequence {
             match tools.cluster.propose(command, ProposeOptions::progress()).await {
                 Ok(committed) if committed.reply.is_ok() => return failpoint!("retry: committed"),
                 Ok(_) => {}
-                Err(error) => tracing::debug!(%key, %error, "a retry is not committed yet"),
+                Err(error) => tracing::debug!(%error, "a retry is not committed yet"),
             }
             tokio::time::sleep(TRY_AGAIN).await;
             let _ = actor.send(SequenceMessage::Woken(key)).await;
-        });
+        };
+        actix::spawn(retry.instrument(self.span_of(key)));
     }
 }

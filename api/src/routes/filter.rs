@@ -1,0 +1,267 @@
+//! Builds warp's filters for the paths and methods in the table.
+//!
+//! `or` tries filters one after the other. So the filters form a tree of path segments, and a request meets
+//! only the siblings of its own segments, in the order of the table.
+
+use http::HeaderValue;
+use warp::{Filter, Rejection, filters::BoxedFilter, path::FullPath};
+
+use super::{Route, all};
+use crate::http::{call::Surface, error::InputError};
+
+/// The route of an HTTP request, with the parameters in its path.
+pub(crate) struct Found {
+    pub(crate) route: &'static Route,
+    /// As sent. Unused ones are empty.
+    pub(crate) params: [String; 2],
+}
+
+/// The errors are [`InputError::UnknownRoute`] and [`InputError::MethodNotAllowed`]. They are no rejections,
+/// because they get the checks of any other request. Boxed, because every filter moves this value.
+pub(crate) type Matched = Result<Found, Box<InputError>>;
+
+type Matcher = BoxedFilter<(Matched,)>;
+
+/// Matches every HTTP request.
+pub(crate) fn filter() -> impl Filter<Extract = (Matched,), Error = Rejection> + Clone {
+    // warp ignores a trailing slash, but our paths are literal.
+    let (slashed, plain): (Vec<_>, Vec<_>) = all().partition(|route| route.path.ends_with('/'));
+    let slash = |is_wanted: bool| {
+        let check = move |path: FullPath| {
+            let is_match = path.as_str().ends_with('/') == is_wanted;
+            std::future::ready(if is_match { Ok(()) } else { Err(warp::reject()) })
+        };
+        warp::path::full().and_then(check).untuple_one()
+    };
+    let unknown =
+        warp::any().and_then(|| async { Ok::<Matched, Rejection>(Err(Box::new(InputError::UnknownRoute))) });
+    let otherwise = slash(true).and(tree(&slashed, 0)).or(unknown).unify().boxed();
+    slash(false).and(tree(&plain, 0)).or(otherwise).unify()
+}
+
+/// Matches the rest of a path. The routes share their first `depth` segments.
+fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
+    let next = |route: &Route| {
+        let segment = route.path.split_terminator('/').nth(depth + 1)?;
+        Some(if segment.starts_with('{') { Next::Parameter } else { Next::Fixed(segment) })
+    };
+    let mut branches: Vec<(Option<Next>, Vec<&'static Route>)> = Vec::new();
+    for route in routes {
+        match branches.iter_mut().find(|(segment, _)| *segment == next(route)) {
+            Some((_, routes)) => routes.push(route),
+            None => branches.push((next(route), vec![route])),
+        }
+    }
+    // A fixed segment takes precedence over a parameter.
+    branches.sort_by_key(|(segment, _)| *segment == Some(Next::Parameter));
+    let tried_last_first = branches.iter().rev();
+    let matcher = tried_last_first.fold(None, |others, (segment, routes)| {
+        Some(match segment {
+            None => or_else(warp::path::end().and(methods(routes)), others),
+            Some(Next::Fixed(name)) => or_else(warp::path(*name).and(tree(routes, depth + 1)), others),
+            Some(Next::Parameter) => or_else(parameter(routes, depth), others),
+        })
+    });
+    matcher.expect("a branch has routes")
+}
+
+#[derive(PartialEq, Eq)]
+enum Next {
+    Fixed(&'static str),
+    Parameter,
+}
+
+fn or_else<F>(first: F, others: Option<Matcher>) -> Matcher
+where
+    F: Filter<Extract = (Matched,), Error = Rejection> + Send + Sync + 'static,
+{
+    match others {
+        Some(others) => first.or(others).unify().boxed(),
+        None => first.boxed(),
+    }
+}
+
+/// Extracts the segment at `depth`, and matches the rest.
+fn parameter(
+    routes: &[&'static Route],
+    depth: usize,
+) -> impl Filter<Extract = (Matched,), Error = Rejection> + use<> {
+    let at = routes[0].path.split('/').take(depth + 1).filter(|segment| segment.starts_with('{')).count();
+    let is_receptor = routes[0].surface() == Surface::Receptor;
+    warp::path::param().and(tree(routes, depth + 1)).map(move |param: String, matched: Matched| {
+        // Diego's router decodes parameters before it matches them, and none may have a slash.
+        if is_receptor && has_slash(&param) {
+            return Err(Box::new(InputError::UnknownRoute));
+        }
+        let mut found = matched?;
+        found.params[at] = param;
+        Ok(found)
+    })
+}
+
+/// Matches the methods of one path.
+fn methods(routes: &[&'static Route]) -> Matcher {
+    let surface = routes[0].surface();
+    let allow = allow(routes, surface);
+    let not_allowed = move || Err(Box::new(InputError::MethodNotAllowed { allow: allow.clone() }));
+    routes.iter().rev().fold(warp::any().map(not_allowed).boxed(), |others, &route| {
+        let (found, others) = (move || Ok(Found { route, params: Default::default() }), Some(others));
+        match route.method {
+            // Spin Cycle knows no HEAD.
+            "GET" if surface == Surface::SpinCycle => or_else(warp::get().map(found), others),
+            "GET" => or_else(warp::get().or(warp::head()).unify().map(found), others),
+            "POST" => or_else(warp::post().map(found), others),
+            "PUT" => or_else(warp::put().map(found), others),
+            "PATCH" => or_else(warp::patch().map(found), others),
+            "DELETE" => or_else(warp::delete().map(found), others),
+            other => unreachable!("the table has no {other}"),
+        }
+    })
+}
+
+fn has_slash(param: &str) -> bool {
+    param.as_bytes().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%2f"))
+}
+
+/// The methods of a path, as the router of its surface lists them.
+fn allow(routes: &[&Route], surface: Surface) -> HeaderValue {
+    let shown = |route: &&Route| match route.method {
+        "GET" if surface == Surface::Receptor => "HEAD, GET",
+        method => method,
+    };
+    let methods: Vec<&str> = routes.iter().map(shown).collect();
+    HeaderValue::try_from(methods.join(", ")).expect("method names are legal in a header")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use hyper::service::Service;
+    use hyper_util::service::TowerToHyperService;
+
+    use super::*;
+
+    fn found(method: &str, path: &str) -> Result<(&'static str, [String; 2]), InputError> {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let note = move |matched| sender.send(matched).map(|()| "").unwrap();
+        let request = http::Request::builder().method(method).uri(path).body(String::new()).unwrap();
+        let service = TowerToHyperService::new(warp::service(filter().map(note)));
+        service.call(request).now_or_never().expect("matching waits for nothing").unwrap();
+        receiver.recv().unwrap().map(|found| (found.route.id, found.params)).map_err(|error| *error)
+    }
+
+    #[test]
+    fn every_route_has_a_path_that_leads_to_it() {
+        for route in all() {
+            let path = route.example_path();
+            let (id, params) = found(route.method, &path).unwrap_or_else(|error| panic!("{path}: {error}"));
+            assert_eq!(id, route.id, "{} {path}", route.method);
+            let count = params.iter().filter(|param| !param.is_empty()).count();
+            assert_eq!(count, route.segments().count(), "{path}");
+        }
+    }
+
+    #[test]
+    fn paths_name_routes_and_parameters_stay_as_sent() {
+        let cases = [
+            ("PUT", "/cluster/v1/variables/a", "put_variable", ["a", ""]),
+            ("HEAD", "/cluster/v1/variables/a%20", "get_variable", ["a%20", ""]),
+            ("GET", "/cluster/v1/variables/a%2Fb", "get_variable", ["a%2Fb", ""]),
+            ("GET", "/cluster/v1/requests/export", "export_requests", ["", ""]),
+            ("GET", "/cluster/v1/requests/x", "show_request", ["x", ""]),
+            // A parameter may equal the fixed segment of another path.
+            ("POST", "/cluster/v1/requests/export/retry", "retry_request", ["export", ""]),
+            ("POST", "/cluster/v1/requests/x/jobs/y/approve", "approve_job", ["x", "y"]),
+            ("POST", "/cluster/v1/requests/x/jobs/y/reject", "reject_job", ["x", "y"]),
+            ("GET", "/cluster/v1/requests/x/jobs/y/output", "get_job_output", ["x", "y"]),
+            ("POST", "/cluster/v1/nodes/2/undrain", "undrain_node", ["2", ""]),
+            ("GET", "/cluster/v1/specs/current", "get_specs", ["current", ""]),
+            ("HEAD", "/health", "health", ["", ""]),
+            ("GET", "/version", "spin_cycle_version", ["", ""]),
+            ("GET", "/api/v1/requests/x/log", "get_log", ["x", ""]),
+            ("GET", "/api/v1/requests/x/log/y", "get_job_log", ["x", "y"]),
+            ("PUT", "/api/v1/job-chains/resume/stop", "stop_job_chain", ["resume", ""]),
+            ("HEAD", "/v1/desired_lrps", "list_desired_lrps", ["", ""]),
+            ("GET", "/v1/desired_lrps/a%20b", "get_desired_lrp", ["a%20b", ""]),
+            ("DELETE", "/v1/actual_lrps/p/index/x", "kill_actual_lrp", ["p", "x"]),
+            ("GET", "/v1/actual_lrps/p/index/0/logs", "get_output", ["p", "0"]),
+            ("GET", "/", "open_ui", ["", ""]),
+            ("GET", "/ui/", "show_home", ["", ""]),
+            ("GET", "/ui/live", "follow_page", ["", ""]),
+            ("GET", "/ui/lives", "show_page", ["lives", ""]),
+            ("GET", "/ui/requests/x%2F", "show_object", ["requests", "x%2F"]),
+            ("GET", "/ui/assets/x", "get_asset", ["x", ""]),
+        ];
+        for (method, path, id, params) in cases {
+            assert_eq!(found(method, path).ok(), Some((id, params.map(str::to_owned))), "{method} {path}");
+        }
+    }
+
+    #[test]
+    fn a_path_is_taken_literally() {
+        let paths = [
+            "*",
+            "example.com:80",
+            "//",
+            "/ui//",
+            "/health/",
+            "/ui/requests/",
+            "/ui/requests/x/y",
+            "/version/",
+            "//v1/cells",
+            "/api",
+            "/api/v1/",
+            "/api/v1/requests/",
+            "/api/v1/requests/x/",
+            "/api/v1/requests/x/log/",
+            "/cluster/v1",
+            "/cluster/v1/variables/",
+            "/cluster/v1/variables/a/b",
+            "/cluster/v1/requests//retry",
+            "/cluster/v1/requests/x/jobs//approve",
+            "/cluster/v1/nodes/2/stop",
+            "/cluster/v1/specs/current/revert/x",
+            "/v1",
+            "/v1/nope",
+            "/v1/desired_lrps/",
+            "/v1/desired_lrps/p/",
+            "/v1/desired_lrps/p/x",
+            "/v1/desired_lrps/a%2Fb",
+            "/v1/desired_lrps/a%2fb",
+            "/v1/Desired_lrps",
+            "/v1/actual_lrps/p/index",
+            "/v1/actual_lrps/p/index/",
+            "/v1/actual_lrps//index/0",
+            "/v1/domains/",
+            "/v1//desired_lrps",
+            "/a/b/c/d/e/f/g/h/i/j/k",
+        ];
+        for path in paths {
+            assert!(matches!(found("GET", path), Err(InputError::UnknownRoute)), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_method_is_answered_with_the_right_ones() {
+        let cases = [
+            ("POST", "/cluster/v1/variables/a", "PUT, GET, DELETE"),
+            ("GET", "/cluster/v1/settings/a", "PUT"),
+            ("POST", "/cluster/v1/requests/export", "GET"),
+            ("PUT", "/api/v1/requests", "POST, GET"),
+            ("HEAD", "/api/v1/requests", "POST, GET"),
+            ("PUT", "/api/v1/requests/x/log", "GET, POST"),
+            ("OPTIONS", "/version", "GET"),
+            ("PATCH", "/v1/desired_lrps", "POST, HEAD, GET"),
+            ("PATCH", "/v1/desired_lrps/x", "HEAD, GET, PUT, DELETE"),
+            ("OPTIONS", "/v1/domains", "HEAD, GET"),
+            ("GET", "/v1/domains/d", "PUT"),
+            ("HEAD", "/v1/auth_cookie", "POST"),
+        ];
+        for (method, path, expected) in cases {
+            let Err(InputError::MethodNotAllowed { allow }) = found(method, path) else {
+                panic!("{method} {path}");
+            };
+            assert_eq!(allow, expected, "{method} {path}");
+        }
+    }
+}

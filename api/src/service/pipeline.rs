@@ -1,0 +1,228 @@
+//! The checks that all HTTP requests share, then the handler of the route.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{Buf, Bytes};
+use capstan_model::{auth::Credential, buggify, sometimes};
+use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
+use futures::Stream;
+use http::{
+    HeaderValue,
+    header::{Entry, WWW_AUTHENTICATE},
+};
+use tokio::time::Instant;
+
+use super::{CallerName, is_access_logged};
+use crate::{
+    cluster,
+    context::{
+        Context,
+        access::Access,
+        auth::{
+            self,
+            permission::{self, Permission},
+        },
+    },
+    http::{
+        answer::Answer,
+        browsers::{self, HostNames},
+        call::{Call, Head, Identity, Surface},
+        error::{ApiError, InputError, lrps::Refusal},
+        headers,
+        limits::{self, InFlight},
+    },
+    metrics::calls::{self, CallMetrics},
+    receptor,
+    routes::{Found, Handlers, Matched, Work},
+    spin_cycle,
+    ui::{self, Ui},
+};
+
+/// The most calls that a node serves at a time. More than its command queue holds, because most calls wait
+/// for a commit.
+const CALLS_MAX: usize = 16_384;
+
+/// The delay of some calls and answers in simulations.
+const LATE: Duration = Duration::from_millis(15);
+
+pub(super) struct Pipeline {
+    handlers: Handlers,
+    access: Access,
+    names: HostNames,
+    calls: InFlight,
+    metrics: CallMetrics,
+}
+
+impl Pipeline {
+    pub(super) fn new(context: Arc<Context>, access: Access, names: HostNames) -> Self {
+        let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
+        Self { handlers, access, names, calls: InFlight::new(CALLS_MAX), metrics: CallMetrics::new() }
+    }
+
+    fn cluster(&self) -> &ClusterHandle {
+        &self.handlers.context.parts.cluster
+    }
+
+    pub(super) async fn serve<S, B, E>(&self, matched: Matched, head: &Head<'_>, body: S) -> Answer
+    where
+        S: Stream<Item = Result<B, E>>,
+        B: Buf,
+    {
+        let started = Instant::now();
+        let surface = Surface::of(head.path);
+        let found = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
+        let operation = found.as_ref().map_or(calls::UNKNOWN, |found| found.route.counted_as);
+        let mut caller = None;
+        let outcome = match (self.preflight(surface, head), self.check_browser(surface, head)) {
+            (Some(answer), _) => Ok(answer),
+            (None, Ok(())) => self.serve_known(surface, found, head, body, &mut caller).await,
+            (None, Err(refusal)) => {
+                tracing::info!(%refusal, "rejected a request of a browser");
+                Err(refusal.into())
+            }
+        };
+        let mut answer = outcome.unwrap_or_else(|e| error_response(&e, surface));
+        if surface == Surface::Receptor {
+            self.access.share(head, &mut answer);
+        }
+        if matches!(surface, Surface::Ui | Surface::Live) {
+            ui::guard(&mut answer);
+        }
+        // A browser would answer a challenge to Basic with a prompt, keep the password, and send it for pages
+        // of other sites too.
+        if browsers::is_of_page(head.headers)
+            && let Entry::Occupied(mut challenge) = answer.headers_mut().entry(WWW_AUTHENTICATE)
+        {
+            challenge.insert(Surface::Ui.challenge());
+        }
+        let index = || HeaderValue::from(self.cluster().view().index());
+        answer.headers_mut().entry(headers::INDEX).or_insert_with(index);
+        if surface == Surface::SpinCycle {
+            answer
+                .headers_mut()
+                .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
+        }
+        if let Some(caller) = caller.filter(|_| is_access_logged()) {
+            answer.extensions_mut().insert(CallerName(caller));
+        }
+        self.metrics.record(operation, answer.status(), started.elapsed());
+        answer
+    }
+
+    /// Answers a browser's preflight.
+    fn preflight(&self, surface: Surface, head: &Head<'_>) -> Option<Answer> {
+        if surface == Surface::Receptor { self.access.preflight(head) } else { None }
+    }
+
+    /// Refuses calls that a browser may have sent for a page of another site, unless such pages are allowed.
+    fn check_browser(&self, surface: Surface, head: &Head<'_>) -> Result<(), InputError> {
+        let is_receptor = surface == Surface::Receptor;
+        if is_receptor && self.access.cors {
+            return Ok(());
+        }
+        let open_to = || {
+            let needs_credentials = self.cluster().view().state().auth.policy().required
+                || is_receptor && self.access.is_guarded();
+            (!needs_credentials).then_some(&self.names)
+        };
+        Ok(browsers::check(head.method, head.headers, open_to)?)
+    }
+
+    /// Identifies the caller, checks the permission, and runs the handler. `caller` gets the caller's name.
+    async fn serve_known<S, B, E>(
+        &self,
+        surface: Surface,
+        found: Result<Found, InputError>,
+        head: &Head<'_>,
+        body: S,
+        caller: &mut Option<Arc<str>>,
+    ) -> Result<Answer, ApiError>
+    where
+        S: Stream<Item = Result<B, E>>,
+        B: Buf,
+    {
+        // As in Diego, unknown paths under `/v1` need no credentials. Other unknown paths do.
+        let permission = match &found {
+            Ok(found) => found.route.permission,
+            Err(_) if surface == Surface::Receptor => Permission::Open,
+            Err(_) => Permission::Known,
+        };
+        if permission == Permission::Open {
+            return self.serve_found(found?, head, body).await;
+        }
+        let checked = self.check_caller(&self.cluster().view(), surface, permission, head);
+        let identity = match checked {
+            // This node may not have applied a new token or role, so the newest state decides.
+            Err(error)
+                if error.may_be_out_of_date()
+                    && found.as_ref().is_ok_and(|found| found.route.work != Work::Local) =>
+            {
+                let newest = self.cluster().read(Consistency::Linearizable).await?;
+                sometimes!("a denied caller is checked against the newest state");
+                self.check_caller(&newest, surface, permission, head)
+            }
+            checked => checked,
+        };
+        let identity = identity.inspect_err(|denied| {
+            if matches!(denied, ApiError::Input(InputError::Denied(_))) {
+                tracing::info!(%denied, "denied");
+            }
+        })?;
+        *caller = Some(Arc::clone(&identity.caller.name));
+        let head = Head { by: Some(&identity), ..*head };
+        self.serve_found(found?, &head, body).await
+    }
+
+    /// Identifies the caller and checks the permission against one view.
+    fn check_caller(
+        &self,
+        view: &View,
+        surface: Surface,
+        permission: Permission,
+        head: &Head<'_>,
+    ) -> Result<Identity, ApiError> {
+        let identity = auth::identify(view.state(), &self.access, surface, head)?;
+        let is_anonymous = identity.credential == Credential::None;
+        if surface == Surface::Receptor && self.access.is_guarded() && is_anonymous {
+            return Err(Refusal::Unauthorized.into());
+        }
+        permission::check(view.state(), &identity.caller, permission)?;
+        Ok(identity)
+    }
+
+    async fn serve_found<S, B, E>(&self, found: Found, head: &Head<'_>, body: S) -> Result<Answer, ApiError>
+    where
+        S: Stream<Item = Result<B, E>>,
+        B: Buf,
+    {
+        let Found { route, params } = found;
+        let params = params.each_ref().map(String::as_str);
+        // An overloaded node must still answer calls about its health and status.
+        let _admitted = if route.work == Work::Local { None } else { Some(self.calls.admit()?) };
+        let body = match route.body_bytes_max() {
+            Some(bytes_max) => limits::read_body(head.headers, body, bytes_max).await?,
+            None => Bytes::new(),
+        };
+        if buggify!("buggify: a call is taken up late") {
+            tokio::time::sleep(LATE).await;
+        }
+        let answer = (route.handler)(&self.handlers, Call { head, params, body }).await;
+        if buggify!("buggify: an answer leaves late") {
+            tokio::time::sleep(LATE).await;
+        }
+        answer
+    }
+}
+
+/// Renders an error in the shapes of its API.
+fn error_response(error: &ApiError, surface: Surface) -> Answer {
+    match surface {
+        Surface::Cluster | Surface::Live => cluster::error::response(error, surface),
+        Surface::SpinCycle => spin_cycle::error::response(error),
+        Surface::Receptor => receptor::error::response(error),
+        Surface::Ui => ui::error::response(error),
+    }
+}
+
+#[cfg(test)]
+mod tests;
