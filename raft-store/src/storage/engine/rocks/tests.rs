@@ -66,10 +66,12 @@ fn a_file_is_not_a_folder() {
 
 /// Runs a test of this file again in a process of its own, which finds this directory in the variable.
 fn run_alone(test: &str, variable: &str, directory: &Path) {
-    let test = format!("engine::rocks::tests::{test}");
+    let test = format!("storage::engine::rocks::tests::{test}");
     let mut command = Command::new("/proc/self/exe");
     let output = command.args(["--exact", &test]).env(variable, directory).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    // A wrong name runs no test, and succeeds.
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{printed}");
 }
 
 /// Names the directory for the process that reads an engine of another one.
