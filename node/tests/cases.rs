@@ -1,7 +1,5 @@
 //! Checks that the tables of cases are complete, and that each test in them exists.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
 use std::{fs, path::Path};
 
 /// The tests in the last column: the texts between backticks.

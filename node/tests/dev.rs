@@ -1,9 +1,5 @@
 //! `capstan dev` with real processes on loopback.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
-mod dev_cluster;
-
 use std::{
     net::{Ipv4Addr, TcpListener},
     path::Path,
@@ -17,7 +13,7 @@ use nix::{
     unistd::Pid,
 };
 
-use self::dev_cluster::{Dev, PATIENCE, ReadyNode, client, until};
+use crate::dev_cluster::{Dev, PATIENCE, ReadyNode, client, until};
 
 fn is_alive(pid: i32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()

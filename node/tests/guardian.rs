@@ -1,7 +1,5 @@
 //! The processes that the guardian starts, seen through the executor.
 
-mod guardian_world;
-
 use std::{fs, os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 
 use capstan_guardian::{captured::STREAM_BYTES_MAX, output::Stream, protocol::frame::FRAME_BYTES_MAX};
@@ -12,9 +10,10 @@ use capstan_model::{
 use capstan_node::executor::{
     Executor, Limits, Outcome, OutputPlace, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey,
 };
-use guardian_world::{PATIENCE, World, is_alive, key, parent_of, peak_memory, script, send, until};
 use nix::sys::signal::Signal;
 use tokio::time::timeout;
+
+use crate::guardian_world::{PATIENCE, World, is_alive, key, parent_of, peak_memory, script, send, until};
 
 const GRACE: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,5 @@
 //! Processes end with their node, with its lease, with the guardian, and before the next incarnation.
 
-mod guardian_world;
-
 use std::{
     fs,
     path::Path,
@@ -11,16 +9,17 @@ use std::{
 use capstan_guardian::{BootTime, clean_up};
 use capstan_model::{ids::Incarnation, workflow::command::TryEnd};
 use capstan_node::executor::{ExecEvent, Executor, StartRefused, StartSpec};
-use guardian_world::{
-    FIRST_INCARNATION, PATIENCE, World, helpless_node, is_alive, key, launch, parent_of, pid_in, pid_of,
-    script, send, until,
-};
 use nix::{
     sys::{
         signal::Signal,
         wait::{Id, WaitPidFlag, waitid},
     },
     unistd::Pid,
+};
+
+use crate::guardian_world::{
+    FIRST_INCARNATION, PATIENCE, World, helpless_node, is_alive, key, launch, parent_of, pid_in, pid_of,
+    script, send, until,
 };
 
 /// The most time from the end of a lease to the death of the last process.

@@ -1,7 +1,5 @@
 //! A guardian that runs as a service. Instances outlive their node, and the guardian outlives its program.
 
-mod guardian_world;
-
 use std::{
     cell::Cell,
     fs::{self, File},
@@ -25,13 +23,14 @@ use capstan_guardian::{
     },
 };
 use capstan_node::instance::network::namespace::Namespace;
-use guardian_world::{
+use nix::{errno::Errno, sys::signal::Signal, unistd::geteuid};
+use tokio::{task::spawn_blocking, time::timeout};
+
+use crate::guardian_world::{
     PATIENCE, is_alive, launch, pid_in, pid_of, script as job, send,
     service::{ID, PROGRAM, Service, command, end_of},
     until,
 };
-use nix::{errno::Errno, sys::signal::Signal, unistd::geteuid};
-use tokio::{task::spawn_blocking, time::timeout};
 
 fn step(number: u32) -> Option<StepId> {
     Some(StepId::ROOT.child(number))

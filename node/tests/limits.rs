@@ -1,7 +1,5 @@
 //! Prints `docs/reference/limits.md` from the constants in the source. `UPDATE_GOLDENFILES=1` updates the page.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
 use std::{fmt::Write as _, fs, io::Write as _, path::Path};
 
 use goldenfile::Mint;

@@ -2,8 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "this file has only tests")]
 
-mod guardian_world;
-
 use std::{
     fs,
     io::{Read, Write},
@@ -27,9 +25,10 @@ use capstan_node::{
     executor::{Executor, Outcome},
     jobs::{JobTypes, Run, RunInput, lrp::Surface, plugin::discover},
 };
-use guardian_world::{World, key};
 use serde_json::Value;
 use tokio::sync::watch;
+
+use crate::guardian_world::{World, key};
 
 fn put(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();

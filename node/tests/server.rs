@@ -1,10 +1,5 @@
 //! The process of `capstan server`: its signals, its exit codes and its files.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
-#[expect(dead_code, reason = "these nodes run no instances with ports")]
-mod ports;
-
 use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
@@ -22,7 +17,8 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
 };
-use ports::free_address;
+
+use crate::ports::free_address;
 
 /// The time limit of each wait, enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,11 +1,6 @@
 //! Work runs as another user than its node, on nodes that are started as root and as the package starts them.
 //! The examples give their callers no more than they mean to.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
-#[expect(dead_code, reason = "these nodes run no instances with ports")]
-mod ports;
-
 use std::{
     fs::{self, Permissions},
     net::SocketAddr,
@@ -22,6 +17,8 @@ use nix::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::ports;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The user of a node that is not root.

@@ -1,7 +1,5 @@
 //! Nodes with damaged data directories start again.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,7 +1,5 @@
 //! Nodes that run and can send heartbeats, but do not get the log.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
 use std::{process::Command, time::Duration};
 
 use capstan_model::{ids::NodeId, versions::NEWEST};

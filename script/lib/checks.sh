@@ -131,9 +131,11 @@ run_tests() {
 # The part of `tests` that runs in Chromium.
 check_ui() {
   ensure_chromium
-  local run=(test)
-  have cargo-nextest && run=(nextest run)
-  cargo_here "${run[@]}" --workspace --test ui --test browsers
+  if have cargo-nextest; then
+    cargo_here nextest run --workspace --test suite --filterset 'test(/^(ui|browsers)::/)'
+  else
+    cargo_here test --workspace --test suite -- ui:: browsers::
+  fi
 }
 
 check_doctests() {

@@ -1,11 +1,6 @@
 //! The wire types read and write the recorded bodies of Diego's Receptor and its client of November 2015. No
 //! byte may change.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "clippy takes the helpers of an integration test for production code"
-)]
-
 use capstan_client::receptor::{
     ActualLrp, ActualLrpState, Cell, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ErrorBody, Task,
     TaskCreate, TaskState, Version,

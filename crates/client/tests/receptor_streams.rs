@@ -1,10 +1,5 @@
 //! Streams of events and of output that break off.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "clippy takes the helpers of an integration test for production code"
-)]
-
 use std::{
     sync::{Arc, Mutex},
     time::Duration,

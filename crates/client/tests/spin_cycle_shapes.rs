@@ -1,10 +1,5 @@
 //! The wire types read and write the recorded answers of Spin Cycle 2.1.1. No byte may change.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "clippy takes the helpers of an integration test for production code"
-)]
-
 use capstan_client::spin_cycle::{
     CreateRequest, FrameworkError, HandlerError, JobLogEntry, Request, RequestListEntry, RunningStatus, State,
 };

@@ -1,10 +1,5 @@
 //! HTTPS: the authorities that a client trusts, and its messages about those that it does not.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "clippy takes the helpers of an integration test for production code"
-)]
-
 use std::{fmt::Write, sync::Arc, time::Duration};
 
 use capstan_client::{Ca, Client, ClientOptions};

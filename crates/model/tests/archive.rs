@@ -1,14 +1,7 @@
 //! Lists of requests, and the removal of finished ones: random requests, compared with a plain list.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod archive_world;
-mod common;
-mod workflow_common;
-
 use std::{cell::Cell, collections::BTreeSet};
 
-use archive_world::{HOUR, Made, World, any_made, id};
 use bytes::Bytes;
 use capstan_model::{
     archive::{self, Filter, Page, Place, TRIMMED_ROWS_MAX, TrimRequests},
@@ -20,8 +13,12 @@ use capstan_model::{
     time::Timestamp,
     workflow::{ARG_TEXT_BYTES_MAX, request::RequestState},
 };
-use common::memory_rows::MemoryRows;
 use proptest::{collection::vec, option, prelude::*, sample::select};
+
+use crate::{
+    archive_world::{self, HOUR, Made, World, any_made, id},
+    common::memory_rows::MemoryRows,
+};
 
 /// A filter. Most values of its parts match some requests of [`any_made`], and a few match none.
 fn any_filter() -> impl Strategy<Value = Filter> {

@@ -1,7 +1,5 @@
 //! Properties of every auction, and examples with a known plan.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

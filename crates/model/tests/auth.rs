@@ -1,10 +1,5 @@
 //! Authorisation in apply, the last check of a command. It gives the same result on every node.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod golden_common;
-
 use std::{ops::Range, sync::Arc};
 
 use capstan_model::{
@@ -22,8 +17,11 @@ use capstan_model::{
     reply::{Answer, Reply},
     workflow::command::StopRequest,
 };
-use common::{Replica, command_id, entry, incarnation, joined, memory_rows::MemoryRows, sealed};
-use golden_common::{compare, hex};
+
+use crate::{
+    common::{Replica, command_id, entry, incarnation, joined, memory_rows::MemoryRows, sealed},
+    golden_common::{compare, hex},
+};
 
 /// A cluster with one node, whose commands come a second apart.
 struct World {

@@ -1,9 +1,5 @@
 //! The records of public events, their order, and their removal.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-
 use std::sync::Arc;
 
 use capstan_model::{
@@ -28,7 +24,8 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use common::{Replica, command_id, entry, incarnation, joined, memory_rows::MemoryRows, sealed};
+
+use crate::common::{Replica, command_id, entry, incarnation, joined, memory_rows::MemoryRows, sealed};
 
 const DAY: u64 = 24 * 3_600;
 

@@ -5,14 +5,7 @@
 //! then the events. A report comes from the cell of the instance, or from `by`. After each entry, the replica
 //! loads the rows again and checks all invariants. `UPDATE_GOLDENFILES=1` records.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod lrp_runner;
-mod script_common;
-
-use lrp_runner::Runner;
-use script_common::run_all;
+use crate::{lrp_runner::Runner, script_common::run_all};
 
 #[test]
 fn every_script_holds() {

@@ -3,11 +3,6 @@
 //! If a line changes, nodes can no longer read old logs and disks. New variants add lines. `CAPSTAN_GOLDEN=1`
 //! records the file again.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod golden_common;
-
 use std::{collections::BTreeMap, fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
@@ -37,9 +32,12 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use common::{Replica, command_id, entry, incarnation, joined, sealed};
-use golden_common::{compare, hex};
 use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    common::{Replica, command_id, entry, incarnation, joined, sealed},
+    golden_common::{compare, hex},
+};
 
 #[test]
 fn stored_bytes_of_lrps_are_as_shipped() {

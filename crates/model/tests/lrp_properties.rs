@@ -1,11 +1,6 @@
 //! Properties of LRPs and tasks under random logs. After each entry, `Replica::apply` also compares the state
 //! with its rows, and checks all invariants: no cell is overfilled, and each desired index has its record.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod log_invariants;
-
 use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
@@ -33,8 +28,12 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use common::{Replica, command_id, entry, incarnation, joined, sealed};
 use proptest::prelude::*;
+
+use crate::{
+    common::{Replica, command_id, entry, incarnation, joined, sealed},
+    log_invariants,
+};
 
 const NODES: u64 = 3;
 

@@ -1,27 +1,13 @@
 //! Members: how a cluster of the first version gets them, and how they join and leave. This file has the
 //! cluster that the tests use.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod golden_common;
-mod log_invariants;
-
-#[path = "members/budget.rs"]
 mod budget;
-#[path = "members/golden.rs"]
 mod golden;
-#[path = "members/joining.rs"]
 mod joining;
-#[path = "members/leaving.rs"]
 mod leaving;
-#[path = "members/new_cluster.rs"]
 mod new_cluster;
-#[path = "members/operators.rs"]
 mod operators;
-#[path = "members/properties.rs"]
 mod properties;
-#[path = "members/raising.rs"]
 mod raising;
 
 use std::sync::Arc;
@@ -44,7 +30,8 @@ use capstan_model::{
         json::JsonMap,
     },
 };
-use common::{Replica, command_id, entry, joined, sealed};
+
+use crate::common::{Replica, command_id, entry, joined, sealed};
 
 const SECRET: SecretHash = SecretHash([7; 32]);
 const HOUR: u64 = 3_600;

@@ -1,10 +1,6 @@
 //! Properties of apply under random logs. After each entry, `Replica::apply` also compares the state with its
 //! rows, and checks all invariants.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
@@ -22,8 +18,9 @@ use capstan_model::{
     settings::{ReadConsistency, Setting},
     state::State,
 };
-use common::{Replica, command_id, entry, incarnation, joined, sealed};
 use proptest::prelude::*;
+
+use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};
 
 const NO_ACT: &str = "only entries of commands are drawn";
 

@@ -1,11 +1,6 @@
 //! Nodes that restart while their guardians keep their instances and tasks. After each entry,
 //! `Replica::apply` compares the state with its rows, and checks all invariants.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod log_invariants;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -37,8 +32,12 @@ use capstan_model::{
     time::Timestamp,
     versions,
 };
-use common::{Replica, command_id, entry, incarnation, joined, sealed};
 use proptest::prelude::*;
+
+use crate::{
+    common::{Replica, command_id, entry, incarnation, joined, sealed},
+    log_invariants,
+};
 
 const NODES: u64 = 3;
 /// A guardian ends everything if no node uses it for this long.

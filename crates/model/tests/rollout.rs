@@ -1,11 +1,5 @@
 //! Properties of updates, with versions that fail in every way, while nodes, leaders and owners interfere.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod log_invariants;
-mod rollout_world;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -27,7 +21,11 @@ use capstan_model::{
     versions,
 };
 use proptest::prelude::*;
-use rollout_world::{Behaviour, World, of_lrps};
+
+use crate::{
+    log_invariants,
+    rollout_world::{Behaviour, World, of_lrps},
+};
 
 const NODES: u64 = 3;
 

@@ -1,10 +1,6 @@
 //! The linter of request specs: a spec for each rule, and valid specs with one mistake in each copy.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-#[path = "spec_lint/mutations.rs"]
 mod mutations;
-#[path = "spec_lint/rules.rs"]
 mod rules;
 
 use capstan_model::{

@@ -1,9 +1,5 @@
 //! Versions of request specs: pushes, reverts, removal, and the requests made from them.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
@@ -26,8 +22,9 @@ use capstan_model::{
         json::JsonMap,
     },
 };
-use common::{Replica, command_id, entry, joined, sealed};
 use proptest::prelude::*;
+
+use crate::common::{Replica, command_id, entry, joined, sealed};
 
 /// A cluster of one node that can run no job, so that requests wait until a caller stops them.
 struct World {

@@ -5,9 +5,6 @@
 //! `NODE.BOOT/NUMBER`. After each entry, the replica loads the rows again and checks all invariants.
 //! `UPDATE_GOLDENFILES=1` records.
 
-mod common;
-mod script_common;
-
 use std::{error::Error, fmt::Write, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
@@ -19,9 +16,12 @@ use capstan_model::{
     session::SessionReply,
     settings::Setting,
 };
-use common::{Replica, command_id, entry, joined, sealed};
 use goldenscript::{Block, Context};
-use script_common::{IncarnationArg, run_all};
+
+use crate::{
+    common::{Replica, command_id, entry, joined, sealed},
+    script_common::{IncarnationArg, run_all},
+};
 
 #[derive(goldenscript::Command)]
 enum Command {

@@ -7,19 +7,11 @@
 //! output is its reply, then the events. After each entry, the replica loads the rows again and checks all
 //! invariants. `UPDATE_GOLDENFILES=1` records.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod script_common;
-mod workflow_common;
-mod workflow_runner;
-
 use std::sync::Arc;
 
 use capstan_model::{spec::Specs, workflow::json::JsonMap};
-use script_common::run_all;
-use workflow_common::build;
-use workflow_runner::Runner;
+
+use crate::{script_common::run_all, workflow_common::build, workflow_runner::Runner};
 
 #[test]
 fn every_script_holds() {

@@ -3,12 +3,6 @@
 //! If a line changes, nodes can no longer read old logs and disks. New variants add lines. `CAPSTAN_GOLDEN=1`
 //! records the file again.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod golden_common;
-mod workflow_common;
-
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
@@ -31,9 +25,12 @@ use capstan_model::{
         trace::TraceParent,
     },
 };
-use common::{Replica, command_id, entry, incarnation, joined, sealed};
-use golden_common::{compare, hex};
-use workflow_common::{build, finish, ids};
+
+use crate::{
+    common::{Replica, command_id, entry, incarnation, joined, sealed},
+    golden_common::{compare, hex},
+    workflow_common::{self, build, finish, ids},
+};
 
 const SPECS: &str = "
 sequences:

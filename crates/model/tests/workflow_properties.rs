@@ -1,17 +1,7 @@
 //! Properties of random requests to which random things happen. After each entry, `Replica::apply` also
 //! compares the state with its rows, and checks all invariants.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
-mod common;
-mod log_invariants;
-mod workflow_chains;
-mod workflow_common;
-mod workflow_world;
-
-#[path = "workflow_properties/building.rs"]
 mod building;
-#[path = "workflow_properties/size.rs"]
 mod size;
 
 use capstan_model::{
@@ -22,12 +12,16 @@ use capstan_model::{
     state::State,
     workflow::{chain::JobPlace, job::JobState, request::RequestState},
 };
-use common::memory_rows::MemoryRows;
 use proptest::{collection::vec, prelude::*, sample::Index};
-use workflow_chains::{any_built_chain, any_chain, failures_max};
-use workflow_world::{
-    World,
-    happening::{Happening, any_happening, any_true_happening},
+
+use crate::{
+    common::memory_rows::MemoryRows,
+    log_invariants,
+    workflow_chains::{any_built_chain, any_chain, failures_max},
+    workflow_world::{
+        World,
+        happening::{Happening, any_happening, any_true_happening},
+    },
 };
 
 /// The tries of a request that [`archive::tries`] lists, by job and then by try.

@@ -1,8 +1,6 @@
 //! A headless Chromium with an empty profile, driven over its debugging pipe: messages in JSON, each ended by
 //! a zero byte.
 
-#![allow(dead_code, reason = "each test program uses its own part")]
-
 mod input;
 pub(crate) mod look;
 mod notes;

@@ -7,9 +7,8 @@ use std::{
 };
 
 use crate::{
+    cluster::{snapshot::ENTRIES_KEPT, writers::Writers},
     harness::{Cluster, Plan, until},
-    snapshot::ENTRIES_KEPT,
-    writers::Writers,
 };
 
 /// The distance between two damaged bytes. Every block of a table has some.

@@ -9,8 +9,9 @@ use std::{
 use capstan_client::cluster::Role;
 
 use crate::{
-    harness::{Cluster, Node, free_address, server, until, wire::Wire},
-    writers::Writers,
+    cluster::writers::Writers,
+    harness::{Cluster, Node, server, until, wire::Wire},
+    ports::free_address,
 };
 
 /// The exit code of a node with a wrong configuration.

@@ -12,8 +12,8 @@ use nix::{
 };
 
 use crate::{
+    cluster::writers::Writers,
     harness::{Cluster, Plan, until, wire::Wire},
-    writers::Writers,
 };
 
 /// The size of the file system of a node. The data of a new node take a quarter of it.

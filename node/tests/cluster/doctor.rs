@@ -17,8 +17,10 @@ use tokio::{
 };
 
 use crate::{
-    compat,
-    disk_full::{Ballast, DISK_MIB, RESERVE_BYTES, may_mount},
+    cluster::{
+        compat,
+        disk_full::{Ballast, DISK_MIB, RESERVE_BYTES, may_mount},
+    },
     harness::{Cables, Cluster, Node, Plan, cli::User, lrps, until},
 };
 

@@ -4,7 +4,7 @@
 //! `unshare`, `hostname`, `tar` and `xz`:
 //!
 //! ```text
-//! cargo test -p capstan-node --test cluster -- --ignored --nocapture the_newest_version_is_frozen
+//! cargo test -p capstan-node --test suite -- --ignored --nocapture the_newest_version_is_frozen
 //! ```
 
 mod content;
@@ -22,7 +22,7 @@ use capstan_model::versions;
 use serde_json::Value;
 
 use crate::{
-    compat::{self, Caller, Recorded},
+    cluster::compat::{self, Caller, Recorded},
     harness::{self, Cluster, Node, cli::User, until},
 };
 

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::{
+    cluster::writers::Writers,
     harness::{Cluster, Rounds, Spread},
-    writers::Writers,
 };
 
 const WRITERS: usize = 64;

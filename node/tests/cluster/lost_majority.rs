@@ -11,8 +11,8 @@ use std::{
 use capstan_client::{cluster::InvitationCreate, spin_cycle::UtcTime};
 
 use crate::{
+    cluster::writers::{self, Acknowledged, Writers},
     harness::{Cluster, Rounds, between, cli::User, program, until, wire::Wire, without_settings},
-    writers::{self, Acknowledged, Writers},
 };
 
 const WRITERS: usize = 16;

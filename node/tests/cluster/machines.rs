@@ -30,7 +30,8 @@ use crate::harness::{Rounds, program, until, wire::Wire, without_settings};
 
 /// The variable that passes the folder for the machines to the process that makes them.
 const FOLDER: &str = "MACHINES_OF_TEST";
-const TEST: &str = "machines::three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read";
+const TEST: &str =
+    "cluster::machines::three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read";
 /// The last line of that process.
 const DONE: &str = "three machines: done";
 /// These texts cross the network, the second in a call without encryption.

@@ -7,8 +7,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::time::{Instant, timeout};
 
 use crate::{
+    cluster::writers::Writers,
     harness::{Cluster, wire::Wire},
-    writers::Writers,
 };
 
 /// The time limit for an answer, or for the end of a connection without one.

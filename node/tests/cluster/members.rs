@@ -5,9 +5,9 @@ use std::time::Duration;
 use capstan_client::cluster::InvitationCreate;
 
 use crate::{
-    harness::{Cluster, Rounds, cli::User, free_address, until},
-    strangers,
-    writers::Writers,
+    cluster::{strangers, writers::Writers},
+    harness::{Cluster, Rounds, cli::User, until},
+    ports::free_address,
 };
 
 const WRITERS: usize = 16;

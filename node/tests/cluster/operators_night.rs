@@ -15,9 +15,11 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::Value;
 
 use crate::{
-    disk_full::{DISK_MIB, RESERVE_BYTES, fill, may_mount},
+    cluster::{
+        disk_full::{DISK_MIB, RESERVE_BYTES, fill, may_mount},
+        lost_majority::recover,
+    },
     harness::{Cluster, Node, alerts, between, cli::User, until},
-    lost_majority::recover,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);

@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    backups::restored,
+    cluster::backups::restored,
     harness::{
         Cluster,
         cli::User,

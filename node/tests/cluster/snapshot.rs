@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use crate::{
+    cluster::writers::Writers,
     harness::{Cluster, Plan, Rounds, until},
-    writers::Writers,
 };
 
 /// Many writers make large batches, and so many writes a second.

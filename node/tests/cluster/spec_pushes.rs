@@ -15,8 +15,8 @@ use capstan_client::{
 use serde_json::{Value, json};
 
 use crate::{
+    cluster::starters::{Started, Starters},
     harness::{Cluster, Plan, cli::User, until, wire::Wire},
-    starters::{Started, Starters},
 };
 
 /// Short periods, so that other nodes soon take over the requests of a killed one.

@@ -25,7 +25,7 @@ use capstan_raft_store::{
 use futures::{FutureExt, future::BoxFuture};
 use tokio::net::TcpListener;
 
-use crate::{harness::Cluster, malformed_peers};
+use crate::{cluster::malformed_peers, harness::Cluster};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -4,7 +4,10 @@ use std::{fs, process::Command};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Plan, cli::User, free_address, lrps::script, until};
+use crate::{
+    harness::{Cluster, Plan, cli::User, lrps::script, until},
+    ports::free_address,
+};
 
 /// These texts are in settings, state and output. The nodes draw two more secrets themselves.
 const PLANTED: [&str; 10] = [

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use capstan_model::versions;
 
 use crate::{
+    cluster::{
+        snapshot::{ENTRIES_KEPT, snapshot_past},
+        writers::Writers,
+    },
     harness::{Cluster, Plan, beats::Beats, cli::User, program},
-    snapshot::{ENTRIES_KEPT, snapshot_past},
-    writers::Writers,
 };
 
 /// Large values make the leader take a snapshot every few hundred writes.

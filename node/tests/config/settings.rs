@@ -5,7 +5,7 @@ use std::time::Duration;
 use capstan_api::{Access, Credentials, HostNames};
 use capstan_node::config::{Config, Settings};
 
-use crate::{NODE, load, with_voters};
+use crate::config::{NODE, load, with_voters};
 
 #[test]
 fn a_collector_of_traces_needs_no_password() {

@@ -6,7 +6,7 @@ use capstan_model::ids::NodeId;
 use capstan_node::config::{Config, LogFormat};
 use clap::Parser;
 
-use crate::{Cli, NODE, TOKEN, load, with_voters};
+use crate::config::{Cli, NODE, TOKEN, load, with_voters};
 
 #[test]
 fn the_documented_file_is_a_configuration() {

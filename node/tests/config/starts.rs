@@ -8,7 +8,7 @@ use capstan_node::config::{Config, Restoration, Start};
 use capstan_raft_store::{engine::RocksDisk, identity, peer::Joined};
 use clap::Parser;
 
-use crate::{Cli, NODE, TOKEN, with_voters};
+use crate::config::{Cli, NODE, TOKEN, with_voters};
 
 /// Loads these flags alone.
 fn load_flags(flags: &[&str]) -> Result<Config, String> {

@@ -1,6 +1,6 @@
 //! Variables of the environment. They belong to a process, so each test starts the program.
 
-use crate::{Cli, NODE, with_voters};
+use crate::config::{Cli, NODE, with_voters};
 
 #[test]
 fn the_environment_wins_over_the_file_and_flags_over_the_environment() {

@@ -1,9 +1,6 @@
 //! A guardian of the real program, the executor in front of it, and ways to look at real processes.
 //! [`service`] has a guardian that outlives its nodes.
 
-#![allow(dead_code, reason = "each test program uses its own part")]
-#![allow(clippy::unwrap_used, reason = "it is part of tests")]
-
 pub(crate) mod service;
 
 use std::{

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::{
     guardian_world::{FIRST_INCARNATION, PATIENCE, World, is_alive, pid_in, script as job, until},
-    machine::{ID, Machine, script, unwatched},
+    instances::machine::{ID, Machine, script, unwatched},
 };
 
 /// A process with a daemon that has its own session and an empty environment.

@@ -21,7 +21,7 @@ use nix::{
 
 use crate::{
     guardian_world::{World, is_alive, send, until},
-    machine::{Machine, script, unwatched},
+    instances::machine::{Machine, script, unwatched},
 };
 
 /// The port of every instance, in its own network.
@@ -61,7 +61,10 @@ fn program_of_an_instance() {
 /// The command that runs [`program_of_an_instance`].
 fn serves() -> String {
     let program = std::env::current_exe().unwrap();
-    format!("exec {} --exact networks::program_of_an_instance --ignored --nocapture", program.display())
+    format!(
+        "exec {} --exact instances::networks::program_of_an_instance --ignored --nocapture",
+        program.display()
+    )
 }
 
 fn serving() -> Definition {
@@ -80,7 +83,7 @@ fn network_of(process: &str) -> String {
 
 /// Waits until an instance serves, and returns its process.
 async fn up(machine: &Machine) -> Pid {
-    let folder = machine.world.file("instances").join(crate::machine::ID.to_string());
+    let folder = machine.world.file("instances").join(crate::instances::machine::ID.to_string());
     crate::guardian_world::pid_in(&folder.join("up")).await
 }
 

@@ -14,7 +14,7 @@ use tokio::time::{interval, timeout};
 
 use crate::{
     guardian_world::{PATIENCE, World, is_alive, until},
-    machine::{ID, Machine, action, script, script_of, unwatched},
+    instances::machine::{ID, Machine, action, script, script_of, unwatched},
 };
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn output_is_followed_while_it_is_written() {
     let text = "echo first; while ! [ -e ../../go ]; do sleep 0.01; done; echo second; sleep 1000";
     let mut machine = Machine::new(unwatched(script(text))).await;
     machine.running().await;
-    let folder = crate::machine::output_folder(&machine.world);
+    let folder = crate::instances::machine::output_folder(&machine.world);
     let read = || {
         let records =
             capstan_guardian::output::read_from(&folder, Default::default(), u64::MAX).unwrap().records;

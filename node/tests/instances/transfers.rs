@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::{
     guardian_world::World,
-    machine::{Machine, action, script, unwatched},
+    instances::machine::{Machine, action, script, unwatched},
 };
 
 /// The head and the body of each call.
@@ -104,7 +104,7 @@ async fn an_archive_is_fetched_once_and_unpacked_each_time() {
     assert_eq!(asked.len(), 2);
     assert!(asked[1].0.contains("if-none-match"), "{asked:?}");
     world.executor.shut_down().await.unwrap();
-    let output = crate::machine::output_folder(&world);
+    let output = crate::instances::machine::output_folder(&world);
     let records = capstan_guardian::output::read_from(&output, Default::default(), u64::MAX).unwrap().records;
     let count = |text: &str| records.iter().filter(|record| record.text.starts_with(text)).count();
     assert_eq!(

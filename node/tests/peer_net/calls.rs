@@ -16,7 +16,7 @@ use capstan_raft_store::peer::{Channel, PeerReply, PeerRequest, PeerService, Sna
 use futures::{StreamExt, stream::FuturesOrdered};
 use tokio::net::TcpListener;
 
-use crate::ends::{A, B, End, PATIENCE, is_no_answer, is_unreachable, pair, raft, silent};
+use crate::peer_net::ends::{A, B, End, PATIENCE, is_no_answer, is_unreachable, pair, raft, silent};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_answered_on_every_channel() {

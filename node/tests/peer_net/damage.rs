@@ -11,7 +11,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::ends::{A, B, End, is_no_answer, pair, raft};
+use crate::peer_net::ends::{A, B, End, is_no_answer, pair, raft};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_frame_closes_only_its_connection() {

@@ -7,7 +7,7 @@ use capstan_model::{ids::NodeId, versions};
 use capstan_raft_store::peer::{Introduction, PeerReply, PeerRequest};
 use tokio::net::TcpListener;
 
-use crate::ends::{A, B, End, PATIENCE, identity, is_unreachable, pair, raft};
+use crate::peer_net::ends::{A, B, End, PATIENCE, identity, is_unreachable, pair, raft};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_dialler_gets_the_reason() {

@@ -13,7 +13,7 @@ use capstan_node::{
 };
 use capstan_raft_store::peer::{JoinRequest, Joined, Transport};
 
-use crate::ends::{A, B, End, members, pair, silent, token};
+use crate::peer_net::ends::{A, B, End, members, pair, silent, token};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_names_all_members() {

@@ -14,7 +14,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::ends::{A, B, End, identity, is_unreachable, raft};
+use crate::peer_net::ends::{A, B, End, identity, is_unreachable, raft};
 
 async fn send(socket: &mut TcpStream, message: Message) {
     let mut out = BytesMut::new();

@@ -11,8 +11,10 @@ use serde_json::json;
 use crate::{
     browser::look::Size,
     harness::{until, wire::Wire},
-    reader::Reader,
-    world::{World, start},
+    ui::{
+        reader::Reader,
+        world::{World, start},
+    },
 };
 
 /// With the jobs that Capstan adds, a request for this many hosts has 9,998 jobs.

@@ -1,6 +1,6 @@
 //! Everything works without a mouse.
 
-use crate::{reader::Reader, world::World};
+use crate::ui::{reader::Reader, world::World};
 
 /// The last line of a job that fails on this host.
 const ERROR: &str = "address already in use";

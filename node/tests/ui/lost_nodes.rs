@@ -1,6 +1,6 @@
 //! Pages whose node is lost, or has no leader.
 
-use crate::{reader::Reader, world::World};
+use crate::ui::{reader::Reader, world::World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_survives_the_loss_of_its_node() {

@@ -9,8 +9,10 @@ use crate::{
         lrps::{desire, script},
         until,
     },
-    reader::Reader,
-    world::{World, start, token},
+    ui::{
+        reader::Reader,
+        world::{World, start, token},
+    },
 };
 
 /// As HTML, this name would end a link, run a script, and add an attribute.

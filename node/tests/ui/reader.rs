@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::{
-    album::Album,
     browser::{
         Browser, PATIENCE, Page,
         look::{Size, Theme},
     },
+    ui::album::Album,
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);

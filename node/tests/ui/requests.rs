@@ -1,6 +1,6 @@
 //! People read the output of a failed job, approve a request, and stop one.
 
-use crate::{reader::Reader, world::World};
+use crate::ui::{reader::Reader, world::World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_output_of_a_failed_job_is_one_tap_behind_the_link_to_its_request() {

@@ -17,8 +17,10 @@ use crate::{
         lrps::{desire, script},
         until,
     },
-    reader::Reader,
-    world::{World, token},
+    ui::{
+        reader::Reader,
+        world::{World, token},
+    },
 };
 
 /// A page: its name for pictures, and its path.

@@ -4,8 +4,10 @@ use capstan_client::cluster::AuthChange;
 
 use crate::{
     harness::{cli::User, until},
-    reader::Reader,
-    world::{World, token},
+    ui::{
+        reader::Reader,
+        world::{World, token},
+    },
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

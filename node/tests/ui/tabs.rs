@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::{reader::Reader, world::World};
+use crate::ui::{reader::Reader, world::World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_tabs_work_side_by_side() {

@@ -13,11 +13,8 @@ use capstan_model::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    World, admit, authority,
     golden_common::{compare, hex},
-    invitation, invite,
-    new_cluster::restored,
-    raise, remove, set_role,
+    members::{World, admit, authority, invitation, invite, new_cluster::restored, raise, remove, set_role},
 };
 
 #[test]

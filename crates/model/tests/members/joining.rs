@@ -9,7 +9,7 @@ use capstan_model::{
     reply::Answer,
 };
 
-use crate::{HOUR, World, admit, admitted, invitation, invite, key, remove, removed, set_role};
+use crate::members::{HOUR, World, admit, admitted, invitation, invite, key, remove, removed, set_role};
 
 #[test]
 fn a_join_token_admits_as_many_nodes_as_it_has_uses() {

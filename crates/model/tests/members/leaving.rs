@@ -18,9 +18,8 @@ use capstan_model::{
 };
 
 use crate::{
-    World, admit, admitted,
     common::{self, joined},
-    invite, key, remove, removed, request, set_role,
+    members::{World, admit, admitted, invite, key, remove, removed, request, set_role},
 };
 
 #[test]

@@ -33,11 +33,12 @@ use capstan_model::{
 use proptest::prelude::*;
 
 use crate::{
-    HOUR, World, admit,
     common::{Replica, incarnation, joined, memory_rows::MemoryRows},
-    invitation, invite, key, log_invariants,
-    properties::any_entry,
-    raise, remove, removed, request, request_with, set_role,
+    log_invariants,
+    members::{
+        HOUR, World, admit, invitation, invite, key, properties::any_entry, raise, remove, removed, request,
+        request_with, set_role,
+    },
 };
 
 /// A restore of a backup on node 4.

@@ -14,8 +14,8 @@ use capstan_model::{
 };
 
 use crate::{
-    SECRET, World, admit, authority, common::memory_rows::MemoryRows, invitation, invite, key, remove,
-    set_role,
+    common::memory_rows::MemoryRows,
+    members::{SECRET, World, admit, authority, invitation, invite, key, remove, set_role},
 };
 
 #[test]

@@ -8,7 +8,11 @@ use capstan_model::{
 };
 use proptest::prelude::*;
 
-use crate::{World, admit, authority, common::joined, invitation, invite, log_invariants, remove, set_role};
+use crate::{
+    common::joined,
+    log_invariants,
+    members::{World, admit, authority, invitation, invite, remove, set_role},
+};
 
 /// Few nodes, keys and invitations, so that they repeat.
 fn any_command() -> impl Strategy<Value = Command> {

@@ -15,7 +15,10 @@ use capstan_model::{
     versions,
 };
 
-use crate::{HOUR, World, authority, common::Replica, key, raise};
+use crate::{
+    common::Replica,
+    members::{HOUR, World, authority, key, raise},
+};
 
 #[test]
 fn the_raise_makes_members_of_the_nodes_that_have_shown_their_keys() {

@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::{compat::Caller, harness::until};
+use crate::{cluster::compat::Caller, harness::until};
 
 const TEN_YEARS_SECS: u64 = 3_650 * 24 * 3_600;
 const YEAR_SECS: u64 = 365 * 24 * 3_600;

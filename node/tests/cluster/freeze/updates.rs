@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::content::run;
-use crate::{compat::Caller, harness::until};
+use crate::{cluster::compat::Caller, harness::until};
 
 /// The guids of all LRPs in this module.
 pub(super) const GUIDS: [&str; 5] = ["updated", "waits", "rolls", "halted", "reverted"];

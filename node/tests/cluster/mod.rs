@@ -7,12 +7,8 @@
 //!
 //! ```text
 //! CAPSTAN_ROUNDS=100 CAPSTAN_BIN=target/release/capstan \
-//!     cargo test -p capstan-node --test cluster -- --nocapture a_killed_leader
+//!     cargo test -p capstan-node --test suite -- --nocapture a_killed_leader
 //! ```
-
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
-mod harness;
 
 mod backups;
 mod blue_green;

@@ -9,8 +9,6 @@ mod guardian;
 pub(crate) mod lrps;
 mod members;
 mod node;
-#[path = "../../ports/mod.rs"]
-mod ports;
 pub(crate) mod wire;
 
 use std::{
@@ -24,10 +22,11 @@ use capstan_client::cluster::{ClusterStatus, Role};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
+use crate::ports::free_address;
+
 pub(crate) use self::{
     cables::Cables,
     node::{Node, program, server, without_settings},
-    ports::free_address,
 };
 
 /// The time limit of each wait, enough for a busy machine.

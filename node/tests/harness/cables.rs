@@ -8,7 +8,7 @@ use tokio::{
     sync::watch,
 };
 
-use super::ports::free_address;
+use crate::ports::free_address;
 
 /// A cable from each node to each other node.
 #[derive(Debug, Default)]

@@ -1,12 +1,5 @@
 //! Checks in a real browser that pages of other sites cannot change or read a cluster.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
-#[path = "../browser/mod.rs"]
-mod browser;
-#[path = "../dev_cluster/mod.rs"]
-#[expect(dead_code, reason = "the tests of `capstan dev` do more with it")]
-mod dev_cluster;
 mod site;
 
 use std::{
@@ -23,10 +16,10 @@ use capstan_client::{
 };
 use tempfile::TempDir;
 
-use self::{
+use self::site::Site;
+use crate::{
     browser::{Browser, PATIENCE, url},
     dev_cluster::{Dev, client},
-    site::Site,
 };
 
 /// A foreign name. In the browser it leads to this machine, as its owner could arrange.

@@ -18,13 +18,8 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{
-    Cables, PATIENCE, Plan,
-    guardian::Guardian,
-    ports::{self, free_address},
-    until,
-    wire::Wire,
-};
+use super::{Cables, PATIENCE, Plan, guardian::Guardian, until, wire::Wire};
+use crate::ports::{self, free_address};
 
 /// Nodes take only this setting from the environment of a test. A failed test then prints their whole logs.
 pub(super) const LOG_LEVEL: &str = "CAPSTAN_LOG_LEVEL";

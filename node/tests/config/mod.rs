@@ -1,7 +1,5 @@
 //! Texts, flags and variables become a configuration or an error message.
 
-#![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
-
 mod settings;
 mod sources;
 mod starts;
