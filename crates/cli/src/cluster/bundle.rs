@@ -12,10 +12,7 @@ use clap::ValueHint;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 
-use super::{
-    answers::{self, Answer, HasStatus},
-    tar,
-};
+use super::answers::{self, Answer, HasStatus};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -79,7 +76,7 @@ pub(super) async fn run(
 
 /// Packs three files for each node, and one with the reasons of nodes that did not answer.
 fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String>) -> io::Result<Vec<u8>> {
-    let mut archive = GzEncoder::new(Vec::new(), Compression::default());
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     let mut newest = 0;
     for (node, bundle) in nodes {
         let NodeBundle { program, time, status, settings, configuration, metrics, log } = bundle;
@@ -95,13 +92,29 @@ fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String
         newest = newest.max(seconds);
         for (name, text) in [("about.json", &about), ("metrics.txt", metrics), ("log.txt", log)] {
             let path = format!("{FOLDER}/node-{node}/{name}");
-            tar::add(&mut archive, &path, text.as_bytes(), seconds)?;
+            add(&mut archive, &path, text.as_bytes(), seconds)?;
         }
     }
     let failures: String = failures.iter().map(|(address, error)| format!("{address}: {error}\n")).collect();
-    tar::add(&mut archive, &format!("{FOLDER}/no-answer.txt"), failures.as_bytes(), newest)?;
-    tar::end(&mut archive)?;
-    archive.finish()
+    add(&mut archive, &format!("{FOLDER}/no-answer.txt"), failures.as_bytes(), newest)?;
+    archive.into_inner()?.finish()
+}
+
+/// Adds a file that only its owner can read. `modified` is in Unix seconds.
+fn add(
+    archive: &mut tar::Builder<impl io::Write>,
+    path: &str,
+    content: &[u8],
+    modified: u64,
+) -> io::Result<()> {
+    let mut header = tar::Header::new_ustar();
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(modified);
+    header.set_size(content.len() as u64);
+    archive.append_data(&mut header, path, content)
 }
 
 fn cannot_write(file: &Path, error: &io::Error) -> Failure {

@@ -8,7 +8,6 @@ mod doctor;
 mod finalize;
 mod release;
 mod status;
-mod tar;
 #[cfg(test)]
 mod tests;
 pub(crate) mod view;
