@@ -37,11 +37,13 @@ pub use self::{
         ports,
         streams::{HEARTBEAT_AFTER, RESERVED_STREAMS_MAX, SHARED_STREAMS_MAX, STREAMS_MAX},
     },
-    http::{
-        answer_body::{AnswerBody, AnswerBroken},
-        browsers::HostNames,
-        request_id::HttpRequestId,
-    },
+    http::{browsers::HostNames, request_id::HttpRequestId},
     routes::{Route, routes},
     service::{ACCESS_LOG, Api},
 };
+pub use crate::http::response_body::{ResponseBody, ResponseBroken};
+
+#[deprecated(note = "renamed to `ResponseBody`")]
+pub type AnswerBody = ResponseBody;
+#[deprecated(note = "renamed to `ResponseBroken`")]
+pub type AnswerBroken = ResponseBroken;

@@ -17,8 +17,8 @@ use capstan_guardian::{
     protocol::{
         End, StartAnswer, StartFailure, StartStep, ToGuardian, frame,
         instance::{
-            InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, Output, OwnLines, Place,
-            StepId,
+            InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, KeptInstance, Output, OwnLines,
+            ProcessPlacement, StepId,
         },
     },
 };
@@ -132,7 +132,7 @@ async fn a_node_can_stop_an_instance_that_it_never_started() {
     let node = service.node(1, true).await;
     node.start(waits(1, "touch ../../ended; exit")).await;
     // A relay serves the instance up to its end.
-    node.start(InstanceSpec { place: Place::Beside, ..waits(2, "touch ../../relay-ended") }).await;
+    node.start(InstanceSpec { place: ProcessPlacement::Beside, ..waits(2, "touch ../../relay-ended") }).await;
     let pids = [pid_in(&service.file("pid-1")).await, pid_in(&service.file("pid-2")).await];
     node.leave().await;
     let node = service.node(2, true).await;
@@ -363,7 +363,7 @@ async fn an_instance_keeps_its_network_when_the_node_is_gone() {
     }
     let service = Service::patient();
     let prints = |number, network| InstanceSpec {
-        place: Place::Inside { network: Some(network) },
+        place: ProcessPlacement::Inside { network: Some(network) },
         ..service.script(number, step(number), "readlink /proc/self/ns/net")
     };
     let node = service.node(1, true).await;

@@ -1,7 +1,7 @@
 //! Reports each change of a node's vote, log and state to the simulator, at the moment of the change. Built
 //! for the simulator only.
 //!
-//! The store reports each [`Step`] where it makes it, and does not read it back from the disk. The simulator
+//! The store reports each [`StorageChange`] where it makes it, and does not read it back from the disk. The simulator
 //! compares the steps with the real content of the disk, and finds it with [`entry_key`].
 
 use std::{
@@ -61,7 +61,7 @@ pub struct LogRow {
 
 /// A change that a node has just made to its storage.
 #[derive(Debug)]
-pub enum Step<'a> {
+pub enum StorageChange<'a> {
     /// It has opened its log in a new incarnation, and made its content durable.
     LogOpened {
         /// The last entry removed from the front.
@@ -131,7 +131,7 @@ pub enum Step<'a> {
 }
 
 /// Receives every step, with the id of its node.
-pub type Witness = Box<dyn Fn(u64, &Step<'_>)>;
+pub type Witness = Box<dyn Fn(u64, &StorageChange<'_>)>;
 
 thread_local! {
     static WITNESS: RefCell<Option<Witness>> = const { RefCell::new(None) };
@@ -152,7 +152,7 @@ pub fn entry_key(index: u64) -> Bytes {
 }
 
 /// Reports a step of the current node.
-pub(crate) fn report(step: &Step<'_>) {
+pub(crate) fn report(step: &StorageChange<'_>) {
     WITNESS.with_borrow(|witness| {
         if let Some(witness) = witness {
             witness(runtime::current(), step);
@@ -164,10 +164,10 @@ pub(crate) fn report(step: &Step<'_>) {
 pub(crate) fn syncing(done: SyncDone) -> SyncDone {
     let number = SYNCS.get() + 1;
     SYNCS.set(number);
-    report(&Step::SyncStarted(number));
+    report(&StorageChange::SyncStarted(number));
     Box::new(move |result| {
         if result.is_ok() {
-            report(&Step::SyncDone(number));
+            report(&StorageChange::SyncDone(number));
         }
         done(result);
     })
@@ -194,3 +194,7 @@ pub(crate) fn position(log_id: LogId) -> Position {
 pub(crate) fn ballot(vote: &Vote) -> Ballot {
     Ballot { term: vote.leader_id.term, candidate: vote.leader_id.voted_for, committed: vote.committed }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::StorageChange as Step;

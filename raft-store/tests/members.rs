@@ -8,7 +8,7 @@ use capstan_model::{
     ids::NodeId,
     members::{
         InvitationId, Invite, KeyHash, MembersCommand, Raise, Role,
-        plan::{RaftMembers, Step, plan},
+        plan::{MembershipChange, RaftMembers, plan},
     },
     settings::PlainHttp,
     versions::{FIRST, MEMBERS, NEWEST, Wish},
@@ -45,7 +45,7 @@ async fn command(handle: &ClusterHandle, command: MembersCommand) {
     proposed.expect("a majority takes it").reply.expect("it is accepted");
 }
 
-async fn step(leader: &ClusterHandle, step: Step) {
+async fn step(leader: &ClusterHandle, step: MembershipChange) {
     leader.change_members(&leader.raft_members(), &step).await.expect("the membership is as planned");
 }
 
@@ -85,13 +85,13 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
     assert_eq!((joined.node, joined.learner), (NodeId(5), true));
 
     let leading = cluster.node(leader).clone();
-    step(&leading, Step::AddLearners(nodes([4]))).await;
+    step(&leading, MembershipChange::AddLearners(nodes([4]))).await;
     let joined = cluster.node(4).clone();
     until("the new node has caught up and reports", || joined.readiness().is_ready()).await;
-    step(&leading, Step::SetVoters(nodes([leader, stays, 4]))).await;
+    step(&leading, MembershipChange::SetVoters(nodes([leader, stays, 4]))).await;
     let expected = RaftMembers { voters: vec![nodes([leader, stays, 4])], learners: nodes([leaves]) };
     assert_eq!(leading.raft_members(), expected);
-    let outdated = leading.change_members(&RaftMembers::default(), &Step::Finish).await;
+    let outdated = leading.change_members(&RaftMembers::default(), &MembershipChange::Finish).await;
     assert_eq!(outdated, Err(ChangeError::Changed));
 
     let refusal = cluster.node(stays).lead(NodeId(leaves)).await.unwrap_err();
@@ -106,7 +106,7 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
     command(&joined, remove).await;
     let learns = tokio::time::timeout(PATIENCE, cluster.node(leaves).removed()).await;
     learns.expect("a learner sees its own removal");
-    step(&joined, Step::Drop(nodes([leaves]))).await;
+    step(&joined, MembershipChange::Drop(nodes([leaves]))).await;
     let greet = || cluster.service(stays).admit(&cluster.introduction(leaves));
     until("the others know of it too", || greet().is_err()).await;
     let refusal = greet().unwrap_err();
@@ -235,7 +235,9 @@ async fn a_node_that_is_lost_for_good_does_not_become_a_member() {
     assert!(refusal.contains("empty its data directory, and join with a token"), "{refusal}");
     assert!(service.has_removed(NodeId(lost)) && !service.has_removed(NodeId(stays)));
 
-    for expected in [Step::SetVoters(nodes([leader, stays])), Step::Drop(nodes([lost]))] {
+    for expected in
+        [MembershipChange::SetVoters(nodes([leader, stays])), MembershipChange::Drop(nodes([lost]))]
+    {
         let (view, raft) = (leading.view(), leading.raft_members());
         let planned = plan(view.state(), leading.node_id(), &raft, &leading.seen_members());
         assert_eq!(planned, Ok(Some(expected.clone())));

@@ -13,7 +13,7 @@ use capstan_model::{
     rows::RowChange,
     state::State,
 };
-use capstan_raft_store::witness::{Content, Position, Step};
+use capstan_raft_store::witness::{Content, Position, StorageChange};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 const ONE_ENTRY: &str = "what is committed at an index is one entry";
@@ -41,12 +41,12 @@ impl Ledger {
     /// Takes a step of a node. Returns the effects of an entry that no node has applied before. Fails if a
     /// node applied another entry at this index, if an index was skipped, or if an entry changed other rows
     /// than elsewhere.
-    pub(crate) fn heed(&mut self, step: &Step<'_>) -> Result<Option<Committed>, Broken> {
+    pub(crate) fn heed(&mut self, step: &StorageChange<'_>) -> Result<Option<Committed>, Broken> {
         match *step {
             // Index 0 is the first membership, with which every node starts.
             _ if self.is_broken => Ok(None),
-            Step::Applying { at, content } if at.index > 0 => self.applying(at, content),
-            Step::Applied { index, rows } if index > 0 => self.applied(index, rows).map(|()| None),
+            StorageChange::Applying { at, content } if at.index > 0 => self.applying(at, content),
+            StorageChange::Applied { index, rows } if index > 0 => self.applied(index, rows).map(|()| None),
             _ => Ok(None),
         }
     }
@@ -144,8 +144,8 @@ fn hash(rows: &[RowChange]) -> u64 {
 mod tests {
     use super::*;
 
-    fn applying(index: u64, term: u64) -> Step<'static> {
-        Step::Applying { at: Position { term, index }, content: Content::Blank }
+    fn applying(index: u64, term: u64) -> StorageChange<'static> {
+        StorageChange::Applying { at: Position { term, index }, content: Content::Blank }
     }
 
     #[test]
@@ -162,10 +162,10 @@ mod tests {
         let mut ledger = Ledger::default();
         let rows = apply_blank(&mut State::default(), 1, 1);
         assert!(ledger.heed(&applying(1, 1)).is_ok());
-        assert!(ledger.heed(&Step::Applied { index: 1, rows: &rows }).is_ok());
+        assert!(ledger.heed(&StorageChange::Applied { index: 1, rows: &rows }).is_ok());
         let other = [RowChange::Delete { key: "a".into() }];
         for rows in [&other[..], &[]] {
-            let heeded = ledger.heed(&Step::Applied { index: 1, rows });
+            let heeded = ledger.heed(&StorageChange::Applied { index: 1, rows });
             assert!(heeded.is_err_and(|(invariant, _)| invariant == DETERMINISTIC), "{rows:?}");
         }
     }

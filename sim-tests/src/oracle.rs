@@ -13,7 +13,7 @@ use capstan_guardian::protocol::End;
 use capstan_model::{command::Entry, state::State, time::Timestamp};
 use capstan_raft_store::{
     handle::View,
-    witness::{Position, Step, Voters},
+    witness::{Position, StorageChange, Voters},
 };
 use tokio::sync::{Notify, mpsc};
 
@@ -93,7 +93,7 @@ pub enum Observation<'a> {
     /// A node has changed its vote, log or state.
     Stepped {
         node: u64,
-        step: &'a Step<'a>,
+        step: &'a StorageChange<'a>,
         /// The disks at that moment.
         disks: &'a Disks,
     },
@@ -288,10 +288,10 @@ impl Oracle {
                 inner.tally.commits = inner.tally.commits.max(state.index());
                 inner.states.entry(state.index()).or_insert_with(|| (*state).clone());
             }
-            Observation::Stepped { step: Step::VoteWritten(vote), .. } => {
+            Observation::Stepped { step: StorageChange::VoteWritten(vote), .. } => {
                 inner.tally.terms = inner.tally.terms.max(vote.term);
             }
-            Observation::Stepped { node, step: Step::Installed { at, .. }, .. } => {
+            Observation::Stepped { node, step: StorageChange::Installed { at, .. }, .. } => {
                 inner.events.install(*node, at.index);
             }
             Observation::Acknowledged { index } => inner.events.acknowledge(*index),
@@ -320,13 +320,13 @@ impl Oracle {
     }
 
     /// Takes a step of a node's storage. Steps after the crash of the node have no effect, and do not count.
-    pub fn stepped(&self, node: u64, step: &Step<'_>) {
+    pub fn stepped(&self, node: u64, step: &StorageChange<'_>) {
         if !self.lock().alive.contains(&node) {
             return;
         }
         let disks = Arc::clone(&self.disks.lock().expect("nothing panics while holding it"));
         self.observe(&Observation::Stepped { node, step, disks: &disks });
-        if let Step::Appended(rows) = step
+        if let StorageChange::Appended(rows) = step
             && rows.iter().any(|row| row.voters.as_ref().is_some_and(|voters| voters.len() > 1))
         {
             self.voters_change.notify_waiters();
@@ -342,7 +342,7 @@ impl Oracle {
             Ok(None) => {}
             Err((invariant, found)) => self.violated(invariant, format!("node {node}: {found}")),
         }
-        if let Step::Applying { at, .. } = step {
+        if let StorageChange::Applying { at, .. } = step {
             self.observe(&Observation::Applied { node, index: at.index, at_us: self.trace.now_us() });
         }
     }

@@ -7,10 +7,10 @@ use http::StatusCode;
 use crate::{
     context::{Context, archive, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::ApiError,
         query,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::audit::{shown, wanted},
 };
@@ -18,11 +18,11 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let (wanted, limit) = (wanted(head.query)?, query::limit(head.query, PAGE_MAX)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let page = archive::read(view, move |view| audit::page(view, &wanted, limit)).await?;
     let records = page.records.into_iter().map(shown).collect();
-    Ok(at_index(answer::json(StatusCode::OK, &AuditPage { records, next: page.next }), index))
+    Ok(at_index(response::json(StatusCode::OK, &AuditPage { records, next: page.next }), index))
 }

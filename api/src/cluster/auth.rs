@@ -13,21 +13,21 @@ use http::StatusCode;
 use crate::{
     context::{Context, auth, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::ApiError,
         json_body,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::auth::shown,
 };
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     Ok(status(&view, head))
 }
 
 /// Changes the members that the body has.
-pub(crate) async fn change(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn change(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let AuthChange { required, strict, admin_roles, confine_monitoring } = json_body::read(body)?;
     let admin_roles = admin_roles.map(|roles| roles.into_iter().map(Arc::from).collect());
     let command =
@@ -39,11 +39,11 @@ pub(crate) async fn change(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     Ok(status(&view, head))
 }
 
-fn status(view: &View, head: &Head<'_>) -> Answer {
+fn status(view: &View, head: &Head<'_>) -> Response {
     let token = match head.by.map(|by| by.credential) {
         Some(Credential::Token(id)) => Some(id.to_string()),
         Some(Credential::None | Credential::Receptor) | None => None,
     };
     let status = shown(view.state().auth.policy(), &head.caller(), token);
-    at_index(answer::json(StatusCode::OK, &status), view.index())
+    at_index(response::json(StatusCode::OK, &status), view.index())
 }

@@ -10,20 +10,20 @@ use tokio::sync::mpsc::Receiver;
 use crate::{
     context::{Context, streams::Open},
     http::{
-        answer::{self, Answer, Pieces, StreamError, at_index},
-        call::Head,
         error::{ApiError, InputError},
         query,
+        request::Head,
+        response::{self, Pieces, Response, StreamError, at_index},
     },
 };
 
 /// Answers with a whole backup, or breaks the connection.
-pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let Backup { header, pieces } = api.parts.cluster.backup(consistency).await?;
     let pieces = Pieces::unfold(Reader { open, pieces }, Reader::piece);
-    Ok(at_index(answer::in_pieces(answer::OCTETS, pieces), header.index))
+    Ok(at_index(response::in_pieces(response::OCTETS, pieces), header.index))
 }
 
 /// The setting `read_consistency` does not apply: a backup has every write unless its caller gives that up.

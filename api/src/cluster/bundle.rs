@@ -10,13 +10,13 @@ use super::settings;
 use crate::{
     context::Context,
     http::{
-        answer::{self, Answer},
+        response::{self, Response},
         times::utc,
     },
     ops::status,
 };
 
-pub(crate) fn bundle(api: &Context) -> Answer {
+pub(crate) fn bundle(api: &Context) -> Response {
     let parts = &api.parts;
     let bundle = NodeBundle {
         program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -27,5 +27,5 @@ pub(crate) fn bundle(api: &Context) -> Answer {
         metrics: parts.metrics.render(),
         log: String::from_utf8_lossy(&parts.log_lines.newest()).into_owned(),
     };
-    answer::json(StatusCode::OK, &bundle)
+    response::json(StatusCode::OK, &bundle)
 }

@@ -5,10 +5,10 @@ use http::StatusCode;
 use crate::{
     context::{Context, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, InputError},
         quote::excerpt,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
     },
     ops::{
         cells::{cells, detail, statuses},
@@ -17,17 +17,17 @@ use crate::{
 };
 
 /// All cells, including silent and drained ones, and those whose nodes restart.
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    Ok(at_index(answer::json(StatusCode::OK, &statuses(view.state())), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &statuses(view.state())), view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
     let found = cells(state).find(|(node, _)| cell_id(*node) == id);
     let (node, cell) = found.ok_or_else(|| InputError::NoSuchCell { id: excerpt(&id) })?;
     let detail = detail(api, state, node, cell).await;
-    Ok(at_index(answer::json(StatusCode::OK, &detail), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &detail), view.index()))
 }

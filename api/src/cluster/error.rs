@@ -3,14 +3,14 @@
 use capstan_types::cluster::ErrorBody;
 
 use crate::http::{
-    answer::{self, Answer},
-    call::Surface,
     error::ApiError,
+    request::Surface,
+    response::{self, Response},
 };
 
 /// `surface` is [`Surface::Cluster`], or [`Surface::Live`] for the script of the web UI.
-pub(crate) fn response(error: &ApiError, surface: Surface) -> Answer {
+pub(crate) fn response(error: &ApiError, surface: Surface) -> Response {
     error.render(surface, |status, code, message| {
-        answer::json(status, &ErrorBody { code: code.to_owned(), message })
+        response::json(status, &ErrorBody { code: code.to_owned(), message })
     })
 }

@@ -6,16 +6,16 @@ use super::past_events;
 use crate::{
     context::Context,
     http::{
-        answer::Answer,
-        call::Head,
         error::{ApiError, InputError},
         query,
+        request::Head,
+        response::Response,
     },
     ops::events::{self, filter::EventFilter, shapes::shown},
 };
 
 /// Streams events, or lists past ones.
-pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     if wants_page(head.headers, head.query)? {
         past_events::list(api, head).await
     } else {
@@ -43,7 +43,7 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     }
 }
 
-async fn stream(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let filter = EventFilter::of(head.query)?;
     events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| shown(recorded))?).await
 }

@@ -6,14 +6,14 @@ use http::StatusCode;
 use crate::{
     context::{Context, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, InputError, lrps::Refusal},
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
     },
     ops::lrps::explain::{add_usage, explained},
 };
 
-pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = guid.parse().ok().and_then(|guid| explained(view.state(), &guid));
@@ -22,5 +22,5 @@ pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     let index = view.index();
     drop(view);
     add_usage(api, &mut explanation).await;
-    Ok(at_index(answer::json(StatusCode::OK, &explanation), index))
+    Ok(at_index(response::json(StatusCode::OK, &explanation), index))
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self as model, Filter, Page, Place},
+    archive::{self as model, ArchiveCursor, Filter, Page},
     auth::Operation,
     rows::LoadError,
 };
@@ -16,13 +16,13 @@ use futures::FutureExt;
 use crate::{
     context::{Context, archive, read, streams::Open},
     http::{
-        answer::{self, Answer, Pieces, StreamError, at_index},
-        call::Head,
         error::ApiError,
         query,
+        request::Head,
+        response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::requests::{
-        filters::{self, Wanted},
+        filters::{self, RequestQuery},
         shapes,
     },
 };
@@ -32,8 +32,8 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most requests of one look-up.
 const LOOK_UP_MAX: usize = 64;
 
-pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
-    let Wanted { filter, page } = filters::read(head.query)?;
+pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let RequestQuery { filter, page } = filters::read(head.query)?;
     let with_logs = query::flag(head.query, "logs")?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let view = read::view(&api.parts.cluster, head).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn export(api: &Context, head: &Head<'_>) -> Result<Answer, Api
     let next = filter.is_some().then_some(page);
     let reader = Reader { open, view, filter: filter.unwrap_or_default(), with_logs };
     let pieces = Pieces::unfold((reader, next), |(reader, next)| reader.piece(next).boxed());
-    Ok(at_index(answer::in_pieces(answer::LINES, pieces), index))
+    Ok(at_index(response::in_pieces(response::LINES, pieces), index))
 }
 
 struct Reader {
@@ -96,7 +96,7 @@ fn step(
 }
 
 /// Adds the line of a request, unless it was deleted meanwhile.
-fn push(lines: &mut Vec<u8>, view: &View, place: Place, with_logs: bool) -> Result<(), LoadError> {
+fn push(lines: &mut Vec<u8>, view: &View, place: ArchiveCursor, with_logs: bool) -> Result<(), LoadError> {
     let Some(detail) = model::request(view.state(), view, place.id())? else { return Ok(()) };
     let logs = if with_logs { Some(model::job_logs(view, place.id())?) } else { None };
     let exported = ExportedRequest {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     context::Context,
-    http::answer::{self, Answer},
+    http::response::{self, Response},
     ops::status::not_ready,
 };
 
@@ -27,24 +27,24 @@ pub(crate) struct Ready {
     reasons: Vec<String>,
 }
 
-pub(crate) fn alive() -> Answer {
-    answer::json(StatusCode::OK, &Alive { status: "alive" })
+pub(crate) fn alive() -> Response {
+    response::json(StatusCode::OK, &Alive { status: "alive" })
 }
 
 /// 200, or 503 with the reasons.
-pub(crate) fn ready(api: &Context) -> Answer {
+pub(crate) fn ready(api: &Context) -> Response {
     let reasons = not_ready(api);
     if reasons.is_empty() {
         let body = Ready { ready: true, message: "ready".to_owned(), reasons };
-        return answer::json(StatusCode::OK, &body);
+        return response::json(StatusCode::OK, &body);
     }
     let body = Ready { ready: false, message: reasons.join("; "), reasons };
-    let mut answer = answer::json(StatusCode::SERVICE_UNAVAILABLE, &body);
-    answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-    answer
+    let mut response = response::json(StatusCode::SERVICE_UNAVAILABLE, &body);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    response
 }
 
-pub(crate) fn metrics(api: &Context) -> Answer {
+pub(crate) fn metrics(api: &Context) -> Response {
     let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    answer::with_body(StatusCode::OK, content_type, api.parts.metrics.render())
+    response::with_body(StatusCode::OK, content_type, api.parts.metrics.render())
 }

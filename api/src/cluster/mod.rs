@@ -26,12 +26,12 @@ pub(crate) mod tokens;
 pub(crate) mod variables;
 
 use crate::http::{
-    answer::{Answer, at_index},
-    call::Surface,
     error::ApiError,
+    request::Surface,
+    response::{Response, at_index},
 };
 
 /// A refusal with the index of the state that refused. The node may have applied more since.
-fn refused(error: impl Into<ApiError>, index: u64) -> Answer {
+fn refused(error: impl Into<ApiError>, index: u64) -> Response {
     at_index(error::response(&error.into(), Surface::Cluster), index)
 }

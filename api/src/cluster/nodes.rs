@@ -8,15 +8,15 @@ use http::StatusCode;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, InputError, members::Refusal},
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::nodes::{node_id, views},
 };
 
-pub(crate) async fn list(api: &Context) -> Answer {
-    answer::json(StatusCode::OK, &views(api).await)
+pub(crate) async fn list(api: &Context) -> Response {
+    response::json(StatusCode::OK, &views(api).await)
 }
 
 /// Drains or undrains a node. The node's work moves after the answer.
@@ -25,16 +25,16 @@ pub(crate) async fn drain(
     head: &Head<'_>,
     id: &str,
     draining: bool,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let node = node_id(id)?;
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
     let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
-    Ok(at_index(answer::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining }), index))
+    Ok(at_index(response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining }), index))
 }
 
 /// Asks the leader to hand leadership to a node. The node leads after the answer.
-pub(crate) async fn lead(api: &Context, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
     let (cluster, node) = (&api.parts.cluster, node_id(id)?);
     let view = cluster.read(Consistency::Linearizable).await?;
     if !view.state().nodes.contains_key(&node) {
@@ -43,5 +43,5 @@ pub(crate) async fn lead(api: &Context, id: &str) -> Result<Answer, ApiError> {
     if cluster.status().leader_id != Some(node) {
         cluster.lead(node).await.map_err(|reason| Refusal::NotFit { node, reason })?;
     }
-    Ok(answer::json(StatusCode::ACCEPTED, &NodeLead { id: node.0 }))
+    Ok(response::json(StatusCode::ACCEPTED, &NodeLead { id: node.0 }))
 }

@@ -6,10 +6,10 @@ use http::StatusCode;
 use crate::{
     context::{Context, archive, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, InputError},
         query,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::events::{
         filter::EventFilter,
@@ -20,13 +20,13 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(super) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(super) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let (filter, place) = (EventFilter::of(head.query)?, place(head.query)?);
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let page = archive::read(view, move |view| past(view, &filter, place, limit)).await?;
-    Ok(at_index(answer::json(StatusCode::OK, &page), index))
+    Ok(at_index(response::json(StatusCode::OK, &page), index))
 }
 
 /// Reads the parameters `before`, `after` and `at`, of which one may be given.

@@ -8,19 +8,19 @@ use http::StatusCode;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::ApiError,
+        request::Head,
+        response::{self, Response, at_index},
     },
 };
 
 /// Answers with the nodes that take work now, so that the caller notices if there are none.
-pub(crate) async fn release(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn release(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let Committed { reply, index } = cluster.propose(Command::Release, auth::options(head, b"")?).await?;
     reply?;
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     let available = view.state().nodes.iter().filter(|(_, record)| record.is_available());
     let release = ClusterRelease { nodes: available.map(|(node, _)| node.0).collect() };
-    Ok(at_index(answer::json(StatusCode::ACCEPTED, &release), index))
+    Ok(at_index(response::json(StatusCode::ACCEPTED, &release), index))
 }

@@ -24,10 +24,10 @@ use crate::{
         auth::secret::{self, DrawnToken},
     },
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, InputError},
         json_body,
+        request::Head,
+        response::{self, Response, at_index},
         times::utc,
     },
 };
@@ -36,7 +36,7 @@ use crate::{
 ///
 /// # Errors
 /// [`InputError::NoSessionNeeded`] if the cluster requires no tokens.
-pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let is_required = api.parts.cluster.view().state().auth.policy().required;
     let Some(by) = token_of(head).filter(|_| is_required) else {
         return Err(InputError::NoSessionNeeded.into());
@@ -45,14 +45,14 @@ pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Answer
     let create = CreateCode { id: drawn.id, by, hash: drawn.hash() };
     let (expires_at, index) = create_token(api, AuthCommand::CreateCode(Box::new(create)), drawn.id).await?;
     let code = SessionCode { code: drawn.text(), expires_at };
-    Ok(at_index(answer::json(StatusCode::CREATED, &code), index))
+    Ok(at_index(response::json(StatusCode::CREATED, &code), index))
 }
 
 /// Exchanges a code for a session.
 ///
 /// # Errors
 /// [`InputError::NoSuchCode`].
-pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let SessionCreate { code } = json_body::read(body)?;
     let cluster = &api.parts.cluster;
     let known_here = known(cluster.view().state(), &code);
@@ -71,21 +71,21 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Answer, ApiError>
         other => other,
     })?;
     let session = SessionCreated { token: drawn.text(), expires_at };
-    Ok(at_index(answer::json(StatusCode::CREATED, &session), index))
+    Ok(at_index(response::json(StatusCode::CREATED, &session), index))
 }
 
 /// Ends the session that makes this call.
 ///
 /// # Errors
 /// [`InputError::NoSession`] for a call without one.
-pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let session = token_of(head).filter(|id| view.state().auth.origin(*id).is_some());
     let id = session.ok_or(InputError::NoSession)?;
     drop(view);
     let Committed { reply, index } = propose(api, AuthCommand::RevokeToken { id }).await?;
     reply?;
-    Ok(at_index(answer::empty(StatusCode::NO_CONTENT), index))
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
 fn token_of(head: &Head<'_>) -> Option<TokenId> {

@@ -10,29 +10,34 @@ use super::refused;
 use crate::{
     context::{Context, auth, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::ApiError,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
     },
 };
 
 /// The longest value, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let settings = SettingList { settings: entries(view.state()) };
-    Ok(at_index(answer::json(StatusCode::OK, &settings), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &settings), view.index()))
 }
 
 /// The body is the value, as text.
-pub(crate) async fn put(api: &Context, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
+pub(crate) async fn put(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: Bytes,
+) -> Result<Response, ApiError> {
     let text = String::from_utf8_lossy(&body);
     let setting = Setting::parse(&decode_segment(name)?, text.trim())?;
     let options = auth::options(head, &body)?;
     let Committed { reply, index } = api.parts.cluster.propose(Command::SetSetting(setting), options).await?;
     Ok(match reply {
-        Ok(_) => at_index(answer::json(StatusCode::OK, &entry(&setting)), index),
+        Ok(_) => at_index(response::json(StatusCode::OK, &entry(&setting)), index),
         Err(rejection) => refused(rejection, index),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use capstan_model::{
     command::Command,
-    reply::Answer as Reply,
+    reply::CommandOutput,
     spec::{Finding, JobTypes, lint},
     spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
 };
@@ -20,10 +20,10 @@ use super::refused;
 use crate::{
     context::{Context, auth, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, ArchiveError, InputError},
         headers, json_body,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::specs::{find, finding, shown, versions},
 };
@@ -31,10 +31,10 @@ use crate::{
 /// The most findings that a refusal lists.
 const FINDINGS_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = view_of_list(api, head).await?;
     let list = versions(&view.state().specs);
-    Ok(at_index(answer::json(StatusCode::OK, &list), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
 async fn view_of_list(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
@@ -44,7 +44,7 @@ async fn view_of_list(api: &Context, head: &Head<'_>) -> Result<View, ApiError> 
     read::view(&api.parts.cluster, head).await
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let store = &view.state().specs;
     let record = match find(store, version) {
@@ -54,13 +54,13 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
     let text =
         |(path, text): (&Arc<str>, &Arc<str>)| SpecText { path: path.to_string(), text: text.to_string() };
     let content = SpecsContent { version: shown(record), files: store.files(record).map(text).collect() };
-    let mut answer = answer::json(StatusCode::OK, &content);
-    answer.headers_mut().insert(ETAG, etag(record.id));
-    Ok(at_index(answer, view.index()))
+    let mut response = response::json(StatusCode::OK, &content);
+    response.headers_mut().insert(ETAG, etag(record.id));
+    Ok(at_index(response, view.index()))
 }
 
 /// Checks the files, and replaces the current ones.
-pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<Answer, ApiError> {
+pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<Response, ApiError> {
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, &body)?;
     let push: SpecsPush = json_body::read(&body).map_err(|error| InputError::Body {
@@ -74,13 +74,13 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let files = match check(files).await? {
         Ok(files) => files,
-        Err(findings) => return Ok(answer::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
+        Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
     let command = Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: head.caller().name }));
     propose(api, command, options).await
 }
 
-pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, b"")?;
     let view = read::view(&api.parts.cluster, head).await?;
@@ -92,17 +92,19 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
     propose(api, command, options).await
 }
 
-async fn propose(api: &Context, command: Command, options: ProposeOptions) -> Result<Answer, ApiError> {
+async fn propose(api: &Context, command: Command, options: ProposeOptions) -> Result<Response, ApiError> {
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     let reply = match reply {
         Ok(reply) => reply,
         Err(rejection) => return Ok(refused(rejection, index)),
     };
-    let Reply::SpecsPushed { version, changed } = reply else { unreachable!("a push is answered as one") };
+    let CommandOutput::SpecsPushed { version, changed } = reply else {
+        unreachable!("a push is answered as one")
+    };
     let pushed = SpecsPushed { version: version.to_string(), changed };
-    let mut answer = answer::json(StatusCode::OK, &pushed);
-    answer.headers_mut().insert(ETAG, etag(version));
-    Ok(at_index(answer, index))
+    let mut response = response::json(StatusCode::OK, &pushed);
+    response.headers_mut().insert(ETAG, etag(version));
+    Ok(at_index(response, index))
 }
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have

@@ -4,10 +4,10 @@ use http::StatusCode;
 
 use crate::{
     context::Context,
-    http::answer::{self, Answer},
+    http::response::{self, Response},
     ops::status::seen,
 };
 
-pub(crate) fn status(api: &Context) -> Answer {
-    answer::json(StatusCode::OK, &seen(api))
+pub(crate) fn status(api: &Context) -> Response {
+    response::json(StatusCode::OK, &seen(api))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use capstan_model::{
     auth::{AuthCommand, CreateToken, token::TokenId},
     command::Command,
-    reply::Answer as Reply,
+    reply::CommandOutput,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{TokenCreate, TokenCreated};
@@ -18,10 +18,10 @@ use crate::{
         read,
     },
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, InputError},
         json_body, query,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
         times::utc,
     },
     ops::auth::page,
@@ -30,7 +30,7 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
     let drawn = DrawnToken::draw(&*api.parts.entropy);
     let create = CreateToken {
@@ -44,7 +44,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let command = Command::Auth(AuthCommand::CreateToken(Box::new(create)));
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
-    let Reply::TokenCreated { id } = reply? else { unreachable!("a creation is answered as one") };
+    let CommandOutput::TokenCreated { id } = reply? else { unreachable!("a creation is answered as one") };
     if id != drawn.id {
         return Err(InputError::SecretShown { id }.into());
     }
@@ -52,23 +52,23 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let expires_at = view.state().auth.token(id).and_then(|token| token.expires_at).map(utc);
     let token = drawn.text();
     let created = TokenCreated { id: id.to_string(), token, secret: drawn.secret, expires_at };
-    Ok(at_index(answer::json(StatusCode::CREATED, &created), index))
+    Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let after = query::first(head.query, "after").map(|id| id.parse::<TokenId>()).transpose();
     let after = after.map_err(InputError::Name)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let list = page(&view.state().auth, after, limit);
-    Ok(at_index(answer::json(StatusCode::OK, &list), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
-pub(crate) async fn revoke(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn revoke(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let id = decode_segment(id)?.parse().map_err(InputError::Name)?;
     let command = Command::Auth(AuthCommand::RevokeToken { id });
     let options = auth::options(head, b"")?;
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     reply?;
-    Ok(at_index(answer::empty(StatusCode::NO_CONTENT), index))
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }

@@ -1,7 +1,7 @@
 //! `/cluster/v1/variables`: named values of any bytes.
 
 use bytes::Bytes;
-use capstan_model::{command::Command, ids::VariableName, reply::Answer as Reply};
+use capstan_model::{command::Command, ids::VariableName, reply::CommandOutput};
 use capstan_raft_store::handle::Committed;
 use capstan_types::cluster::VariablePut;
 use http::{StatusCode, header::ETAG};
@@ -10,10 +10,10 @@ use super::refused;
 use crate::{
     context::{Context, auth, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, InputError},
         headers, query,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
     },
     ops::variables::page,
 };
@@ -22,7 +22,12 @@ use crate::{
 const PAGE_MAX: usize = 1_000;
 
 /// The body is the value.
-pub(crate) async fn put(api: &Context, head: &Head<'_>, name: &str, body: Bytes) -> Result<Answer, ApiError> {
+pub(crate) async fn put(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: Bytes,
+) -> Result<Response, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, &body)?;
     let command = Command::PutVariable { name: name.clone(), value: body, condition };
@@ -31,43 +36,45 @@ pub(crate) async fn put(api: &Context, head: &Head<'_>, name: &str, body: Bytes)
         Ok(reply) => reply,
         Err(rejection) => return Ok(refused(rejection, index)),
     };
-    let Reply::VariablePut { revision, created } = reply else { unreachable!("a put is answered as one") };
+    let CommandOutput::VariablePut { revision, created } = reply else {
+        unreachable!("a put is answered as one")
+    };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-    let mut answer = answer::json(status, &VariablePut { name: name.as_str().to_owned(), revision });
-    answer.headers_mut().insert(ETAG, headers::etag(revision));
-    Ok(at_index(answer, index))
+    let mut response = response::json(status, &VariablePut { name: name.as_str().to_owned(), revision });
+    response.headers_mut().insert(ETAG, headers::etag(revision));
+    Ok(at_index(response, index))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     let name = variable_name(name)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(variable) = view.state().variables.get(&name) else {
         let missing = InputError::NoSuchVariable { name: name.as_str().to_owned() };
         return Ok(refused(missing, view.index()));
     };
-    let mut answer = answer::with_body(StatusCode::OK, answer::OCTETS, variable.value.clone());
-    answer.headers_mut().insert(ETAG, headers::etag(variable.revision));
-    Ok(at_index(answer, view.index()))
+    let mut response = response::with_body(StatusCode::OK, response::OCTETS, variable.value.clone());
+    response.headers_mut().insert(ETAG, headers::etag(variable.revision));
+    Ok(at_index(response, view.index()))
 }
 
-pub(crate) async fn delete(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn delete(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     let (name, condition) = (variable_name(name)?, headers::condition(head.headers)?);
     let options = auth::options(head, b"")?;
     let command = Command::DeleteVariable { name, condition };
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(match reply {
-        Ok(_) => at_index(answer::empty(StatusCode::NO_CONTENT), index),
+        Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
         Err(rejection) => refused(rejection, index),
     })
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let limit = query::limit(head.query, PAGE_MAX)?;
     let prefix = query::first(head.query, "prefix").unwrap_or_default();
     let after = query::first(head.query, "after");
     let view = read::view(&api.parts.cluster, head).await?;
     let list = page(&view.state().variables, &prefix, after.as_deref(), limit);
-    Ok(at_index(answer::json(StatusCode::OK, &list), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &list), view.index()))
 }
 
 fn variable_name(segment: &str) -> Result<VariableName, InputError> {

@@ -4,9 +4,9 @@ use capstan_model::settings::ReadConsistency;
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 
 use crate::http::{
-    call::Head,
     error::{ApiError, InputError},
     headers, query,
+    request::Head,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     context::{auth::permission, metric::Metric, ports::NodeHealth},
-    http::{answer::StreamError, call::Head, error::InputError},
+    http::{error::InputError, request::Head, response::StreamError},
 };
 
 const OPEN: Metric = Metric::gauge(
@@ -53,7 +53,7 @@ pub(crate) struct Open {
     /// The caller must be allowed this operation for as long as the stream is open.
     operation: Operation,
     _counted: Counted,
-    _place: Place,
+    _place: StreamSlot,
 }
 
 /// The holder of streams. All callers without a token are one, so their long polls count apart from their
@@ -75,10 +75,10 @@ struct Taken {
 }
 
 /// Takes a place until it is dropped.
-struct Place(Places, Holder);
+struct StreamSlot(Places, Holder);
 
 impl Places {
-    fn take(&self, holder: Holder) -> Result<Place, InputError> {
+    fn take(&self, holder: Holder) -> Result<StreamSlot, InputError> {
         let mut taken = self.lock();
         let own = taken.by_holder.get(&holder).copied().unwrap_or_default();
         let streams_max = if own < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
@@ -87,7 +87,7 @@ impl Places {
         }
         taken.all += 1;
         taken.by_holder.insert(holder, own + 1);
-        Ok(Place(self.clone(), holder))
+        Ok(StreamSlot(self.clone(), holder))
     }
 
     fn lock(&self) -> MutexGuard<'_, Taken> {
@@ -95,7 +95,7 @@ impl Places {
     }
 }
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         let mut taken = self.0.lock();
         taken.all -= 1;

@@ -11,7 +11,7 @@ use http::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::http::{call::Head, error::InputError};
+use crate::http::{error::InputError, request::Head};
 
 /// The log index of the state that an answer shows. In a call, the least index to wait for.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");

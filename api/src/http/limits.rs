@@ -11,7 +11,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use http::{HeaderMap, header::CONTENT_LENGTH};
 use tokio::time::timeout;
 
-use crate::http::{call::Head, encoding::Encoding, error::InputError};
+use crate::http::{encoding::Encoding, error::InputError, request::Head};
 
 /// The longest path with its query, in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;

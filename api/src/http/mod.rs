@@ -1,9 +1,6 @@
 //! HTTP without Capstan's state: requests, responses, errors and limits. The lowest layer.
 
-pub(crate) mod answer;
-pub(crate) mod answer_body;
 pub(crate) mod browsers;
-pub(crate) mod call;
 pub(crate) mod encoding;
 pub(crate) mod error;
 pub(crate) mod go_escape;
@@ -12,5 +9,8 @@ pub(crate) mod json_body;
 pub(crate) mod limits;
 pub(crate) mod query;
 pub(crate) mod quote;
+pub(crate) mod request;
 pub(crate) mod request_id;
+pub(crate) mod response;
+pub(crate) mod response_body;
 pub(crate) mod times;

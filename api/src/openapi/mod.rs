@@ -16,12 +16,12 @@ use self::schemas::Schemas;
 use crate::{
     context::auth::permission::Permission,
     http::{
-        answer::{self, Answer},
-        call::Surface,
+        request::Surface,
+        response::{self, Response},
     },
     routes::{
         Route, Work,
-        parameters::{OF_READS, OF_WRITES, Parameter, Place, SEGMENTS},
+        parameters::{OF_READS, OF_WRITES, Parameter, ParameterLocation, SEGMENTS},
         routes,
     },
 };
@@ -34,8 +34,8 @@ const ABOUT: &str = "Any node serves any call. A read shows every write that was
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| format!("{}\n", document()).into());
 
 /// `GET /cluster/v1/openapi.json`.
-pub(crate) fn answer() -> Answer {
-    answer::with_body(StatusCode::OK, answer::JSON, DOCUMENT.clone())
+pub(crate) fn response() -> Response {
+    response::with_body(StatusCode::OK, response::JSON, DOCUMENT.clone())
 }
 
 /// The schema of the OpenAPI document itself. Its full schema is public, so this one says only that it is an
@@ -131,8 +131,8 @@ fn parameters(route: &Route) -> Vec<Value> {
 fn parameter(parameter: &Parameter) -> Value {
     json!({
         "in": match parameter.place {
-            Place::Query => "query",
-            Place::Header => "header",
+            ParameterLocation::Query => "query",
+            ParameterLocation::Header => "header",
         },
         "name": parameter.name,
         "required": parameter.is_required,
@@ -149,7 +149,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
             (status, json!({ "description": meaning(status), "headers": headers(&[]), "content": content }))
         })
         .collect();
-    for (status, content) in route.answers {
+    for (status, content) in route.responses {
         let mut response = json!({ "description": meaning(*status), "headers": headers(route.headers) });
         if let Some(content) = schemas.answered(*content) {
             response["content"] = content;

@@ -7,7 +7,7 @@ use capstan_types::{
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::{http::call::Surface, routes::Content};
+use crate::{http::request::Surface, routes::Content};
 
 /// The place of the schemas of answers in the document.
 const ANSWERED: &str = "/components/schemas";

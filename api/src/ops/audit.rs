@@ -2,7 +2,7 @@
 
 use capstan_model::auth::{
     Operation,
-    audit::{Record, Wanted},
+    audit::{AuditFilter, Record},
 };
 use capstan_types::cluster::AuditRecord;
 
@@ -12,10 +12,10 @@ use crate::http::{error::InputError, query, times::utc};
 ///
 /// # Errors
 /// [`InputError::Query`].
-pub(crate) fn wanted(query: &str) -> Result<Wanted, InputError> {
+pub(crate) fn wanted(query: &str) -> Result<AuditFilter, InputError> {
     let operation = query::first(query, "operation").map(|name| operation(&name)).transpose()?;
     let after = query::first(query, "after").map(|text| number(&text)).transpose()?;
-    Ok(Wanted { caller: query::first(query, "caller").map(String::from), operation, after })
+    Ok(AuditFilter { caller: query::first(query, "caller").map(String::from), operation, after })
 }
 
 fn operation(name: &str) -> Result<Operation, InputError> {

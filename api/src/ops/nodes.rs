@@ -20,7 +20,7 @@ pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
     let (nodes, version) = (nodes(view.state(), me), view.state().version());
     drop(view);
     let ask = |node: NodeId| async move {
-        let answer = if node == me {
+        let response = if node == me {
             Ok(status::seen(api))
         } else if version >= versions::MEMBERS {
             api.parts.other_nodes.status(node).await
@@ -28,7 +28,7 @@ pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
             let since = versions::MEMBERS;
             Err(format!("the cluster has version {version}: nodes ask each other from version {since} on"))
         };
-        let (status, error) = match answer {
+        let (status, error) = match response {
             Ok(status) => (Some(status), None),
             Err(reason) => (None, Some(reason)),
         };

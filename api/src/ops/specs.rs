@@ -7,7 +7,7 @@ use capstan_model::{
 };
 use capstan_types::cluster::{SpecFinding, SpecsList, SpecsVersion};
 
-use crate::http::{call::decode_segment, error::InputError, times::utc};
+use crate::http::{error::InputError, request::decode_segment, times::utc};
 
 /// The name of the current version in a path.
 const CURRENT: &str = "current";

@@ -10,19 +10,20 @@ use capstan_model::{
 use capstan_types::receptor::ActualLrp;
 use http::StatusCode;
 
-use super::{answer, at_index, error, page::Wanted, propose};
+use super::{at_index, error, page::PageQuery, propose};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, empty},
-        call::{Head, decode_segment},
         error::{ApiError, lrps::Refusal},
+        request::{Head, decode_segment},
+        response::{Response, empty},
     },
     ops::lrps::{draw, shapes},
+    receptor::response,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
-    let wanted = Wanted::of(head.query)?;
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let wanted = PageQuery::of(head.query)?;
     let after = wanted.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = view.state().lrps.groups_after(after.as_ref());
@@ -30,30 +31,35 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiEr
         let (presence, actual) = group.resolved(wanted.domain())?;
         Some((format!("{}/{}", key.guid, key.index), shapes::actual(key, presence, actual)))
     });
-    Ok(at_index(wanted.answer(records), view.index()))
+    Ok(at_index(wanted.response(records), view.index()))
 }
 
 /// An unknown LRP has an empty list.
-pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?.parse().ok();
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = guid.iter().flat_map(|guid| view.state().lrps.groups_of(guid));
     let shown: Vec<ActualLrp> = groups.filter_map(|(key, group)| shown(key, group)).collect();
-    Ok(at_index(answer::json(StatusCode::OK, &shown), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &str,
+    index: &str,
+) -> Result<Response, ApiError> {
     let path = InstancePath::of(guid, index)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = path.key.as_ref().and_then(|key| shown(key, view.state().lrps.group(key)?));
-    let answer = match found {
-        Some(actual) => answer::json(StatusCode::OK, &actual),
+    let response = match found {
+        Some(actual) => response::json(StatusCode::OK, &actual),
         None => {
             let nothing = Refusal::NothingAtIndex { guid: path.guid, index: path.index };
             error::response(&nothing.into())
         }
     };
-    Ok(at_index(answer, view.index()))
+    Ok(at_index(response, view.index()))
 }
 
 /// Stops the instance. A new one replaces it.
@@ -63,7 +69,7 @@ pub(crate) async fn kill(
     guid: &str,
     index: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
     let key = key.ok_or(Refusal::NoSuchIndex { guid, index })?;
     let command = Command::Lrp(LrpCommand::Kill { key, draw: draw(&*api.parts.entropy) });

@@ -2,17 +2,18 @@
 
 use http::StatusCode;
 
-use super::{answer, at_index};
+use super::at_index;
 use crate::{
     context::{Context, read},
-    http::{answer::Answer, call::Head, error::ApiError},
+    http::{error::ApiError, request::Head, response::Response},
     ops::lrps::shapes,
+    receptor::response,
 };
 
 /// Drained cells are listed, silent ones are not.
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let present = view.state().lrps.cells().filter(|(_, cell)| !cell.silent);
     let cells: Vec<_> = present.map(|(node, cell)| shapes::cell(node, cell)).collect();
-    Ok(at_index(answer::json(StatusCode::OK, &cells), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &cells), view.index()))
 }

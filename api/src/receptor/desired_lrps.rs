@@ -12,21 +12,22 @@ use capstan_model::{
 };
 use http::{StatusCode, header::ETAG};
 
-use super::{answer, at_index, enforcement, error, go_json, page::Wanted, propose, tag};
+use super::{at_index, enforcement, error, go_json, page::PageQuery, propose, tag};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, empty},
-        call::{Head, decode_segment},
         error::{ApiError, CreateError, lrps::Refusal},
+        request::{Head, decode_segment},
+        response::{Response, empty},
     },
     ops::{
         self,
         lrps::{draw, enforcement::Requirements, shapes},
     },
+    receptor::response,
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let ValidDesired { process_guid: guid, definition, changeable } =
         validate::desired(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
     enforcement::reject_placement_tags(body)?;
@@ -41,27 +42,27 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
-    let wanted = Wanted::of(head.query)?;
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let wanted = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().lrps.desired_after(wanted.after.as_deref());
     let of_domain = all.filter(|desired| wanted.includes(&desired.definition.domain));
-    let page = wanted.answer(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
+    let page = wanted.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
     Ok(at_index(page, view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let answer = match view.state().lrps.desired(&guid) {
+    let response = match view.state().lrps.desired(&guid) {
         Some(desired) => {
-            let mut answer = answer::json(StatusCode::OK, &shapes::desired(desired));
-            answer.headers_mut().insert(ETAG, tag::etag(desired.tag));
-            answer
+            let mut response = response::json(StatusCode::OK, &shapes::desired(desired));
+            response.headers_mut().insert(ETAG, tag::etag(desired.tag));
+            response
         }
         None => error::response(&no_such_lrp(&guid).into()),
     };
-    Ok(at_index(answer, view.index()))
+    Ok(at_index(response, view.index()))
 }
 
 /// Changes the members that the body has.
@@ -70,7 +71,7 @@ pub(crate) async fn update(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let update = validate::update(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
     let guid = process_guid(guid)?;
     let if_tag = tag::wanted(head.headers)?;
@@ -85,7 +86,7 @@ pub(crate) async fn remove(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let (guid, if_tag) = (process_guid(guid)?, tag::wanted(head.headers)?);
     let command = Command::Lrp(LrpCommand::Remove { guid, if_tag });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await

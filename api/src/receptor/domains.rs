@@ -5,22 +5,23 @@ use std::sync::Arc;
 use capstan_model::{command::Command, lrp::command::LrpCommand};
 use http::StatusCode;
 
-use super::{answer, at_index, max_age, propose};
+use super::{at_index, max_age, propose};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, empty},
-        call::{Head, decode_segment},
         error::ApiError,
+        request::{Head, decode_segment},
+        response::{Response, empty},
     },
+    receptor::response,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     // Log time stands still without writes, but domains still expire.
     let now = view.state().log_time().max(api.parts.clock.wall());
     let fresh: Vec<&str> = view.state().lrps.domains.fresh(now).map(|domain| &**domain).collect();
-    Ok(at_index(answer::json(StatusCode::OK, &fresh), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &fresh), view.index()))
 }
 
 pub(crate) async fn upsert(
@@ -28,7 +29,7 @@ pub(crate) async fn upsert(
     head: &Head<'_>,
     domain: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let domain = Arc::from(decode_segment(domain)?);
     let ttl_secs = max_age::of(head.headers)?;
     let command = Command::Lrp(LrpCommand::UpsertDomain { domain, ttl_secs });

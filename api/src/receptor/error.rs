@@ -3,24 +3,27 @@
 use capstan_model::rejection::Rejection;
 use http::StatusCode;
 
-use super::{answer, go_json::InvalidJson};
-use crate::http::{
-    answer::Answer,
-    call::Surface,
-    error::{ApiError, CreateError, InputError, lrps::Refusal},
+use super::go_json::InvalidJson;
+use crate::{
+    http::{
+        error::{ApiError, CreateError, InputError, lrps::Refusal},
+        request::Surface,
+        response::Response,
+    },
+    receptor::response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Answer {
+pub(crate) fn response(error: &ApiError) -> Response {
     error.render(Surface::Receptor, |status, _, message| write(error, status, message))
 }
 
 /// `message` is used for errors that Diego does not have.
-fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     match error {
-        ApiError::Input(InputError::UnknownRoute) => answer::no_route(),
-        ApiError::Input(InputError::MethodNotAllowed { allow }) => answer::method_not_allowed(allow),
+        ApiError::Input(InputError::UnknownRoute) => response::no_route(),
+        ApiError::Input(InputError::MethodNotAllowed { allow }) => response::method_not_allowed(allow),
         ApiError::Input(InputError::Receptor(Refusal::NothingAtIndex { .. })) => {
-            answer::json(status, &serde_json::Value::Null)
+            response::json(status, &serde_json::Value::Null)
         }
         ApiError::Input(
             InputError::NotAuthenticated(_)
@@ -29,15 +32,15 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
             | InputError::Browser(_),
         )
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {
-            answer::error(status, "Unauthorized", message)
+            response::error(status, "Unauthorized", message)
         }
-        ApiError::Input(InputError::Receptor(refusal)) => answer::error(status, name(refusal), message),
+        ApiError::Input(InputError::Receptor(refusal)) => response::error(status, name(refusal), message),
         ApiError::Input(_) if status == StatusCode::BAD_REQUEST => {
-            answer::error(status, "InvalidRequest", message)
+            response::error(status, "InvalidRequest", message)
         }
         ApiError::Refused(rejection) => {
             let (name, message) = in_diegos_words(rejection).unwrap_or(("UnknownError", message));
-            answer::error(status, name, message)
+            response::error(status, name, message)
         }
         ApiError::Input(_)
         | ApiError::Propose(_)
@@ -45,7 +48,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
         | ApiError::Read(_)
         | ApiError::Archive(_)
         | ApiError::Output(_)
-        | ApiError::Backup(_) => answer::error(status, "UnknownError", message),
+        | ApiError::Backup(_) => response::error(status, "UnknownError", message),
     }
 }
 

@@ -4,12 +4,12 @@ use capstan_model::history::{PublicEvent, Recorded};
 
 use crate::{
     context::Context,
-    http::{answer::Answer, call::Head, error::ApiError},
+    http::{error::ApiError, request::Head, response::Response},
     ops::events::{self, lrps::shown},
 };
 
 /// Streams only events of LRPs, because the Go client fails at other names.
-pub(crate) async fn stream(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let show = |recorded: &Recorded| match &recorded.event {
         PublicEvent::Lrp(event) => shown(event, None),
         _ => None,

@@ -9,12 +9,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
-use capstan_types::receptor as wire;
 use futures::FutureExt;
 use http::StatusCode;
 use tokio::time::{Instant, sleep};
 
-use self::{end::End, wanted::Wanted};
+use self::{end::End, wanted::LogQuery};
 use super::{actual_lrps::InstancePath, at_index, tasks::task_guid};
 use crate::{
     context::{
@@ -24,18 +23,23 @@ use crate::{
         streams::{HEARTBEAT, LOOK_EVERY, Open},
     },
     http::{
-        answer::{self, Answer, Pieces, StreamError},
-        call::Head,
         error::{ApiError, OutputError, lrps::Refusal},
+        request::Head,
+        response::{self, Pieces, Response, StreamError},
     },
     ops::instance_output::{first_page, holder, shown},
 };
 
 /// Answers with the selected lines. With `follow` the answer continues until the index is gone or runs on
 /// another cell.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &str,
+    index: &str,
+) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
-    let wanted = Wanted::of(head.query)?;
+    let wanted = LogQuery::of(head.query)?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     if wanted.follow {
         open.may_begin()?;
@@ -55,7 +59,10 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str)
             selection.from = run.limit(selection.from);
             if let Some(until) = run.until {
                 let lines = of_version::read(&*output, run.node, until, selection).await?;
-                return Ok(at_index(answer::with_body(StatusCode::OK, answer::LINES, encode(&lines)), at));
+                return Ok(at_index(
+                    response::with_body(StatusCode::OK, response::LINES, encode(&lines)),
+                    at,
+                ));
             }
             (run.node, output.read(run.node, selection.clone()).await?)
         }
@@ -63,13 +70,13 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str, index: &str)
     drop(view);
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, version: wanted.version, selection, end };
-    Ok(at_index(answer::in_pieces(answer::LINES, reader.pieces(page)), at))
+    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
 /// Responds with the selected lines of a task, also after the cluster has removed the task. With `follow` the
 /// response continues until the task ends.
-pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
-    let (guid, wanted) = (task_guid(guid)?, Wanted::of(head.query)?);
+pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
+    let (guid, wanted) = (task_guid(guid)?, LogQuery::of(head.query)?);
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     if wanted.follow {
         open.may_begin()?;
@@ -95,7 +102,7 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     drop(view);
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, version: None, selection, end };
-    Ok(at_index(answer::in_pieces(answer::LINES, reader.pieces(page)), at))
+    Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
 /// The end of an answer without `follow` whose first page is `first`.

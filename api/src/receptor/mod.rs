@@ -5,7 +5,6 @@
 //! caller gets a 4xx and stores nothing, and any node answers.
 
 pub(crate) mod actual_lrps;
-pub(crate) mod answer;
 pub(crate) mod cells;
 pub(crate) mod desired_lrps;
 pub(crate) mod domains;
@@ -13,6 +12,7 @@ pub(crate) mod enforcement;
 pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod logs;
+pub(crate) mod response;
 pub(crate) mod tasks;
 pub(crate) mod version;
 
@@ -26,9 +26,9 @@ use capstan_model::command::Command;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{Answer, at_index},
-        call::Head,
         error::ApiError,
+        request::Head,
+        response::{Response, at_index},
     },
 };
 
@@ -38,8 +38,8 @@ async fn propose(
     head: &Head<'_>,
     body: &[u8],
     command: Command,
-    done: Answer,
-) -> Result<Answer, ApiError> {
+    done: Response,
+) -> Result<Response, ApiError> {
     let committed = api.parts.cluster.propose(command, auth::options(head, body)?).await?;
     Ok(at_index(
         match committed.reply {

@@ -6,20 +6,22 @@ use std::borrow::Cow;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
-use super::answer;
-use crate::http::{answer::Answer, error::lrps::Refusal, query};
+use crate::{
+    http::{error::lrps::Refusal, query, response::Response},
+    receptor::response,
+};
 
 const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Wanted<'a> {
+pub(super) struct PageQuery<'a> {
     domain: Option<Cow<'a, str>>,
     /// The last element of the page before.
     pub(super) after: Option<Cow<'a, str>>,
     limit: Option<usize>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> PageQuery<'a> {
     /// # Errors
     /// A limit that is not a whole number above zero.
     pub(super) fn of(query: &'a str) -> Result<Self, Refusal> {
@@ -40,7 +42,7 @@ impl<'a> Wanted<'a> {
     }
 
     /// The page. Each element comes with its name for `?after=`.
-    pub(super) fn answer<T: Serialize>(&self, elements: impl Iterator<Item = (String, T)>) -> Answer {
+    pub(super) fn response<T: Serialize>(&self, elements: impl Iterator<Item = (String, T)>) -> Response {
         let mut elements = elements.peekable();
         let (mut page, mut last) = (Vec::new(), None);
         while self.limit.is_none_or(|limit| page.len() < limit)
@@ -49,12 +51,12 @@ impl<'a> Wanted<'a> {
             page.push(element);
             last = Some(name);
         }
-        let mut answer = answer::json(StatusCode::OK, &page);
+        let mut response = response::json(StatusCode::OK, &page);
         if let Some(last) = last.filter(|_| elements.peek().is_some()) {
             let next = HeaderValue::try_from(last).expect("guids and indices are legal in a header");
-            answer.headers_mut().insert(NEXT, next);
+            response.headers_mut().insert(NEXT, next);
         }
-        answer
+        response
     }
 }
 
@@ -64,9 +66,9 @@ mod tests {
 
     fn page(query: &str) -> (String, Option<String>) {
         let elements = [("a", 1), ("b", 2), ("c", 3)].map(|(name, element)| (name.to_owned(), element));
-        let answer = Wanted::of(query).unwrap().answer(elements.into_iter());
-        let next = answer.headers().get(NEXT).map(|next| next.to_str().unwrap().to_owned());
-        (String::from_utf8(answer.into_body().into_whole().to_vec()).unwrap(), next)
+        let response = PageQuery::of(query).unwrap().response(elements.into_iter());
+        let next = response.headers().get(NEXT).map(|next| next.to_str().unwrap().to_owned());
+        (String::from_utf8(response.into_body().into_whole().to_vec()).unwrap(), next)
     }
 
     #[test]
@@ -86,7 +88,7 @@ mod tests {
     #[test]
     fn a_limit_is_a_number_above_zero() {
         for query in ["limit=0", "limit=-1", "limit=+1", "limit=x", "limit=99999999999999999999"] {
-            assert!(Wanted::of(query).is_err(), "{query}");
+            assert!(PageQuery::of(query).is_err(), "{query}");
         }
     }
 }

@@ -12,22 +12,23 @@ use capstan_model::{
 };
 use http::StatusCode;
 
-use super::{answer, at_index, enforcement, error, go_json, propose};
+use super::{at_index, enforcement, error, go_json, propose};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, empty},
-        call::{Head, decode_segment},
         error::{ApiError, CreateError, lrps::Refusal},
         query,
+        request::{Head, decode_segment},
+        response::{Response, empty},
     },
     ops::{
         self,
         lrps::{enforcement::Requirements, shapes},
     },
+    receptor::response,
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let (guid, definition) = validate::task(&go_json::from_body(body)?).map_err(Refusal::Task)?;
     enforcement::reject_placement_tags(body)?;
     let location = format!("/v1/tasks/{guid}");
@@ -40,23 +41,23 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let domain = query::first(head.query, "domain").filter(|domain| !domain.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let all = view.state().tasks.iter();
     let wanted = all.filter(|task| domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain));
     let shown: Vec<_> = wanted.map(|task| shapes::task(task)).collect();
-    Ok(at_index(answer::json(StatusCode::OK, &shown), view.index()))
+    Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))
 }
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = decode_segment(guid)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let answer = match view.state().tasks.get(&guid) {
-        Some(task) => answer::json(StatusCode::OK, &shapes::task(task)),
+    let response = match view.state().tasks.get(&guid) {
+        Some(task) => response::json(StatusCode::OK, &shapes::task(task)),
         None => error::response(&no_such_task(&guid).into()),
     };
-    Ok(at_index(answer, view.index()))
+    Ok(at_index(response, view.index()))
 }
 
 pub(crate) async fn cancel(
@@ -64,7 +65,7 @@ pub(crate) async fn cancel(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let command = Command::Task(TaskCommand::Cancel { guid: task_guid(guid)? });
     propose(api, head, body, command, empty(StatusCode::OK)).await
 }
@@ -75,7 +76,7 @@ pub(crate) async fn delete(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let command = Command::Task(TaskCommand::Delete { guid: task_guid(guid)? });
     propose(api, head, body, command, empty(StatusCode::OK)).await
 }

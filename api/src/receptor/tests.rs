@@ -15,14 +15,14 @@ use capstan_model::{
 use http::StatusCode;
 use serde::Serialize;
 
-use super::{answer, go_json::from_body};
-use crate::ops::lrps::shapes::*;
+use super::go_json::from_body;
+use crate::{ops::lrps::shapes::*, receptor::response};
 
 const TAG: ModificationTag = ModificationTag { epoch: 0x11111111_2222_4333_8444_555555555555, index: 13 };
 const TAG_SHOWN: &str = r#""modification_tag":{"epoch":"11111111-2222-4333-8444-555555555555","index":13}"#;
 
 fn json(shown: &impl Serialize) -> String {
-    let body = answer::json(StatusCode::OK, shown).into_body();
+    let body = response::json(StatusCode::OK, shown).into_body();
     String::from_utf8(body.into_whole().to_vec()).unwrap()
 }
 

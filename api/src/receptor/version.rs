@@ -3,11 +3,10 @@
 use capstan_types::receptor::Version;
 use http::StatusCode;
 
-use super::answer;
-use crate::http::answer::Answer;
+use crate::{http::response::Response, receptor::response};
 
 /// One version, in place of those of Diego's parts.
-pub(crate) fn version() -> Answer {
+pub(crate) fn version() -> Response {
     let ours = concat!("capstan-", env!("CARGO_PKG_VERSION")).to_owned();
-    answer::json(StatusCode::OK, &Version { lattice_release: ours.clone(), receptor: ours })
+    response::json(StatusCode::OK, &Version { lattice_release: ours.clone(), receptor: ours })
 }

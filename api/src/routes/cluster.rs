@@ -57,54 +57,54 @@ const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
 pub(super) const ROUTES: &[Route] = &[
     get("health", "/health", Open, "Check that the process answers")
         .local()
-        .answers(&[(200, json::<health::Alive>())])
+        .responses(&[(200, json::<health::Alive>())])
         .by(serve!(|_, _| Ok(health::alive()))),
     get("ready", "/ready", Open, "Check whether this node is ready for calls")
         .local()
-        .answers(&[(200, json::<health::Ready>()), (503, json::<health::Ready>())])
+        .responses(&[(200, json::<health::Ready>()), (503, json::<health::Ready>())])
         .by(serve!(|api, _| Ok(health::ready(api)))),
     get("metrics", "/metrics", Granted(Metrics), "Show the metrics of this node for Prometheus")
         .local()
-        .answers(&[(200, Text)])
+        .responses(&[(200, Text)])
         .by(serve!(|api, _| Ok(health::metrics(api)))),
     // Open, because generators of clients have no token, and the document has no data of the cluster.
     get("openapi", "/cluster/v1/openapi.json", Open, "Describe all calls as OpenAPI 3.1")
         .local()
-        .answers(&[(200, Json(openapi::any_document))])
-        .by(serve!(|_, _| Ok(openapi::answer()))),
+        .responses(&[(200, Json(openapi::any_document))])
+        .by(serve!(|_, _| Ok(openapi::response()))),
     get("cluster_status", "/cluster/v1/status", Granted(Read), "Show the cluster as this node sees it")
         .local()
-        .answers(&[(200, json::<ClusterStatus>())])
+        .responses(&[(200, json::<ClusterStatus>())])
         .by(serve!(|api, _| Ok(status::status(api)))),
     // Variables.
     get("list_variables", "/cluster/v1/variables", Granted(Read), "List variables by name, without values")
         .reads()
         .with(&[PREFIX, AFTER, LIMIT])
-        .answers(&[(200, json::<VariableList>())])
+        .responses(&[(200, json::<VariableList>())])
         .by(serve!(|api, call| variables::list(api, call.head).await)),
     put("put_variable", "/cluster/v1/variables/{name}", Granted(WriteVariables), "Write a variable")
         .writes()
         .takes(Bytes, VALUE_BYTES_MAX)
         .with(&[IF_REVISION, IF_ABSENT])
         .with_headers(&[ETAG])
-        .answers(&[(200, json::<VariablePut>()), (201, json::<VariablePut>())])
+        .responses(&[(200, json::<VariablePut>()), (201, json::<VariablePut>())])
         .refuses(&[412])
         .by(serve!(|api, call| variables::put(api, call.head, call.params[0], call.body).await)),
     get("get_variable", "/cluster/v1/variables/{name}", Granted(Read), "Read a variable")
         .reads()
         .with_headers(&[ETAG])
-        .answers(&[(200, Bytes)])
+        .responses(&[(200, Bytes)])
         .by(serve!(|api, call| variables::get(api, call.head, call.params[0]).await)),
     delete("delete_variable", "/cluster/v1/variables/{name}", Granted(WriteVariables), "Remove a variable")
         .writes()
         .with(&[IF_REVISION])
-        .answers(&[(204, Empty)])
+        .responses(&[(204, Empty)])
         .refuses(&[412])
         .by(serve!(|api, call| variables::delete(api, call.head, call.params[0]).await)),
     // Settings of the cluster.
     get("list_settings", "/cluster/v1/settings", Granted(Read), "List the cluster's settings")
         .reads()
-        .answers(&[(200, json::<SettingList>())])
+        .responses(&[(200, json::<SettingList>())])
         .by(serve!(|api, call| settings::list(api, call.head).await)),
     put(
         "put_setting",
@@ -114,7 +114,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .writes()
     .takes(Text, settings::VALUE_BYTES_MAX)
-    .answers(&[(200, json::<SettingEntry>())])
+    .responses(&[(200, json::<SettingEntry>())])
     .refuses(&[409])
     .by(serve!(|api, call| settings::put(api, call.head, call.params[0], call.body).await)),
     // Requests, with features that Spin Cycle does not have.
@@ -122,7 +122,7 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("create_request")
         .takes(json::<CreateRequest>(), REQUEST_BYTES_MAX)
         .with(&[DRY_RUN])
-        .answers(&[(200, json::<RequestPlan>())])
+        .responses(&[(200, json::<RequestPlan>())])
         .by(serve!(|api, call| requests::dry_run::dry_run(api, call.head, &call.body).await)),
     get(
         "export_requests",
@@ -132,12 +132,12 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .reads()
     .with(OF_EXPORTS)
-    .answers(&[(200, Lines(SchemaGenerator::subschema_for::<ExportedRequest>))])
+    .responses(&[(200, Lines(SchemaGenerator::subschema_for::<ExportedRequest>))])
     .by(serve!(|api, call| export::export(api, call.head).await)),
     get("show_request", "/cluster/v1/requests/{request_id}", Granted(ReadRequests), "Show a request in full")
         .counted_as("read_request")
         .reads()
-        .answers(&[(200, json::<RequestDetail>())])
+        .responses(&[(200, json::<RequestDetail>())])
         .by(serve!(|api, call| requests::get(api, call.head, call.params[0], ops::requests::detail).await)),
     get(
         "outline_request",
@@ -147,7 +147,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("read_request")
     .reads()
-    .answers(&[(200, json::<RequestOutline>())])
+    .responses(&[(200, json::<RequestOutline>())])
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], outline::outline).await)),
     get(
         "list_tries",
@@ -157,7 +157,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("read_request")
     .reads()
-    .answers(&[(200, json::<Vec<JobTry>>())])
+    .responses(&[(200, json::<Vec<JobTry>>())])
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0], tries::tries).await)),
     post(
         "retry_request",
@@ -169,7 +169,7 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .may_take(json::<RetryRequest>(), REQUEST_BYTES_MAX)
     .with_headers(&[LOCATION])
-    .answers(&[(200, json::<RequestPlan>()), (201, json::<RequestDetail>())])
+    .responses(&[(200, json::<RequestPlan>()), (201, json::<RequestDetail>())])
     .refuses(&[409])
     .by(serve!(|api, call| requests::retry::retry(api, call.head, call.params[0], &call.body).await)),
     steer(put(
@@ -211,7 +211,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("follow")
     .reads()
     .with(OF_JOB_OUTPUT)
-    .answers(&[(200, Lines(SchemaGenerator::subschema_for::<JobOutputLine>))])
+    .responses(&[(200, Lines(SchemaGenerator::subschema_for::<JobOutputLine>))])
     .by(serve!(|api, call| requests::output::get(api, call.head, call.params).await)),
     get(
         "list_approvals",
@@ -222,7 +222,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .with(&[AFTER, LIMIT])
-    .answers(&[(200, json::<ApprovalList>())])
+    .responses(&[(200, json::<ApprovalList>())])
     .by(serve!(|api, call| approvals::list(api, call.head).await)),
     // Request specs.
     put("push_specs", "/cluster/v1/specs", Granted(WriteSpecs), "Replace the request specs")
@@ -231,19 +231,19 @@ pub(super) const ROUTES: &[Route] = &[
         .takes(json::<SpecsPush>(), SPECS_BYTES_MAX)
         .with(&[IF_SPECS, IF_ABSENT])
         .with_headers(&[ETAG])
-        .answers(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])
+        .responses(&[(200, json::<SpecsPushed>()), (400, Json(refused_specs))])
         .refuses(&[412])
         .by(serve!(|api, call| specs::push(api, call.head, call.body).await)),
     get("list_specs", "/cluster/v1/specs", Granted(Read), "List the versions of the request specs")
         .counted_as("read_specs")
         .reads()
-        .answers(&[(200, json::<SpecsList>())])
+        .responses(&[(200, json::<SpecsList>())])
         .by(serve!(|api, call| specs::list(api, call.head).await)),
     get("get_specs", "/cluster/v1/specs/{version}", Granted(Read), "Read a version of the request specs")
         .counted_as("read_specs")
         .reads()
         .with_headers(&[ETAG])
-        .answers(&[(200, json::<SpecsContent>())])
+        .responses(&[(200, json::<SpecsContent>())])
         .by(serve!(|api, call| specs::get(api, call.head, call.params[0]).await)),
     post(
         "revert_specs",
@@ -255,7 +255,7 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .with(&[IF_SPECS, IF_ABSENT])
     .with_headers(&[ETAG])
-    .answers(&[(200, json::<SpecsPushed>())])
+    .responses(&[(200, json::<SpecsPushed>())])
     .refuses(&[412])
     .by(serve!(|api, call| specs::revert(api, call.head, call.params[0]).await)),
     // Events, nodes, cells and LRPs.
@@ -263,11 +263,11 @@ pub(super) const ROUTES: &[Route] = &[
         .counted_as("follow")
         .reads()
         .with(OF_EVENTS)
-        .answers(&[(200, EventsOrJson(event, SchemaGenerator::subschema_for::<EventPage>))])
+        .responses(&[(200, EventsOrJson(event, SchemaGenerator::subschema_for::<EventPage>))])
         .refuses(&[410])
         .by(serve!(|api, call| events::get(api, call.head).await)),
     get("list_nodes", "/cluster/v1/nodes", Granted(Read), "Show the cluster as each of its nodes sees it")
-        .answers(&[(200, json::<Vec<NodeView>>())])
+        .responses(&[(200, json::<Vec<NodeView>>())])
         .by(serve!(|api, _| Ok(nodes::list(api).await))),
     drain(post(
         "drain_node",
@@ -290,14 +290,14 @@ pub(super) const ROUTES: &[Route] = &[
         "Hand the leadership of the cluster to a node",
     )
     .counted_as("manage_node")
-    .answers(&[(202, json::<NodeLead>())])
+    .responses(&[(202, json::<NodeLead>())])
     .refuses(&[409])
     .by(serve!(|api, call| nodes::lead(api, call.params[0]).await)),
     delete("remove_node", "/cluster/v1/nodes/{node_id}", Granted(Administer), "Remove a node for ever")
         .counted_as("manage_node")
         .writes()
         .with(&[LOST, IF_MEMBERS])
-        .answers(&[(202, json::<NodeRemoval>())])
+        .responses(&[(202, json::<NodeRemoval>())])
         .refuses(&[409, 410, 412])
         .by(serve!(|api, call| removal::remove(api, call.head, call.params[0]).await)),
     post(
@@ -309,7 +309,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("manage_node")
     .writes()
     .may_take(json::<InvitationCreate>(), MEMBERS_BYTES_MAX)
-    .answers(&[(201, json::<InvitationCreated>())])
+    .responses(&[(201, json::<InvitationCreated>())])
     .refuses(&[404, 409, 410])
     .by(serve!(|api, call| invitations::create(api, call.head, &call.body).await)),
     delete(
@@ -320,31 +320,31 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("manage_node")
     .writes()
-    .answers(&[(204, Empty)])
+    .responses(&[(204, Empty)])
     .refuses(&[409])
     .by(serve!(|api, call| invitations::withdraw(api, call.head, call.params[0]).await)),
     // Open, because clients need the certificate before they can send a token safely.
     get("get_ca", "/cluster/v1/ca.pem", Open, "Read the certificates that clients of this cluster trust")
         .local()
-        .answers(&[(200, Text)])
+        .responses(&[(200, Text)])
         .refuses(&[404])
         .by(serve!(|api, _| authority::get(api))),
     post("rotate_ca", "/cluster/v1/ca/rotate", Granted(Administer), "Replace the certificate authority")
         .counted_as("manage_node")
         .writes()
-        .answers(&[(200, Text)])
+        .responses(&[(200, Text)])
         .refuses(&[409])
         .by(serve!(|api, call| authority::rotate(api, call.head).await)),
     put("change_version", "/cluster/v1/version", Granted(Administer), "Finalize or hold the next version")
         .counted_as("manage_node")
         .takes(json::<VersionChange>(), MEMBERS_BYTES_MAX)
-        .answers(&[(202, json::<VersionChanged>())])
+        .responses(&[(202, json::<VersionChanged>())])
         .refuses(&[404, 409])
         .by(serve!(|api, call| version::change(api, &call.body).await)),
     get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List all cells with their capacity and use")
         .counted_as("list_lrps")
         .reads()
-        .answers(&[(200, json::<Vec<CellStatus>>())])
+        .responses(&[(200, json::<Vec<CellStatus>>())])
         .by(serve!(|api, call| cells::list(api, call.head).await)),
     get(
         "get_cell_status",
@@ -354,13 +354,13 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("list_lrps")
     .reads()
-    .answers(&[(200, json::<CellDetail>())])
+    .responses(&[(200, json::<CellDetail>())])
     .by(serve!(|api, call| cells::get(api, call.head, call.params[0]).await)),
     get("list_lrps", "/cluster/v1/lrps", Granted(Read), "Count the instances of all LRPs, or find problems")
         .reads()
         .with(OF_SUMMARIES)
         .with_headers(&[NEXT])
-        .answers(&[(200, json::<Vec<LrpSummary>>())])
+        .responses(&[(200, json::<Vec<LrpSummary>>())])
         .by(serve!(|api, call| lrps::list(api, call.head).await)),
     get(
         "explain_lrp",
@@ -370,13 +370,13 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("read_lrp")
     .reads()
-    .answers(&[(200, json::<LrpExplanation>())])
+    .responses(&[(200, json::<LrpExplanation>())])
     .by(serve!(|api, call| explain::explain(api, call.head, call.params[0]).await)),
     // Backups and support.
     get("get_backup", "/cluster/v1/backup", Granted(Administer), "Take a backup of the cluster")
         .counted_as("backup")
         .with(&[STALE])
-        .answers(&[(200, Bytes)])
+        .responses(&[(200, Bytes)])
         .by(serve!(|api, call| backup::save(api, call.head).await)),
     post(
         "release_cluster",
@@ -386,7 +386,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("manage_node")
     .writes()
-    .answers(&[(202, json::<ClusterRelease>())])
+    .responses(&[(202, json::<ClusterRelease>())])
     .refuses(&[409])
     .by(serve!(|api, call| release::release(api, call.head).await)),
     get(
@@ -396,13 +396,13 @@ pub(super) const ROUTES: &[Route] = &[
         "Read the status, metrics and log of this node for a support bundle",
     )
     .local()
-    .answers(&[(200, json::<NodeBundle>())])
+    .responses(&[(200, json::<NodeBundle>())])
     .by(serve!(|api, _| Ok(bundle::bundle(api)))),
     // Authentication and the audit.
     get("get_auth", "/cluster/v1/auth", Known, "Show the caller's identity, and whether calls need a token")
         .counted_as("local")
         .reads()
-        .answers(&[(200, json::<AuthStatus>())])
+        .responses(&[(200, json::<AuthStatus>())])
         .by(serve!(|api, call| auth::get(api, call.head).await)),
     patch(
         "change_auth",
@@ -413,26 +413,26 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("manage_auth")
     .writes()
     .takes(json::<AuthChange>(), AUTH_BYTES_MAX)
-    .answers(&[(200, json::<AuthStatus>())])
+    .responses(&[(200, json::<AuthStatus>())])
     .refuses(&[409])
     .by(serve!(|api, call| auth::change(api, call.head, &call.body).await)),
     get("list_tokens", "/cluster/v1/auth/tokens", Granted(Administer), "List tokens, without their secrets")
         .counted_as("manage_auth")
         .reads()
         .with(&[AFTER, LIMIT])
-        .answers(&[(200, json::<TokenList>())])
+        .responses(&[(200, json::<TokenList>())])
         .by(serve!(|api, call| tokens::list(api, call.head).await)),
     post("create_token", "/cluster/v1/auth/tokens", Granted(Administer), "Create a token")
         .counted_as("manage_auth")
         .writes()
         .takes(json::<TokenCreate>(), AUTH_BYTES_MAX)
-        .answers(&[(201, json::<TokenCreated>())])
+        .responses(&[(201, json::<TokenCreated>())])
         .refuses(&[409])
         .by(serve!(|api, call| tokens::create(api, call.head, &call.body).await)),
     delete("revoke_token", "/cluster/v1/auth/tokens/{token_id}", Granted(Administer), "Revoke a token")
         .counted_as("manage_auth")
         .writes()
-        .answers(&[(204, Empty)])
+        .responses(&[(204, Empty)])
         .refuses(&[409])
         .by(serve!(|api, call| tokens::revoke(api, call.head, call.params[0]).await)),
     post(
@@ -442,38 +442,38 @@ pub(super) const ROUTES: &[Route] = &[
         "Create a code with which a browser signs in, once, within a minute",
     )
     .counted_as("sign_in")
-    .answers(&[(201, json::<SessionCode>())])
+    .responses(&[(201, json::<SessionCode>())])
     .refuses(&[409, 504, 507])
     .by(serve!(|api, call| sessions::create_code(api, call.head).await)),
     post("create_session", "/cluster/v1/auth/sessions", Open, "Exchange a code for the session of a browser")
         .counted_as("sign_in")
         .takes(json::<SessionCreate>(), AUTH_BYTES_MAX)
-        .answers(&[(201, json::<SessionCreated>())])
+        .responses(&[(201, json::<SessionCreated>())])
         .refuses(&[404, 409, 504, 507])
         .by(serve!(|api, call| sessions::open(api, &call.body).await)),
     delete("end_session", "/cluster/v1/auth/sessions", Known, "End the session that makes this call")
         .counted_as("sign_in")
-        .answers(&[(204, Empty)])
+        .responses(&[(204, Empty)])
         .refuses(&[404, 409, 504, 507])
         .by(serve!(|api, call| sessions::end(api, call.head).await)),
     get("list_audit", "/cluster/v1/audit", Granted(Administer), "List the audit, newest record first")
         .counted_as("manage_auth")
         .reads()
         .with(&[CALLER, OPERATION, AFTER_RECORD, LIMIT])
-        .answers(&[(200, json::<AuditPage>())])
+        .responses(&[(200, json::<AuditPage>())])
         .by(serve!(|api, call| audit::list(api, call.head).await)),
 ];
 
 /// A call that changes the course of a request, and answers with the request.
 const fn steer(route: Route) -> Route {
     const REQUEST: &[(u16, Content)] = &[(200, json::<RequestDetail>())];
-    route.counted_as("steer_request").writes().answers(REQUEST).refuses(&[409])
+    route.counted_as("steer_request").writes().responses(REQUEST).refuses(&[409])
 }
 
 /// A call that starts or ends the draining of a node.
 const fn drain(route: Route) -> Route {
     const NODE: &[(u16, Content)] = &[(202, json::<NodeDrain>())];
-    route.counted_as("manage_node").writes().answers(NODE)
+    route.counted_as("manage_node").writes().responses(NODE)
 }
 
 fn refused_specs(schemas: &mut SchemaGenerator) -> Schema {

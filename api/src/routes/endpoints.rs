@@ -19,7 +19,7 @@ pub(super) const ROUTES: &[Route] = &[
     .local()
     .counted_as("follow")
     .with(OF_ENDPOINTS)
-    .answers(&[(200, Json(any_format::<EndpointLists>))])
+    .responses(&[(200, Json(any_format::<EndpointLists>))])
     .refuses(&[429, 503])
     .by(serve!(|api, call| endpoints::list(api, call.head).await)),
     get(
@@ -31,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
     .local()
     .counted_as("follow")
     .with(OF_ENDPOINTS)
-    .answers(&[(200, Json(any_format::<EndpointList>))])
+    .responses(&[(200, Json(any_format::<EndpointList>))])
     .refuses(&[429, 503])
     .by(serve!(|api, call| endpoints::get(api, call.head, call.params[0]).await)),
 ];

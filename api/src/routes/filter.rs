@@ -7,7 +7,7 @@ use http::HeaderValue;
 use warp::{Filter, Rejection, filters::BoxedFilter, path::FullPath};
 
 use super::{Route, all};
-use crate::http::{call::Surface, error::InputError};
+use crate::http::{error::InputError, request::Surface};
 
 /// The route of an HTTP request, with the parameters in its path.
 pub(crate) struct Found {

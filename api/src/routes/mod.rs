@@ -10,16 +10,16 @@
 
 /// Makes a [`Handler`] from an expression that may await. It gets the [`Context`], or with `ui` the [`Ui`].
 macro_rules! serve {
-    (|$api:pat_param, $call:pat_param| $answer:expr) => {
+    (|$api:pat_param, $call:pat_param| $response:expr) => {
         |handlers, $call| {
             let $api = &*handlers.context;
-            Box::pin(async move { $answer })
+            Box::pin(async move { $response })
         }
     };
-    (ui, |$ui:pat_param, $call:pat_param| $answer:expr) => {
+    (ui, |$ui:pat_param, $call:pat_param| $response:expr) => {
         |handlers, $call| {
             let $ui = &handlers.ui;
-            Box::pin(async move { $answer })
+            Box::pin(async move { $response })
         }
     };
 }
@@ -44,10 +44,10 @@ use self::parameters::{Parameter, SEGMENTS};
 use crate::{
     context::{Context, auth::permission::Permission},
     http::{
-        answer::Answer,
-        call::{Call, Surface},
         error::{ApiError, InputError},
         limits::REQUEST_BYTES_MAX,
+        request::{HttpRequest, Surface},
+        response::Response,
     },
     ui::Ui,
 };
@@ -60,7 +60,8 @@ pub(crate) struct Handlers {
     pub(crate) ui: Arc<Ui>,
 }
 
-pub(crate) type Handler = for<'a> fn(&'a Handlers, Call<'a>) -> BoxFuture<'a, Result<Answer, ApiError>>;
+pub(crate) type Handler =
+    for<'a> fn(&'a Handlers, HttpRequest<'a>) -> BoxFuture<'a, Result<Response, ApiError>>;
 
 /// Adds the schema of a wire type to a document and refers to it.
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -86,7 +87,7 @@ pub struct Route {
     pub(crate) parameters: &'static [Parameter],
     /// The headers of its answers, each with a description.
     pub(crate) headers: &'static [(&'static str, &'static str)],
-    pub(crate) answers: &'static [(u16, Content)],
+    pub(crate) responses: &'static [(u16, Content)],
     /// The statuses of refusals, in addition to those of its `work`.
     pub(crate) refusals: &'static [u16],
 }
@@ -186,7 +187,7 @@ impl Route {
             body: None,
             parameters: &[],
             headers: &[],
-            answers: &[],
+            responses: &[],
             refusals: &[],
         }
     }
@@ -228,8 +229,8 @@ impl Route {
         Self { headers, ..self }
     }
 
-    const fn answers(self, answers: &'static [(u16, Content)]) -> Self {
-        Self { answers, ..self }
+    const fn responses(self, responses: &'static [(u16, Content)]) -> Self {
+        Self { responses, ..self }
     }
 
     const fn refuses(self, refusals: &'static [u16]) -> Self {

@@ -14,7 +14,7 @@ pub(crate) struct Segment {
 /// A parameter of a query, or a header.
 #[derive(Clone, Copy)]
 pub(crate) struct Parameter {
-    pub(crate) place: Place,
+    pub(crate) place: ParameterLocation,
     pub(crate) name: &'static str,
     pub(crate) form: Form,
     pub(crate) description: &'static str,
@@ -22,7 +22,7 @@ pub(crate) struct Parameter {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ParameterLocation {
     Query,
     Header,
 }
@@ -261,11 +261,11 @@ const fn segment(name: &'static str, description: &'static str, example: &'stati
 }
 
 const fn query(name: &'static str, form: Form, description: &'static str) -> Parameter {
-    Parameter { place: Place::Query, name, form, description, is_required: false }
+    Parameter { place: ParameterLocation::Query, name, form, description, is_required: false }
 }
 
 const fn header(name: &'static str, form: Form, description: &'static str) -> Parameter {
-    Parameter { place: Place::Header, name, form, description, is_required: false }
+    Parameter { place: ParameterLocation::Header, name, form, description, is_required: false }
 }
 
 impl Form {

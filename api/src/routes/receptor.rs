@@ -35,7 +35,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("write_lrp")
     .writes()
     .takes(json::<DesiredLrpCreate>(), REQUEST_BYTES_MAX)
-    .answers(&[(201, Empty)])
+    .responses(&[(201, Empty)])
     .refuses(&[409])
     .by(serve!(|api, call| desired_lrps::create(api, call.head, &call.body).await)),
     get("list_desired_lrps", "/v1/desired_lrps", Granted(Read), "List the desired LRPs")
@@ -43,13 +43,13 @@ pub(super) const ROUTES: &[Route] = &[
         .reads()
         .with(OF_LRPS)
         .with_headers(&[NEXT])
-        .answers(&[(200, json::<Vec<DesiredLrp>>())])
+        .responses(&[(200, json::<Vec<DesiredLrp>>())])
         .by(serve!(|api, call| desired_lrps::list(api, call.head).await)),
     get("get_desired_lrp", "/v1/desired_lrps/{process_guid}", Granted(Read), "Show a desired LRP")
         .counted_as("read_lrp")
         .reads()
         .with_headers(&[ETAG])
-        .answers(&[(200, json::<DesiredLrp>())])
+        .responses(&[(200, json::<DesiredLrp>())])
         .by(serve!(|api, call| desired_lrps::get(api, call.head, call.params[0]).await)),
     put(
         "update_desired_lrp",
@@ -61,7 +61,7 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .takes(json::<DesiredLrpUpdate>(), REQUEST_BYTES_MAX)
     .with(&[IF_TAG])
-    .answers(&[(204, Empty)])
+    .responses(&[(204, Empty)])
     .refuses(&[412])
     .by(serve!(|api, call| desired_lrps::update(api, call.head, call.params[0], &call.body).await)),
     delete(
@@ -73,7 +73,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("write_lrp")
     .writes()
     .with(&[IF_TAG])
-    .answers(&[(204, Empty)])
+    .responses(&[(204, Empty)])
     .refuses(&[412])
     .by(serve!(|api, call| desired_lrps::remove(api, call.head, call.params[0], &call.body).await)),
     get("list_actual_lrps", "/v1/actual_lrps", Granted(Read), "List the instances of all LRPs")
@@ -81,17 +81,17 @@ pub(super) const ROUTES: &[Route] = &[
         .reads()
         .with(OF_LRPS)
         .with_headers(&[NEXT])
-        .answers(&[(200, json::<Vec<ActualLrp>>())])
+        .responses(&[(200, json::<Vec<ActualLrp>>())])
         .by(serve!(|api, call| actual_lrps::list(api, call.head).await)),
     get("list_instances", "/v1/actual_lrps/{process_guid}", Granted(Read), "List the instances of an LRP")
         .counted_as("read_lrp")
         .reads()
-        .answers(&[(200, json::<Vec<ActualLrp>>())])
+        .responses(&[(200, json::<Vec<ActualLrp>>())])
         .by(serve!(|api, call| actual_lrps::of_lrp(api, call.head, call.params[0]).await)),
     get("get_actual_lrp", "/v1/actual_lrps/{process_guid}/index/{index}", Granted(Read), "Show an instance")
         .counted_as("read_lrp")
         .reads()
-        .answers(&[(200, json::<ActualLrp>())])
+        .responses(&[(200, json::<ActualLrp>())])
         .by(serve!(|api, call| actual_lrps::get(api, call.head, call.params[0], call.params[1]).await)),
     delete(
         "kill_actual_lrp",
@@ -101,7 +101,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("write_lrp")
     .writes()
-    .answers(&[(204, Empty)])
+    .responses(&[(204, Empty)])
     .by(serve!(|api, call| {
         let [guid, index] = call.params;
         actual_lrps::kill(api, call.head, guid, index, &call.body).await
@@ -115,47 +115,47 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("follow")
     .reads()
     .with(OF_OUTPUT)
-    .answers(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
+    .responses(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
     .by(serve!(|api, call| logs::get(api, call.head, call.params[0], call.params[1]).await)),
     get("follow_lrp_events", "/v1/events", Granted(Read), "Follow the events of LRPs")
         .counted_as("follow")
         .reads()
         .with(&[LAST_EVENT_ID])
-        .answers(&[(200, Events(event))])
+        .responses(&[(200, Events(event))])
         .refuses(&[410])
         .by(serve!(|api, call| events::stream(api, call.head).await)),
     get("list_cells", "/v1/cells", Granted(Read), "List the cells with their capacity")
         .counted_as("list_lrps")
         .reads()
-        .answers(&[(200, json::<Vec<Cell>>())])
+        .responses(&[(200, json::<Vec<Cell>>())])
         .by(serve!(|api, call| cells::list(api, call.head).await)),
     get("list_domains", "/v1/domains", Granted(Read), "List the fresh domains")
         .counted_as("list_lrps")
         .reads()
-        .answers(&[(200, json::<Vec<String>>())])
+        .responses(&[(200, json::<Vec<String>>())])
         .by(serve!(|api, call| domains::list(api, call.head).await)),
     put("upsert_domain", "/v1/domains/{domain}", Granted(WriteLrps), "Declare a domain fresh")
         .counted_as("write_lrp")
         .writes()
         .with(OF_FRESHNESS)
-        .answers(&[(204, Empty)])
+        .responses(&[(204, Empty)])
         .by(serve!(|api, call| domains::upsert(api, call.head, call.params[0], &call.body).await)),
     post("create_task", "/v1/tasks", Granted(WriteLrps), "Run a task once")
         .counted_as("write_task")
         .writes()
         .takes(json::<TaskCreate>(), REQUEST_BYTES_MAX)
-        .answers(&[(201, Empty)])
+        .responses(&[(201, Empty)])
         .refuses(&[409])
         .by(serve!(|api, call| tasks::create(api, call.head, &call.body).await)),
     get("list_tasks", "/v1/tasks", Granted(Read), "List tasks")
         .reads()
         .with(OF_DOMAIN)
-        .answers(&[(200, json::<Vec<Task>>())])
+        .responses(&[(200, json::<Vec<Task>>())])
         .by(serve!(|api, call| tasks::list(api, call.head).await)),
     get("get_task", "/v1/tasks/{task_guid}", Granted(Read), "Show a task")
         .counted_as("read_task")
         .reads()
-        .answers(&[(200, json::<Task>())])
+        .responses(&[(200, json::<Task>())])
         .by(serve!(|api, call| tasks::get(api, call.head, call.params[0]).await)),
     get(
         "get_task_output",
@@ -166,27 +166,27 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("follow")
     .reads()
     .with(OF_TASK_OUTPUT)
-    .answers(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
+    .responses(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
     .by(serve!(|api, call| logs::of_task(api, call.head, call.params[0]).await)),
     delete("delete_task", "/v1/tasks/{task_guid}", Granted(WriteLrps), "Remove a completed task")
         .counted_as("write_task")
         .writes()
-        .answers(&[(200, Empty)])
+        .responses(&[(200, Empty)])
         .refuses(&[409])
         .by(serve!(|api, call| tasks::delete(api, call.head, call.params[0], &call.body).await)),
     post("cancel_task", "/v1/tasks/{task_guid}/cancel", Granted(WriteLrps), "Cancel a task")
         .counted_as("write_task")
         .writes()
-        .answers(&[(200, Empty)])
+        .responses(&[(200, Empty)])
         .refuses(&[409])
         .by(serve!(|api, call| tasks::cancel(api, call.head, call.params[0], &call.body).await)),
     post("create_auth_cookie", "/v1/auth_cookie", Known, "Turn the credentials of this call into a cookie")
         .counted_as("local")
-        .answers(&[(204, Empty)])
+        .responses(&[(204, Empty)])
         .by(serve!(|_, call| Ok(access::cookie(call.head)))),
     get("receptor_version", "/v1/version", Known, "Show the version of Capstan")
         .counted_as("local")
-        .answers(&[(200, json::<Version>())])
+        .responses(&[(200, json::<Version>())])
         .by(serve!(|_, _| Ok(version::version()))),
 ];
 

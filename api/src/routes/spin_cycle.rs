@@ -21,21 +21,21 @@ use crate::{
 pub(super) const ROUTES: &[Route] = &[
     get("spin_cycle_version", "/version", Known, "Show the compatible version of Spin Cycle")
         .local()
-        .answers(&[(200, Text)])
+        .responses(&[(200, Text)])
         .by(serve!(|_, _| Ok(spin_cycle::version()))),
     post("create_request", "/api/v1/requests", BySpec(Start), "Start a request")
         .writes()
         .takes(json::<CreateRequest>(), REQUEST_BYTES_MAX)
         .with(PRETTY)
         .with_headers(&[LOCATION, SPECS])
-        .answers(&[(201, json::<Request>())])
+        .responses(&[(201, json::<Request>())])
         .refuses(&[409])
         .by(serve!(|api, call| create::create(api, call.head, &call.body).await)),
     get("list_requests", "/api/v1/requests", Granted(ReadRequests), "List requests, newest first")
         .reads()
         .with(OF_REQUESTS)
         .with_headers(&[NEXT])
-        .answers(&[(200, json::<Vec<Request>>())])
+        .responses(&[(200, json::<Vec<Request>>())])
         .by(serve!(|api, call| list::list(api, call.head).await)),
     get(
         "get_request",
@@ -47,7 +47,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(PRETTY)
     .with_headers(&[SPECS])
-    .answers(&[(200, json::<Request>())])
+    .responses(&[(200, json::<Request>())])
     .by(serve!(|api, call| requests::get(api, call.head, call.params[0]).await)),
     get(
         "get_job_chain",
@@ -58,7 +58,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .with(PRETTY)
-    .answers(&[(200, json::<JobChain>())])
+    .responses(&[(200, json::<JobChain>())])
     .by(serve!(|api, call| requests::job_chain(api, call.head, call.params[0]).await)),
     get(
         "get_log",
@@ -69,7 +69,7 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .with(PRETTY)
-    .answers(&[(200, json::<Vec<JobLogEntry>>())])
+    .responses(&[(200, json::<Vec<JobLogEntry>>())])
     .by(serve!(|api, call| log::of_request(api, call.head, call.params[0]).await)),
     get(
         "get_job_log",
@@ -80,11 +80,11 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("read_request")
     .reads()
     .with(PRETTY)
-    .answers(&[(200, json::<JobLogEntry>())])
+    .responses(&[(200, json::<JobLogEntry>())])
     .by(serve!(|api, call| log::of_job(api, call.head, call.params[0], call.params[1]).await)),
     put("stop_request", "/api/v1/requests/{request_id}/stop", BySpec(Stop), "Stop a request")
         .writes()
-        .answers(&[(200, Empty)])
+        .responses(&[(200, Empty)])
         .refuses(&[409])
         .by(serve!(|api, call| stop::stop(api, call.head, call.params[0]).await)),
     put(
@@ -105,13 +105,13 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("local")
     .with(PRETTY)
-    .answers(&[(200, json::<Vec<RequestListEntry>>())])
+    .responses(&[(200, json::<Vec<RequestListEntry>>())])
     .by(serve!(|api, call| request_list::list(api, call.head).await)),
     get("list_running", "/api/v1/status/running", Granted(ReadRequests), "List the running jobs")
         .counted_as("read_request")
         .reads()
         .with(OF_RUNNING)
-        .answers(&[(200, json::<RunningStatus>())])
+        .responses(&[(200, json::<RunningStatus>())])
         .by(serve!(|api, call| running::running(api, call.head).await)),
     // Only Spin Cycle's separate Job Runner used the other calls.
     gone(put("finish_request", "/api/v1/requests/{request_id}/finish", Granted(ReadRequests), GONE)),

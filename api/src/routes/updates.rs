@@ -30,7 +30,7 @@ pub(super) const ROUTES: &[Route] = &[
     .takes(json::<LrpManifest>(), MANIFEST_BYTES_MAX)
     .with(&[PLAN, FOR_REQUEST, IF_VERSION])
     .with_headers(&[ETAG])
-    .answers(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
+    .responses(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
     .refuses(&[409, 412])
     .by(serve!(|api, call| changes::apply(api, call.head, call.params[0], &call.body).await)),
     get(
@@ -43,7 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
     .reads()
     .with(&[LIMIT])
     .with_headers(&[ETAG])
-    .answers(&[(200, json::<LrpVersions>())])
+    .responses(&[(200, json::<LrpVersions>())])
     .by(serve!(|api, call| versions::list(api, call.head, call.params[0]).await)),
     update(post(
         "promote_lrp",
@@ -75,5 +75,5 @@ const fn update(route: Route) -> Route {
     const CONDITION: &[Parameter] = &[IF_VERSION];
     const HEADERS: &[(&str, &str)] = &[ETAG];
     let route = route.counted_as("write_lrp").writes().with(CONDITION).with_headers(HEADERS);
-    route.answers(APPLIED).refuses(&[409, 412])
+    route.responses(APPLIED).refuses(&[409, 412])
 }

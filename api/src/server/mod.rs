@@ -153,15 +153,15 @@ async fn serve_calls<S>(
             }
             refusal
         });
-        let answering = api.respond(request, Some(client), refusal);
+        let responding = api.respond(request, Some(client), refusal);
         let activity = &activity;
         async move {
-            let mut answer = answering.await;
+            let mut response = responding.await;
             // After a 503 the client reconnects, so that a proxy or load balancer can choose another node.
-            if activity.has_long_rest() || answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            if activity.has_long_rest() || response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(answer.map(|body| match body.size_hint().exact() {
+            Ok::<_, Infallible>(response.map(|body| match body.size_hint().exact() {
                 Some(_) => {
                     activity.enter(Phase::Answering);
                     Either::Left(body)

@@ -55,10 +55,10 @@ pub(super) fn refusal(called: SocketAddr, allowed: PlainHttp) -> Option<warp::re
     }
     let called = SocketAddr::new(called.ip().to_canonical(), called.port());
     let text = format!("this node serves plain HTTP only to its own machine; use https://{called}\n");
-    let mut answer: warp::reply::Response = Response::new(text.into());
-    *answer.status_mut() = StatusCode::BAD_REQUEST;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    Some(answer)
+    let mut response: warp::reply::Response = Response::new(text.into());
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    Some(response)
 }
 
 impl ResetOnClose for TlsStream<TcpStream> {
@@ -92,9 +92,9 @@ mod tests {
     async fn a_refusal_names_the_address_to_use() {
         let called = "[::ffff:10.0.0.11]:8641".parse().unwrap();
         assert!(refusal(called, PlainHttp::Anywhere).is_none());
-        let answer = refusal(called, PlainHttp::Loopback).unwrap();
-        assert_eq!(answer.status(), StatusCode::BAD_REQUEST);
-        let text = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = refusal(called, PlainHttp::Loopback).unwrap();
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+        let text = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(text, "this node serves plain HTTP only to its own machine; use https://10.0.0.11:8641\n");
     }
 }

@@ -25,10 +25,10 @@ use self::pipeline::Pipeline;
 use crate::{
     context::{Context, Parts, access::Access, endpoints::Tables},
     http::{
-        answer_body::{self, AnswerBody},
         browsers::HostNames,
-        call::Head,
+        request::Head,
         request_id::{self, RequestIds},
+        response_body::{self, ResponseBody},
     },
     ops, routes,
 };
@@ -65,8 +65,8 @@ impl Api {
     }
 
     /// Serves one HTTP request, exactly as a connection does.
-    pub async fn open(&self, request: Request<Bytes>) -> Response<AnswerBody> {
-        self.respond(request.map(Full::new), None, None).await.map(AnswerBody::new)
+    pub async fn open(&self, request: Request<Bytes>) -> Response<ResponseBody> {
+        self.respond(request.map(Full::new), None, None).await.map(ResponseBody::new)
     }
 
     /// As [`Api::open`], and reads the whole body. Does not return for an endless stream.
@@ -154,7 +154,7 @@ fn filter(pipeline: Arc<Pipeline>) -> BoxedFilter<(warp::reply::Response,)> {
         // In a box, because warp moves this future several times, and it is large.
         async move {
             let head = Head::new(&method, path.as_str(), &query, &headers);
-            answer_body::for_warp(pipeline.serve(matched, &head, body).await)
+            response_body::for_warp(pipeline.serve(matched, &head, body).await)
         }
         .boxed()
     };

@@ -24,12 +24,12 @@ use crate::{
         },
     },
     http::{
-        answer::Answer,
         browsers::{self, HostNames},
-        call::{Call, Head, Identity, Surface},
         error::{ApiError, InputError, lrps::Refusal},
         headers,
         limits::{self, InFlight},
+        request::{Head, HttpRequest, Identity, Surface},
+        response::Response,
     },
     metrics::calls::{self, CallMetrics},
     receptor,
@@ -63,7 +63,7 @@ impl Pipeline {
         &self.handlers.context.parts.cluster
     }
 
-    pub(super) async fn serve<S, B, E>(&self, matched: Matched, head: &Head<'_>, body: S) -> Answer
+    pub(super) async fn serve<S, B, E>(&self, matched: Matched, head: &Head<'_>, body: S) -> Response
     where
         S: Stream<Item = Result<B, E>>,
         B: Buf,
@@ -74,43 +74,43 @@ impl Pipeline {
         let operation = found.as_ref().map_or(calls::UNKNOWN, |found| found.route.counted_as);
         let mut caller = None;
         let outcome = match (self.preflight(surface, head), self.check_browser(surface, head)) {
-            (Some(answer), _) => Ok(answer),
+            (Some(response), _) => Ok(response),
             (None, Ok(())) => self.serve_known(surface, found, head, body, &mut caller).await,
             (None, Err(refusal)) => {
                 tracing::info!(%refusal, "rejected a request of a browser");
                 Err(refusal.into())
             }
         };
-        let mut answer = outcome.unwrap_or_else(|e| error_response(&e, surface));
+        let mut response = outcome.unwrap_or_else(|e| error_response(&e, surface));
         if surface == Surface::Receptor {
-            self.access.share(head, &mut answer);
+            self.access.share(head, &mut response);
         }
         if matches!(surface, Surface::Ui | Surface::Live) {
-            ui::guard(&mut answer);
+            ui::guard(&mut response);
         }
         // A browser would answer a challenge to Basic with a prompt, keep the password, and send it for pages
         // of other sites too.
         if browsers::is_of_page(head.headers)
-            && let Entry::Occupied(mut challenge) = answer.headers_mut().entry(WWW_AUTHENTICATE)
+            && let Entry::Occupied(mut challenge) = response.headers_mut().entry(WWW_AUTHENTICATE)
         {
             challenge.insert(Surface::Ui.challenge());
         }
         let index = || HeaderValue::from(self.cluster().view().index());
-        answer.headers_mut().entry(headers::INDEX).or_insert_with(index);
+        response.headers_mut().entry(headers::INDEX).or_insert_with(index);
         if surface == Surface::SpinCycle {
-            answer
+            response
                 .headers_mut()
                 .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
         }
         if let Some(caller) = caller.filter(|_| is_access_logged()) {
-            answer.extensions_mut().insert(CallerName(caller));
+            response.extensions_mut().insert(CallerName(caller));
         }
-        self.metrics.record(operation, answer.status(), started.elapsed());
-        answer
+        self.metrics.record(operation, response.status(), started.elapsed());
+        response
     }
 
     /// Answers a browser's preflight.
-    fn preflight(&self, surface: Surface, head: &Head<'_>) -> Option<Answer> {
+    fn preflight(&self, surface: Surface, head: &Head<'_>) -> Option<Response> {
         if surface == Surface::Receptor { self.access.preflight(head) } else { None }
     }
 
@@ -136,7 +136,7 @@ impl Pipeline {
         head: &Head<'_>,
         body: S,
         caller: &mut Option<Arc<str>>,
-    ) -> Result<Answer, ApiError>
+    ) -> Result<Response, ApiError>
     where
         S: Stream<Item = Result<B, E>>,
         B: Buf,
@@ -190,7 +190,7 @@ impl Pipeline {
         Ok(identity)
     }
 
-    async fn serve_found<S, B, E>(&self, found: Found, head: &Head<'_>, body: S) -> Result<Answer, ApiError>
+    async fn serve_found<S, B, E>(&self, found: Found, head: &Head<'_>, body: S) -> Result<Response, ApiError>
     where
         S: Stream<Item = Result<B, E>>,
         B: Buf,
@@ -206,16 +206,16 @@ impl Pipeline {
         if buggify!("buggify: a call is taken up late") {
             tokio::time::sleep(LATE).await;
         }
-        let answer = (route.handler)(&self.handlers, Call { head, params, body }).await;
+        let response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
         if buggify!("buggify: an answer leaves late") {
             tokio::time::sleep(LATE).await;
         }
-        answer
+        response
     }
 }
 
 /// Renders an error in the shapes of its API.
-fn error_response(error: &ApiError, surface: Surface) -> Answer {
+fn error_response(error: &ApiError, surface: Surface) -> Response {
     match surface {
         Surface::Cluster | Surface::Live => cluster::error::response(error, surface),
         Surface::SpinCycle => spin_cycle::error::response(error),

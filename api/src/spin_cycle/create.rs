@@ -1,7 +1,7 @@
 //! `POST /api/v1/requests`: builds the whole chain, then stores it with one command. Nothing is stored when a
 //! step fails.
 
-use capstan_model::reply::Answer as Reply;
+use capstan_model::reply::CommandOutput;
 use capstan_raft_store::handle::{Committed, Consistency};
 use http::{HeaderValue, StatusCode, header::LOCATION};
 
@@ -9,10 +9,10 @@ use super::{archive, json};
 use crate::{
     context::Context,
     http::{
-        answer::{Answer, at_index},
-        call::Head,
         error::{ApiError, InputError},
         headers,
+        request::Head,
+        response::{Response, at_index},
     },
     ops::{
         self,
@@ -23,21 +23,23 @@ use crate::{
     },
 };
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     ops::requests::create::check_open(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
     let idempotency = headers::idempotency(head, body)?;
     let (drawn, Committed { reply, index }) = build_and_store(api, head, (&kind, &args), idempotency).await?;
     // A repeat with the same idempotency key gets the request that the first call created.
-    let Reply::RequestCreated { id, .. } = reply? else { unreachable!("a creation is answered as one") };
+    let CommandOutput::RequestCreated { id, .. } = reply? else {
+        unreachable!("a creation is answered as one")
+    };
     let id = if capstan_model::mutant!("answered-own-id") { drawn } else { id };
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let found = archive::request(view.clone(), id).await?;
     let detail = found.ok_or_else(|| InputError::NoSuchRequest { id: id.to_string() })?;
     let body = shapes::created(&detail, &view.state().nodes);
-    let mut answer = json::answer(StatusCode::CREATED, &body, json::Layout::of(head));
+    let mut response = json::response(StatusCode::CREATED, &body, json::Layout::of(head));
     let location = HeaderValue::try_from(location(id)).expect("a path of ids is legal in a header");
-    answer.headers_mut().insert(LOCATION, location);
-    headers::name_specs(answer.headers_mut(), detail.created.specs);
-    Ok(at_index(answer, view.index()))
+    response.headers_mut().insert(LOCATION, location);
+    headers::name_specs(response.headers_mut(), detail.created.specs);
+    Ok(at_index(response, view.index()))
 }

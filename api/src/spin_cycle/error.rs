@@ -6,17 +6,17 @@ use http::StatusCode;
 
 use super::json;
 use crate::http::{
-    answer::Answer,
-    call::Surface,
     error::{ApiError, InputError},
+    request::Surface,
+    response::Response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Answer {
+pub(crate) fn response(error: &ApiError) -> Response {
     error.render(Surface::SpinCycle, |status, _, message| write(error, status, message))
 }
 
 /// Spin Cycle has one shape for errors of its framework, and another for errors of its handlers.
-fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     let by_framework = match error {
         ApiError::Input(e) => match e {
             InputError::UnknownRoute | InputError::MethodNotAllowed { .. } => {
@@ -80,10 +80,10 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Answer {
         return framework(status, Some(&message));
     }
     let body = HandlerError { message, request_id: String::new(), http_status: status.as_u16() };
-    json::answer(status, &body, json::Layout::Compact)
+    json::response(status, &body, json::Layout::Compact)
 }
 
-fn framework(status: StatusCode, message: Option<&str>) -> Answer {
+fn framework(status: StatusCode, message: Option<&str>) -> Response {
     let body = FrameworkError { message: message.unwrap_or_default().to_owned() };
-    json::answer(status, &body, json::Layout::Compact)
+    json::response(status, &body, json::Layout::Compact)
 }

@@ -4,10 +4,10 @@ use http::StatusCode;
 use serde::Serialize;
 
 use crate::http::{
-    answer::{self, Answer},
-    call::Head,
     go_escape::escape,
     query,
+    request::Head,
+    response::{self, Response},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Layout {
 }
 
 /// An answer in JSON that ends in a newline.
-pub(crate) fn answer(status: StatusCode, body: &impl Serialize, layout: Layout) -> Answer {
-    answer::with_body(status, answer::JSON, encode(body, layout))
+pub(crate) fn response(status: StatusCode, body: &impl Serialize, layout: Layout) -> Response {
+    response::with_body(status, response::JSON, encode(body, layout))
 }
 
 fn encode(body: &impl Serialize, layout: Layout) -> Vec<u8> {

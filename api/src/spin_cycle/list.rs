@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self as model, Filter, Page, Place},
+    archive::{self as model, ArchiveCursor, Filter, Page},
     auth::Operation,
     workflow::view::RequestSummary,
 };
@@ -17,18 +17,18 @@ use super::{archive, json::Layout, requests};
 use crate::{
     context::{Context, read, streams::Open},
     http::{
-        answer::{self, Answer, Pieces, StreamError, at_index},
-        call::Head,
         error::{ApiError, ArchiveError},
         headers,
+        request::Head,
+        response::{self, Pieces, Response, StreamError, at_index},
     },
     ops::requests::{filters, shapes},
 };
 
 const PIECE_REQUESTS: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
-    let filters::Wanted { filter, page } = filters::read(head.query)?;
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let filters::RequestQuery { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };
     let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
@@ -38,13 +38,13 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiEr
     };
     if page.limit == Some(limit) {
         let next = shown(last.place());
-        let mut answer = whole(head, &view, &found);
-        answer.headers_mut().insert(headers::NEXT, next);
-        return Ok(answer);
+        let mut response = whole(head, &view, &found);
+        response.headers_mut().insert(headers::NEXT, next);
+        return Ok(response);
     }
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     let left = page.limit.map(|limit| limit - found.len());
-    Ok(Reader { open, view, filter, layout: Layout::of(head), left }.answer(found))
+    Ok(Reader { open, view, filter, layout: Layout::of(head), left }.response(found))
 }
 
 /// Reads a page in steps, so that the work ends soon after the caller is gone.
@@ -60,13 +60,13 @@ async fn find(view: &View, filter: &Filter, page: Page) -> Result<Vec<RequestSum
     Ok(requests)
 }
 
-fn whole(head: &Head<'_>, view: &View, found: &[RequestSummary]) -> Answer {
+fn whole(head: &Head<'_>, view: &View, found: &[RequestSummary]) -> Response {
     let nodes = &view.state().nodes;
     let body: Vec<_> = found.iter().map(|summary| shapes::summary(summary, nodes)).collect();
-    requests::answer(head, view, &body)
+    requests::response(head, view, &body)
 }
 
-fn shown(place: Place) -> HeaderValue {
+fn shown(place: ArchiveCursor) -> HeaderValue {
     HeaderValue::try_from(place.to_string()).expect("a place is shown in digits, letters and a hyphen")
 }
 
@@ -81,16 +81,16 @@ struct Reader {
 
 enum Next {
     First(Vec<RequestSummary>),
-    After(Place),
+    After(ArchiveCursor),
     Nothing,
 }
 
 impl Reader {
-    fn answer(self, first: Vec<RequestSummary>) -> Answer {
+    fn response(self, first: Vec<RequestSummary>) -> Response {
         let index = self.view.index();
         let state = (self, Next::First(first));
         let pieces = Pieces::unfold(state, |(reader, next)| reader.piece(next).boxed());
-        at_index(answer::in_pieces(answer::JSON, pieces), index)
+        at_index(response::in_pieces(response::JSON, pieces), index)
     }
 
     async fn piece(mut self, next: Next) -> Result<Option<(Bytes, (Self, Next))>, StreamError> {
@@ -117,7 +117,7 @@ impl Reader {
         Ok(Some((piece.into(), (self, next))))
     }
 
-    async fn read_after(&mut self, place: Place) -> Result<Vec<RequestSummary>, StreamError> {
+    async fn read_after(&mut self, place: ArchiveCursor) -> Result<Vec<RequestSummary>, StreamError> {
         self.open.may_finish(Operation::ReadRequests)?;
         let limit = self.left.map_or(PIECE_REQUESTS, |left| left.min(PIECE_REQUESTS));
         let page = Page { after: Some(place), offset: 0, limit: Some(limit) };

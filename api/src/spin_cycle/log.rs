@@ -6,16 +6,16 @@ use super::{archive, requests};
 use crate::{
     context::{Context, read},
     http::{
-        answer::Answer,
-        call::{Head, no_such_request, request_id},
         error::{ApiError, InputError},
         quote::excerpt,
+        request::{Head, no_such_request, request_id},
+        response::Response,
     },
     ops::requests::shapes,
 };
 
 /// The logs of all finished tries, by job and then by try.
-pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = archive::read(view.clone(), move |view| {
@@ -25,16 +25,21 @@ pub(crate) async fn of_request(api: &Context, head: &Head<'_>, id: &str) -> Resu
     });
     let logs = found.await?.ok_or_else(|| no_such_request(id))?;
     let body: Vec<_> = logs.iter().map(shapes::log).collect();
-    Ok(requests::answer(head, &view, &body))
+    Ok(requests::response(head, &view, &body))
 }
 
 /// The log of a job's last finished try.
-pub(crate) async fn of_job(api: &Context, head: &Head<'_>, id: &str, job: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn of_job(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    job: &str,
+) -> Result<Response, ApiError> {
     let not_found = || InputError::NoSuchJobLog { id: excerpt(id), job: excerpt(job) };
     let request = request_id(id).map_err(|_| not_found())?;
     let job_id: JobId = job.parse().map_err(|_| not_found())?;
     let view = read::view(&api.parts.cluster, head).await?;
     let found = archive::read(view.clone(), move |view| model::newest_job_log(view, request, job_id)).await?;
     let log = found.ok_or_else(not_found)?;
-    Ok(requests::answer(head, &view, &shapes::log(&log)))
+    Ok(requests::response(head, &view, &shapes::log(&log)))
 }

@@ -17,11 +17,11 @@ mod archive;
 
 use http::StatusCode;
 
-use crate::http::answer::{self, Answer};
+use crate::http::response::{self, Response};
 
 /// The compatible version of Spin Cycle.
 pub(crate) const VERSION: &str = "2.1.1";
 
-pub(crate) fn version() -> Answer {
-    answer::with_body(StatusCode::OK, answer::TEXT, VERSION)
+pub(crate) fn version() -> Response {
+    response::with_body(StatusCode::OK, response::TEXT, VERSION)
 }

@@ -5,12 +5,12 @@ use http::StatusCode;
 use super::json;
 use crate::{
     context::Context,
-    http::{answer::Answer, call::Head, error::ApiError},
+    http::{error::ApiError, request::Head, response::Response},
     ops::requests::types::entries,
 };
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let in_use = api.specs_in_use(view.state()).await?;
-    Ok(json::answer(StatusCode::OK, &entries(&in_use.specs), json::Layout::of(head)))
+    Ok(json::response(StatusCode::OK, &entries(&in_use.specs), json::Layout::of(head)))
 }

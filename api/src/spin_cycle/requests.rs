@@ -8,43 +8,43 @@ use super::{archive, error, json};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, at_index},
-        call::{Head, no_such_request, request_id},
         error::{ApiError, InputError},
         headers,
+        request::{Head, no_such_request, request_id},
+        response::{Response, at_index},
     },
     ops::requests::shapes,
 };
 
-pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
         Some(detail) => {
-            let mut answer = answer(head, &view, &shapes::detail(&detail, &view.state().nodes));
-            headers::name_specs(answer.headers_mut(), detail.created.specs);
-            answer
+            let mut response = response(head, &view, &shapes::detail(&detail, &view.state().nodes));
+            headers::name_specs(response.headers_mut(), detail.created.specs);
+            response
         }
         None => missing(&view, id),
     })
 }
 
-pub(crate) async fn job_chain(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn job_chain(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     Ok(match detail {
-        Some(detail) => answer(head, &view, &shapes::chain(&detail)),
+        Some(detail) => response(head, &view, &shapes::chain(&detail)),
         None => missing(&view, id),
     })
 }
 
 /// Always refused: the cluster starts requests by itself.
-pub(crate) async fn start(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn start(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = look(api, head, id).await?;
     let Some(detail) = detail else { return Ok(missing(&view, id)) };
     Err(InputError::NotStartable { state: detail.summary.state.name() }.into())
 }
 
-pub(super) fn answer(head: &Head<'_>, view: &View, body: &impl serde::Serialize) -> Answer {
-    at_index(json::answer(StatusCode::OK, body, json::Layout::of(head)), view.index())
+pub(super) fn response(head: &Head<'_>, view: &View, body: &impl serde::Serialize) -> Response {
+    at_index(json::response(StatusCode::OK, body, json::Layout::of(head)), view.index())
 }
 
 async fn look(api: &Context, head: &Head<'_>, id: &str) -> Result<(View, Option<RequestDetail>), ApiError> {
@@ -55,6 +55,6 @@ async fn look(api: &Context, head: &Head<'_>, id: &str) -> Result<(View, Option<
 }
 
 /// A refusal with the index of the view. The node may have applied more since.
-fn missing(view: &View, id: &str) -> Answer {
+fn missing(view: &View, id: &str) -> Response {
     at_index(error::response(&no_such_request(id).into()), view.index())
 }

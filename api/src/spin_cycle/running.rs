@@ -18,14 +18,14 @@ use capstan_types::spin_cycle::{JobStatus, RunningStatus};
 use super::requests;
 use crate::{
     context::{Context, read},
-    http::{answer::Answer, call::Head, error::ApiError, query, times::unix_nanos},
+    http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
     ops::requests::shapes,
 };
 
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;
 
-pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
@@ -44,7 +44,7 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Answer, Ap
         status.requests.insert(live.id().to_string(), summary);
     }
     status.jobs.sort_by_key(|job| job.started_at);
-    Ok(requests::answer(head, &view, &status))
+    Ok(requests::response(head, &view, &status))
 }
 
 async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Statuses {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_model::{
-    auth::Operation, command::Command, ids::RequestId, rejection::Rejection, reply::Answer as Reply,
+    auth::Operation, command::Command, ids::RequestId, rejection::Rejection, reply::CommandOutput,
     workflow::command::StopRequest,
 };
 use capstan_raft_store::handle::{ClusterHandle, Committed, Consistency};
@@ -14,10 +14,10 @@ use super::archive;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{self, Answer},
-        call::{Head, no_such_request, request_id},
         error::ApiError,
         headers,
+        request::{Head, no_such_request, request_id},
+        response::{self, Response},
     },
 };
 
@@ -25,8 +25,8 @@ use crate::{
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Stops a request. A finished one stays as it is.
-pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
-    let answer_by = Instant::now() + STOP_WAIT_MAX;
+pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+    let respond_by = Instant::now() + STOP_WAIT_MAX;
     let (cluster, request) = (&api.parts.cluster, request_id(id)?);
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
@@ -36,10 +36,10 @@ pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Ans
         reply = Ok(reply?);
     }
     match reply {
-        Ok(Reply::RequestStopping { ended: true }) => {}
+        Ok(CommandOutput::RequestStopping { ended: true }) => {}
         Ok(_) => {
             // The stop is committed, so a late end changes nothing for the caller.
-            let _ = timeout_at(answer_by, ended(cluster, request)).await;
+            let _ = timeout_at(respond_by, ended(cluster, request)).await;
         }
         Err(Rejection::NotLive { .. }) => {
             let view = cluster.read(Consistency::AtLeast(index)).await?;
@@ -47,7 +47,7 @@ pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Ans
         }
         Err(refusal) => return Err(refusal.into()),
     }
-    Ok(answer::empty(StatusCode::OK))
+    Ok(response::empty(StatusCode::OK))
 }
 
 /// Returns once the request is no longer live, or the node stops.

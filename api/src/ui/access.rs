@@ -78,7 +78,7 @@ async fn audit(reading: &Reading) -> Result<Audit, ApiError> {
 }
 
 /// The filters, and the number of the first record on a page that began with the newest.
-fn wanted(query: &str) -> Result<(model::Wanted, Option<u64>), InputError> {
+fn wanted(query: &str) -> Result<(model::AuditFilter, Option<u64>), InputError> {
     let first = query::first(query, "first").map(|number| {
         let parsed = number.parse::<u64>();
         parsed.map_err(|_| query::refused("first", &number, "is not the number of a record"))
@@ -86,14 +86,14 @@ fn wanted(query: &str) -> Result<(model::Wanted, Option<u64>), InputError> {
     Ok((audit::wanted(query)?, first.transpose()?))
 }
 
-fn records(view: &View, wanted: &model::Wanted, first: Option<u64>) -> Result<Records, LoadError> {
+fn records(view: &View, wanted: &model::AuditFilter, first: Option<u64>) -> Result<Records, LoadError> {
     let is_first = wanted.after.is_none();
     let mut found = model::page(view, wanted, ROWS_MAX)?;
     let mut newer = 0;
     if let Some(first) = first.filter(|_| is_first) {
         newer = found.records.iter().take_while(|record| record.number > first).count();
         if newer > 0 {
-            let wanted = model::Wanted { after: first.checked_add(1), ..wanted.clone() };
+            let wanted = model::AuditFilter { after: first.checked_add(1), ..wanted.clone() };
             found = model::page(view, &wanted, ROWS_MAX)?;
         }
     }

@@ -33,9 +33,9 @@ pub(super) struct Condition {
 }
 
 /// Remembers when this node lost its leader, and the findings of the doctor.
-pub(crate) struct Watch(Mutex<Seen>);
+pub(crate) struct Watch(Mutex<WatchState>);
 
-struct Seen {
+struct WatchState {
     leaderless_since: Option<UtcTime>,
     /// The findings of the last look at all nodes.
     last: Vec<Finding>,
@@ -46,7 +46,7 @@ struct Seen {
 
 impl Watch {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Seen {
+        Self(Mutex::new(WatchState {
             leaderless_since: None,
             last: Vec::new(),
             lasting: 0,
@@ -89,7 +89,7 @@ impl Watch {
         }));
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, WatchState> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }

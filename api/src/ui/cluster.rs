@@ -79,9 +79,9 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
 }
 
 /// The new cell of an instance, or the reason why there is none. The text is empty while the cell is unknown.
-type Place = Result<String, String>;
+type PlannedCell = Result<String, String>;
 
-fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Place)> {
+fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let outcomes = after_drain(state, record.incarnation).into_iter();
     let places = outcomes.filter_map(|outcome| match outcome.item {
         Item::Instance { key, .. } => {
@@ -93,7 +93,7 @@ fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Place)>
 }
 
 /// The places of the instances that a drained node still runs.
-fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Place)> {
+fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let from = record.incarnation;
     let places = state.lrps.on_cell(from).map(|record| {
         let group = state.lrps.group(record.key);
@@ -105,7 +105,7 @@ fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Place)>
 }
 
 /// The place of the record that replaces an instance of the cell `from`, unless that is the instance itself.
-fn place_of(replacement: &Actual, from: Incarnation) -> Place {
+fn place_of(replacement: &Actual, from: Incarnation) -> PlannedCell {
     match &replacement.phase {
         Phase::Claimed { instance, .. } | Phase::Running { instance, .. } if instance.cell != from => {
             Ok(cell_id(instance.cell.node))

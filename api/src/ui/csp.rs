@@ -5,7 +5,7 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS},
 };
 
-use crate::http::answer::Answer;
+use crate::http::response::Response;
 
 /// Browsers run no script and use no style that is not a file of this node. No other site can show the pages
 /// in a frame, and the pages can call no other site.
@@ -16,8 +16,8 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 const NOT_STORED: HeaderValue = HeaderValue::from_static("no-store");
 
 /// Adds the headers to an answer under `/ui`. Only files whose names have a hash may be stored.
-pub(crate) fn guard(answer: &mut Answer) {
-    let headers = answer.headers_mut();
+pub(crate) fn guard(response: &mut Response) {
+    let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, POLICY);
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));

@@ -6,12 +6,12 @@ use http::StatusCode;
 
 use super::html;
 use crate::http::{
-    answer::Answer,
-    call::Surface,
     error::{ApiError, InputError},
+    request::Surface,
+    response::Response,
 };
 
-pub(crate) fn response(error: &ApiError) -> Answer {
+pub(crate) fn response(error: &ApiError) -> Response {
     error.render(Surface::Ui, |status, _, message| write(error, status, &message))
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn response(error: &ApiError) -> Answer {
 ///
 /// The first call of a browser has no token, because only the script of a page can send one. So its answer is
 /// a frame, whose script makes the call again or lets the user sign in.
-fn write(error: &ApiError, status: StatusCode, message: &str) -> Answer {
+fn write(error: &ApiError, status: StatusCode, message: &str) -> Response {
     if matches!(error, ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::Nothing))) {
         return html(StatusCode::OK, document::frame());
     }

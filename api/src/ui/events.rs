@@ -18,7 +18,7 @@ use capstan_raft_store::handle::View;
 use capstan_types::{cluster::PastEvent, input::when, spin_cycle::UtcTime};
 use capstan_ui::{
     page::Page,
-    pages::events::{self as ui, Args, Events, Filters, Found, Place, ROWS_MAX, Types},
+    pages::events::{self as ui, Args, Events, Filters, Found, PagePosition, ROWS_MAX, Types},
 };
 
 use self::steps::Steps;
@@ -50,7 +50,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         node: text("node"),
         at: text("at"),
     };
-    let found = match Wanted::read(query, reading.now) {
+    let found = match EventsQuery::read(query, reading.now) {
         Ok(wanted) => {
             let ui = Arc::clone(&reading.ui);
             Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view)).await?)
@@ -61,7 +61,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 }
 
 /// The events that an address names.
-struct Wanted {
+struct EventsQuery {
     filter: EventFilter,
     start: Start,
 }
@@ -75,7 +75,7 @@ enum Start {
     After(EventId),
 }
 
-impl Wanted {
+impl EventsQuery {
     /// Reads a query. The error is a message for its reader.
     fn read(query: &str, now: UtcTime) -> Result<Self, String> {
         let filter = EventFilter::of(query).map_err(|error| error.to_string())?;
@@ -86,15 +86,19 @@ impl Wanted {
         let steps = Steps::new(view);
         let find = |place, limit| select(view, &self.filter, place, limit, |event| steps.have(event));
         let (place, mut page) = match self.start {
-            Start::Newest(None) => (Place::Newest { newer: 0 }, find(EventPlace::Newest, ROWS_MAX)?),
+            Start::Newest(None) => (PagePosition::Newest { newer: 0 }, find(EventPlace::Newest, ROWS_MAX)?),
             Start::Newest(Some(first)) => {
                 let newer = find(EventPlace::After(first), ROWS_MAX + 1)?.events.len();
                 let next = EventId { ordinal: first.ordinal.saturating_add(1), ..first };
-                (Place::Newest { newer }, find(EventPlace::Before(next), ROWS_MAX)?)
+                (PagePosition::Newest { newer }, find(EventPlace::Before(next), ROWS_MAX)?)
             }
-            Start::Around(at) => (Place::Around(at), find(EventPlace::Around(timestamp(at)), ROWS_MAX)?),
-            Start::Before(id) => (Place::Before(id.to_string()), find(EventPlace::Before(id), ROWS_MAX)?),
-            Start::After(id) => (Place::After(id.to_string()), find(EventPlace::After(id), ROWS_MAX)?),
+            Start::Around(at) => {
+                (PagePosition::Around(at), find(EventPlace::Around(timestamp(at)), ROWS_MAX)?)
+            }
+            Start::Before(id) => {
+                (PagePosition::Before(id.to_string()), find(EventPlace::Before(id), ROWS_MAX)?)
+            }
+            Start::After(id) => (PagePosition::After(id.to_string()), find(EventPlace::After(id), ROWS_MAX)?),
         };
         steps.name_elements(&mut page.events);
         let (types, args) = (types(view, &page.events)?, args(remembered, view, &page.events)?);
@@ -182,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_wrong_filter_is_a_message_for_the_reader() {
-        let error = Wanted::read("node=three", UtcTime::from_unix_nanos(0)).err();
+        let error = EventsQuery::read("node=three", UtcTime::from_unix_nanos(0)).err();
         assert_eq!(error.as_deref(), Some("parameter node: \"three\" is not the id of a node"));
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_model::{
-    archive::{self, Filter, JobLog, Page, Place},
+    archive::{self, ArchiveCursor, Filter, JobLog, Page},
     ids::RequestId,
     rows::LoadError,
     workflow::{
@@ -45,14 +45,14 @@ const LINES_MAX: usize = 3;
 pub(crate) struct Found {
     pub(crate) requests: Vec<RequestSummary>,
     /// How far the search came, if matches are so rare that it ended early.
-    pub(crate) searched_to: Option<Place>,
+    pub(crate) searched_to: Option<ArchiveCursor>,
 }
 
 /// Finds up to `limit` requests after a place, newest first.
 pub(crate) fn find(
     view: &View,
     filter: &Filter,
-    after: Option<Place>,
+    after: Option<ArchiveCursor>,
     limit: usize,
 ) -> Result<Found, LoadError> {
     let mut found = Found::default();

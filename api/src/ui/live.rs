@@ -16,11 +16,11 @@ use super::{
 use crate::{
     context::streams::Open,
     http::{
-        answer::{self, Answer, Pieces, StreamError},
         browsers,
-        call::Head,
         error::{ApiError, InputError},
         query,
+        request::Head,
+        response::{self, Pieces, Response, StreamError},
     },
     ui::pages::Screen,
 };
@@ -52,7 +52,7 @@ struct Follower {
 /// # Errors
 /// [`InputError::TooManyStreams`], [`InputError::TooManyPages`], [`InputError::Draining`], and
 /// [`InputError::Query`] for an address that belongs to no page.
-pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiError> {
     let api = &ui.api;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?.of_requests();
     open.may_begin_stale()?;
@@ -69,7 +69,7 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiE
         beat_at: open.next_heartbeat(),
         open,
     };
-    Ok(answer::in_pieces(answer::LINES, Pieces::unfold(follower, Follower::piece)))
+    Ok(response::in_pieces(response::LINES, Pieces::unfold(follower, Follower::piece)))
 }
 
 /// The page that a call names.

@@ -57,10 +57,10 @@ pub(crate) use self::{csp::guard, live::follow};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{Answer, at_index, empty, with_body},
         browsers,
-        call::{Head, Surface},
         error::{ApiError, InputError},
+        request::{Head, Surface},
+        response::{Response, at_index, empty, with_body},
         times::utc,
     },
 };
@@ -124,7 +124,7 @@ impl Reading {
 /// # Errors
 /// [`InputError::UnknownRoute`], and those of reads. An error of the page itself is shown inside the
 /// document, which follows the page until the error is gone.
-pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, ApiError> {
     let screen = Screen::at(head.path.strip_prefix("/ui/").unwrap_or_default())?;
     let view = view(&ui.api, head).await?;
     let index = view.index();
@@ -134,14 +134,14 @@ pub(crate) async fn show(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Answer, ApiErr
         let condition = ui.watch.condition(&ui.api);
         document::document(page, &around(&reading, condition, Sent::of(page).version()))
     };
-    let answer = match pages::read(&reading, &screen).await {
+    let response = match pages::read(&reading, &screen).await {
         Ok(page) => html(StatusCode::OK, shown(&page)),
         Err(error) => error.render(Surface::Ui, |status, _, message| {
             let page = problem::page(status.as_u16(), &message);
             html(status, shown(&Page { section: screen.section(), ..page }))
         }),
     };
-    Ok(at_index(answer, index))
+    Ok(at_index(response, index))
 }
 
 /// The same state as other reads get. Without a leader, it is the state of this node, and the page says so.
@@ -157,7 +157,7 @@ async fn view(api: &Context, head: &Head<'_>) -> Result<View, ApiError> {
 }
 
 /// Redirects browsers from `/` to the pages. For other callers, `/` does not exist.
-pub(crate) fn enter(head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) fn enter(head: &Head<'_>) -> Result<Response, ApiError> {
     let mut accepted = head.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     if accepted.any(|types| types.contains("text/html")) {
         Ok(home())
@@ -167,21 +167,21 @@ pub(crate) fn enter(head: &Head<'_>) -> Result<Answer, ApiError> {
 }
 
 /// Redirects to the first page.
-pub(crate) fn home() -> Answer {
-    let mut answer = empty(StatusCode::SEE_OTHER);
-    answer.headers_mut().insert(LOCATION, HeaderValue::from_static("/ui/"));
-    answer
+pub(crate) fn home() -> Response {
+    let mut response = empty(StatusCode::SEE_OTHER);
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static("/ui/"));
+    response
 }
 
 /// Answers a call for a script, a style or an icon.
-pub(crate) fn asset(path: &str) -> Result<Answer, ApiError> {
+pub(crate) fn asset(path: &str) -> Result<Response, ApiError> {
     let asset = assets::find(path).ok_or(InputError::UnknownRoute)?;
     let content_type = HeaderValue::from_static(asset.content_type);
-    let mut answer = with_body(StatusCode::OK, content_type, asset.content);
-    answer.headers_mut().insert(CACHE_CONTROL, FOR_EVER);
-    Ok(answer)
+    let mut response = with_body(StatusCode::OK, content_type, asset.content);
+    response.headers_mut().insert(CACHE_CONTROL, FOR_EVER);
+    Ok(response)
 }
 
-fn html(status: StatusCode, document: String) -> Answer {
+fn html(status: StatusCode, document: String) -> Response {
     with_body(status, HTML, document)
 }

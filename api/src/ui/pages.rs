@@ -15,8 +15,8 @@ use super::{
     variables,
 };
 use crate::http::{
-    call::decode_segment,
     error::{ApiError, InputError},
+    request::decode_segment,
 };
 
 /// The time between two looks at data that are not in the state: the output of jobs and instances, and their

@@ -6,7 +6,7 @@ use capstan_model::{
     archive as model,
     auth::{
         Acl, AclOperation, Operation,
-        audit::{self, Wanted},
+        audit::{self, AuditFilter},
         roles_that_grant,
     },
     history::EventPlace,
@@ -159,7 +159,7 @@ fn refused_retry(view: &View, request: RequestId) -> Result<Option<String>, Load
 
 /// The caller of the last change that stopped, paused or resumed a request. A stop is always the last one.
 fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadError> {
-    let wanted = Wanted { operation: Some(Operation::Stop), ..Wanted::default() };
+    let wanted = AuditFilter { operation: Some(Operation::Stop), ..AuditFilter::default() };
     let (page, request) = (audit::page(view, &wanted, STOPS_MAX)?, request.to_string());
     let stop = page.records.iter().find(|record| record.what.contains(&request));
     Ok(stop.map(|stop| stop.caller.to_string()))

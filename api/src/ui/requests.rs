@@ -7,7 +7,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use capstan_model::{
-    archive::{self as model, Filter, Place},
+    archive::{self as model, ArchiveCursor, Filter},
     auth::Operation,
     ids::RequestId,
     rows::LoadError,
@@ -40,7 +40,7 @@ use crate::{
 const DAY_SECS: u64 = 24 * 60 * 60;
 
 /// The requests that a text finds.
-enum Wanted {
+enum RequestSearch {
     /// `None` if no id begins with the text.
     WithIds(Option<RangeInclusive<RequestId>>),
     Matching {
@@ -53,8 +53,8 @@ enum Wanted {
 /// The place of a part in the list.
 #[derive(Clone, Copy)]
 struct Part {
-    first: Option<Place>,
-    after: Option<Place>,
+    first: Option<ArchiveCursor>,
+    after: Option<ArchiveCursor>,
 }
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
@@ -63,7 +63,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     }
     let find = text(&reading.query);
     let part = Part { first: place(&reading.query, "first")?, after: place(&reading.query, "after")? };
-    let list = match Wanted::read(&find, reading.now) {
+    let list = match RequestSearch::read(&find, reading.now) {
         Ok(wanted) => {
             let ui = Arc::clone(&reading.ui);
             let read = move |view: &View| list(&ui.listed, view, wanted, part);
@@ -97,7 +97,7 @@ fn text(query: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-fn place(query: &str, name: &str) -> Result<Option<Place>, InputError> {
+fn place(query: &str, name: &str) -> Result<Option<ArchiveCursor>, InputError> {
     let Some(text) = query::first(query, name) else { return Ok(None) };
     match text.parse() {
         Ok(place) => Ok(Some(place)),
@@ -105,7 +105,7 @@ fn place(query: &str, name: &str) -> Result<Option<Place>, InputError> {
     }
 }
 
-impl Wanted {
+impl RequestSearch {
     /// Reads the text in the field. The error is a message for its reader.
     fn read(find: &str, now: UtcTime) -> Result<Self, String> {
         Ok(match Search::parse(find, now)? {
@@ -119,14 +119,16 @@ impl Wanted {
     }
 }
 
-fn list(remembered: &Remembered, view: &View, wanted: Wanted, part: Part) -> Result<List, LoadError> {
+fn list(remembered: &Remembered, view: &View, wanted: RequestSearch, part: Part) -> Result<List, LoadError> {
     let (filter, is_of_one_type) = match wanted {
-        Wanted::Matching { filter: Some(filter), is_of_one_type } => (filter, is_of_one_type),
-        Wanted::WithIds(Some(ids)) => {
+        RequestSearch::Matching { filter: Some(filter), is_of_one_type } => (filter, is_of_one_type),
+        RequestSearch::WithIds(Some(ids)) => {
             let found = model::requests_by_id(view.state(), view, ids, ROWS_MAX)?;
             return Ok(List { requests: remembered.list(view, &found)?, ..List::default() });
         }
-        Wanted::Matching { filter: None, .. } | Wanted::WithIds(None) => return Ok(List::default()),
+        RequestSearch::Matching { filter: None, .. } | RequestSearch::WithIds(None) => {
+            return Ok(List::default());
+        }
     };
     let Part { first, after } = part;
     // The search asks for one more row, which shows whether others follow.
@@ -143,7 +145,7 @@ fn list(remembered: &Remembered, view: &View, wanted: Wanted, part: Part) -> Res
     let [top, bottom] =
         [found.requests.first(), found.requests.last()].map(|row| row.map(RequestSummary::place));
     let searched_to = found.searched_to.filter(|_| !has_more);
-    let cursor = |place: Option<Place>| place.map(|place| place.to_string());
+    let cursor = |place: Option<ArchiveCursor>| place.map(|place| place.to_string());
     Ok(List {
         requests: remembered.list(view, &found.requests)?,
         is_of_one_type,
@@ -185,7 +187,7 @@ mod tests {
     #[test]
     fn a_wrong_text_is_a_message_for_the_reader() {
         let now = UtcTime::from_unix_nanos(0);
-        let error = |find: &str| Wanted::read(find, now).err().unwrap_or_default();
+        let error = |find: &str| RequestSearch::read(find, now).err().unwrap_or_default();
         assert!(error("state:BAD").starts_with("state:BAD: not a state"));
         let args: String = (0..65).map(|number| format!("arg:a{number}=1 ")).collect();
         assert!(error(&args).contains("at most 64"), "{}", error(&args));

@@ -8,7 +8,7 @@ use capstan_model::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping, Presence},
         cell::{Announcement, Capacity, RootfsProviders},
-        command::{LrpCommand, Place, Placement, PlacementFailure},
+        command::{AuctionResults, LrpCommand, Placement, PlacementFailure},
         guid::Guid,
         isolation::{Isolation, Limit, Unlimited},
     },
@@ -92,11 +92,11 @@ fn about_index(
     Ok(match name {
         "place" => {
             let placement = Placement { key, tag: actual.tag, instance: placed };
-            LrpCommand::Place(Box::new(Place { placements: vec![placement], failures: vec![] }))
+            LrpCommand::Place(Box::new(AuctionResults { placements: vec![placement], failures: vec![] }))
         }
         "unplaced" => {
             let failure = PlacementFailure { key, tag: actual.tag, error: text.into() };
-            LrpCommand::Place(Box::new(Place { placements: vec![], failures: vec![failure] }))
+            LrpCommand::Place(Box::new(AuctionResults { placements: vec![], failures: vec![failure] }))
         }
         "run" => {
             let ports = vec![PortMapping { container_port: 8080, host_port: 61_001 }];

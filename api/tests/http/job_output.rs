@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use capstan_api::{
-    AnswerBody,
+    ResponseBody,
     ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput},
 };
 use capstan_model::{
@@ -127,7 +127,7 @@ fn texts(lines: &[JobOutputLine]) -> Vec<&str> {
 
 /// An open answer, and the lines so far.
 struct Followed {
-    body: AnswerBody,
+    body: ResponseBody,
     read: Vec<u8>,
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_api::{AnswerBody, Api};
+use capstan_api::{Api, ResponseBody};
 use futures::StreamExt;
 use http::{Request, Response, StatusCode};
 use tokio::time::timeout;
@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The body of an answer, block by block: an event or a comment, ended by an empty line.
 pub(crate) struct Blocks {
-    body: AnswerBody,
+    body: ResponseBody,
     read: String,
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Next {
 }
 
 impl Blocks {
-    pub(crate) fn new(body: AnswerBody) -> Self {
+    pub(crate) fn new(body: ResponseBody) -> Self {
         Self { body, read: String::new() }
     }
 
@@ -82,7 +82,7 @@ impl Event {
 }
 
 /// Opens a stream after the event with this id.
-pub(crate) async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Response<AnswerBody> {
+pub(crate) async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Response<ResponseBody> {
     let request = Request::get(path).header("Last-Event-ID", last_event_id.unwrap_or_default());
     api.open(request.body(Bytes::new()).unwrap()).await
 }
@@ -95,7 +95,7 @@ pub(crate) async fn follow(api: &Api, path: &str, last_event_id: Option<&str>) -
 }
 
 impl TestNode {
-    pub(crate) async fn open(&self, path: &str, last_event_id: Option<&str>) -> Response<AnswerBody> {
+    pub(crate) async fn open(&self, path: &str, last_event_id: Option<&str>) -> Response<ResponseBody> {
         open(&self.api, path, last_event_id).await
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_api::AnswerBody;
+use capstan_api::ResponseBody;
 use futures::StreamExt;
 use http::{HeaderMap, Request, Response, StatusCode};
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ async fn session(node: &TestNode, token: &str) -> String {
 
 /// The lines of an open page.
 struct Lines {
-    body: AnswerBody,
+    body: ResponseBody,
     rest: String,
 }
 

@@ -26,12 +26,12 @@ const SHARES_USUAL: u64 = 1024;
 #[derive(Debug)]
 pub(crate) struct Cgroups {
     name: String,
-    place: OnceCell<Place>,
+    place: OnceCell<CgroupParents>,
 }
 
 /// The parents of the groups. Also stored for another version of this program (`service/state.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Place {
+pub(crate) enum CgroupParents {
     V2(PathBuf),
     V1 {
         memory: PathBuf,
@@ -58,12 +58,12 @@ impl Cgroups {
 
     /// Continues with the parent that another program has made. A new search would remove groups that have no
     /// process at the moment.
-    pub(crate) fn resume(name: String, place: Option<Place>) -> Self {
+    pub(crate) fn resume(name: String, place: Option<CgroupParents>) -> Self {
         Self { name, place: place.map_or_else(OnceCell::new, OnceCell::from) }
     }
 
     /// `None` before the first group.
-    pub(crate) fn known_place(&self) -> Option<&Place> {
+    pub(crate) fn known_place(&self) -> Option<&CgroupParents> {
         self.place.get()
     }
 
@@ -78,9 +78,9 @@ impl Cgroups {
             fs::create_dir_all(folder)?;
         }
         let events = match place {
-            Place::None(_) => return Ok(None),
-            Place::V2(base) => limit_v2(&base.join(instance), resources)?,
-            Place::V1 { memory, cpu } => {
+            CgroupParents::None(_) => return Ok(None),
+            CgroupParents::V2(base) => limit_v2(&base.join(instance), resources)?,
+            CgroupParents::V1 { memory, cpu } => {
                 let cpu = cpu.as_ref().ok().map(|base| base.join(instance));
                 limit_v1(&memory.join(instance), cpu.as_deref(), resources)?
             }
@@ -92,27 +92,29 @@ impl Cgroups {
     pub(crate) fn unlimited(&self) -> Vec<Unlimited> {
         let of = |limit, reason: &String| Unlimited { limit, reason: reason.as_str().into() };
         match self.place() {
-            Place::V2(_) | Place::V1 { cpu: Ok(_), .. } => Vec::new(),
-            Place::V1 { cpu: Err(reason), .. } => vec![of(Limit::Cpu, reason)],
-            Place::None(reason) => [Limit::Memory, Limit::Cpu].map(|limit| of(limit, reason)).to_vec(),
+            CgroupParents::V2(_) | CgroupParents::V1 { cpu: Ok(_), .. } => Vec::new(),
+            CgroupParents::V1 { cpu: Err(reason), .. } => vec![of(Limit::Cpu, reason)],
+            CgroupParents::None(reason) => {
+                [Limit::Memory, Limit::Cpu].map(|limit| of(limit, reason)).to_vec()
+            }
         }
     }
 
-    fn place(&self) -> &Place {
-        self.place.get_or_init(|| Place::find(&self.name))
+    fn place(&self) -> &CgroupParents {
+        self.place.get_or_init(|| CgroupParents::find(&self.name))
     }
 }
 
 impl Drop for Cgroups {
     fn drop(&mut self) {
-        for base in self.place.get().map(Place::bases).unwrap_or_default() {
+        for base in self.place.get().map(CgroupParents::bases).unwrap_or_default() {
             // If it is not empty yet, the next incarnation removes it.
             let _ = fs::remove_dir(base);
         }
     }
 }
 
-impl Place {
+impl CgroupParents {
     /// Finds the parents that this machine allows. Removes empty groups of earlier incarnations.
     fn find(name: &str) -> Self {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -340,10 +342,13 @@ mod tests {
             listed.into_iter().map(|it| format!("{}: {}", it.limit, it.reason)).collect::<Vec<_>>()
         };
         let (memory, missing) = (PathBuf::from("/nowhere/memory"), || "no group".to_owned());
-        assert_eq!(unlimited(Place::V2("/nowhere".into())), [""; 0]);
-        assert_eq!(unlimited(Place::V1 { memory: memory.clone(), cpu: Ok("/nowhere".into()) }), [""; 0]);
-        assert_eq!(unlimited(Place::V1 { memory, cpu: Err(missing()) }), ["cpu: no group"]);
-        assert_eq!(unlimited(Place::None(missing())), ["memory: no group", "cpu: no group"]);
+        assert_eq!(unlimited(CgroupParents::V2("/nowhere".into())), [""; 0]);
+        assert_eq!(
+            unlimited(CgroupParents::V1 { memory: memory.clone(), cpu: Ok("/nowhere".into()) }),
+            [""; 0]
+        );
+        assert_eq!(unlimited(CgroupParents::V1 { memory, cpu: Err(missing()) }), ["cpu: no group"]);
+        assert_eq!(unlimited(CgroupParents::None(missing())), ["memory: no group", "cpu: no group"]);
     }
 
     #[test]

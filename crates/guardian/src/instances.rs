@@ -28,7 +28,7 @@ use crate::{
     },
     recorder::Recorder,
     service::handover::{Handed, Received},
-    usage::Seen,
+    usage::ProcessTable,
 };
 
 #[derive(Debug)]
@@ -37,14 +37,14 @@ pub(crate) struct Instances {
     recorder: Recorder,
     cgroups: Cgroups,
     /// For instances that have no control group.
-    seen: Seen,
+    seen: ProcessTable,
 }
 
 /// The instances for another version of this program (`service/state.rs`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedInstances {
     all: Vec<(InstanceId, SavedInstance)>,
-    groups: Option<cgroup::Place>,
+    groups: Option<cgroup::CgroupParents>,
 }
 
 impl Instances {
@@ -55,7 +55,7 @@ impl Instances {
             all: BTreeMap::new(),
             recorder: Recorder::start()?,
             cgroups: Cgroups::new(cgroup::name_of(&defaults.directory_mark)),
-            seen: Seen::default(),
+            seen: ProcessTable::default(),
         })
     }
 
@@ -82,7 +82,7 @@ impl Instances {
             all.insert(id, Instance::restore(instance, &mut recorder, files)?);
         }
         let cgroups = Cgroups::resume(cgroup::name_of(&defaults.directory_mark), saved.groups);
-        Ok(Self { all, recorder, cgroups, seen: Seen::default() })
+        Ok(Self { all, recorder, cgroups, seen: ProcessTable::default() })
     }
 
     /// Registers an instance, or replaces its note.

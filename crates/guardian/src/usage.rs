@@ -21,13 +21,13 @@ const VALID_FOR: Duration = Duration::from_secs(1);
 
 /// The processes of the machine at a recent moment.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ProcessTable {
     /// `None` before the first look.
     at: Option<BootTime>,
     by_parent: BTreeMap<Pid, Vec<Process>>,
 }
 
-impl Seen {
+impl ProcessTable {
     /// Looks at all processes again if the last look is too old.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn everything_below_the_keepers_counts_and_nothing_else() {
-        let seen = Seen::of(vec![
+        let seen = ProcessTable::of(vec![
             process(2, 1, 1_000, 0, 1_000),
             // The first keeper has reaped some processes.
             process(10, 2, 1_000, 200, 1_000),
@@ -126,8 +126,11 @@ mod tests {
 
     #[test]
     fn a_circle_of_parents_ends() {
-        let seen =
-            Seen::of(vec![process(10, 2, 0, 0, 0), process(11, 10, 7, 0, 1), process(10, 11, 7, 0, 1)]);
+        let seen = ProcessTable::of(vec![
+            process(10, 2, 0, 0, 0),
+            process(11, 10, 7, 0, 1),
+            process(10, 11, 7, 0, 1),
+        ]);
         let usage = seen.below(Pid::from_raw(2), &BTreeSet::from([Pid::from_raw(10)]));
         assert_eq!(usage, Some(Usage { memory_bytes: page_bytes(), cpu_ms: ticks_ms(7) }));
     }

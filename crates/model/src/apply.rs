@@ -22,7 +22,7 @@ use crate::{
     ids::CommandId,
     lrp, members, new_cluster, nodes,
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     rows::{RowChange, RowSink},
     settings, spec_store,
     state::State,
@@ -58,7 +58,7 @@ pub fn apply_blank(state: &mut State, index: u64, term: u64) -> Vec<RowChange> {
     state.account(sink)
 }
 
-type Decision = Result<(Answer, Vec<Event>), Rejection>;
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 /// The dispatch table: reads State, decides, changes nothing. `at` is the log time of the entry.
 fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
@@ -75,7 +75,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::StartRetry(start) => workflow::handle::start_retry(state, at, start).map(of_workflow),
         Command::StopRequest(stop) => workflow::handle::stop_request(state, at, stop).map(of_workflow),
         Command::NodeLost { incarnation, term } => done(nodes::lose(state, *incarnation, *term)),
-        Command::TakeOver => Ok(of_workflow((Answer::Done, workflow::handle::take_over(state, at)))),
+        Command::TakeOver => Ok(of_workflow((CommandOutput::Done, workflow::handle::take_over(state, at)))),
         Command::DrainNode { node } => done(nodes::drain(state, *node, true)),
         Command::UndrainNode { node } => done(nodes::drain(state, *node, false)),
         Command::NodeLeaving { incarnation } => done(nodes::leave(state, *incarnation)),
@@ -94,7 +94,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::PushSpecs(push) => spec_store::push(state, at, push),
         Command::RevertSpecs(revert) => spec_store::revert(state, at, revert),
         Command::Task(command) => task::handle(state, at, command)
-            .map(|events| (Answer::Done, events.into_iter().map(Event::Task).collect())),
+            .map(|events| (CommandOutput::Done, events.into_iter().map(Event::Task).collect())),
         Command::Lrp(command) => lrp::handle(state, at, command).map(|events| {
             let answer = lrp::answer(state, command, &events);
             let tasks = lrp::restart::adopted_tasks(state, command).into_iter().map(Event::Task);
@@ -111,10 +111,12 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
 }
 
 fn done(events: Result<Vec<Event>, Rejection>) -> Decision {
-    events.map(|events| (Answer::Done, events))
+    events.map(|events| (CommandOutput::Done, events))
 }
 
-fn of_workflow((answer, events): (Answer, Vec<workflow::event::WorkflowEvent>)) -> (Answer, Vec<Event>) {
+fn of_workflow(
+    (answer, events): (CommandOutput, Vec<workflow::event::WorkflowEvent>),
+) -> (CommandOutput, Vec<Event>) {
     (answer, events.into_iter().map(Event::Workflow).collect())
 }
 

@@ -10,7 +10,7 @@ use crate::{
     ids::ClusterId,
     members::{self, Raise},
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     rows::{Key, RowSink, Table},
     settings::{Setting, VOTERS_MAX},
     state::State,
@@ -36,14 +36,18 @@ pub struct Cluster {
 ///
 /// Every cluster begins at the first version, whatever program founds it: the same log must always lead to
 /// the same State.
-pub(crate) fn found(state: &State, at: Timestamp, id: ClusterId) -> Result<(Answer, Vec<Event>), Rejection> {
+pub(crate) fn found(
+    state: &State,
+    at: Timestamp,
+    id: ClusterId,
+) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     match state.cluster {
         None => {
             let version = if mutant!("founded-as-newest") { versions::NEWEST } else { versions::FIRST };
             let cluster = Cluster { id, version, founded_at: at };
-            Ok((Answer::Done, vec![Event::ClusterFounded(cluster)]))
+            Ok((CommandOutput::Done, vec![Event::ClusterFounded(cluster)]))
         }
-        Some(cluster) if cluster.id == id => Ok((Answer::Done, vec![])),
+        Some(cluster) if cluster.id == id => Ok((CommandOutput::Done, vec![])),
         Some(_) => Err(Rejection::AlreadyFounded),
     }
 }

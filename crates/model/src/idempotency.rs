@@ -200,7 +200,7 @@ fn key(scope: &IdempotencyScope) -> Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reply::Answer;
+    use crate::reply::CommandOutput;
 
     fn call(key: usize) -> Idempotency {
         let [caller, method, path] = ["ann", "POST", "/api/v1/requests"].map(Arc::from);
@@ -216,18 +216,18 @@ mod tests {
         let window = Duration::from_secs(10);
         for key in 0..KEYS_MAX {
             assert_eq!(keys.check_count(), Ok(()));
-            keys.remember(call(key), Timestamp(key as u64), &Ok(Answer::Done), &mut sink);
+            keys.remember(call(key), Timestamp(key as u64), &Ok(CommandOutput::Done), &mut sink);
         }
         let full = Rejection::TooMany { what: "idempotency keys".to_owned(), count_max: 100_000 };
         assert_eq!(keys.check_count(), Err(full));
         // A remembered key still gets its answer.
-        assert_eq!(keys.earlier_reply(&call(0)), Some(Ok(Answer::Done)));
+        assert_eq!(keys.earlier_reply(&call(0)), Some(Ok(CommandOutput::Done)));
 
         let last = Timestamp(KEYS_MAX as u64 - 1).after(window);
         keys.expire(Timestamp(9).after(window), window, &mut sink);
         assert_eq!(keys.len(), KEYS_MAX - 10, "those that are as old as the window");
         assert_eq!((keys.earlier_reply(&call(9)), keys.check_count()), (None, Ok(())));
-        assert_eq!(keys.earlier_reply(&call(10)), Some(Ok(Answer::Done)));
+        assert_eq!(keys.earlier_reply(&call(10)), Some(Ok(CommandOutput::Done)));
         keys.expire(last, window, &mut sink);
         assert_eq!(keys.len(), KEYS_MAX - 10 - EXPIRED_PER_ENTRY_MAX, "no more than the bound in one entry");
         assert!(keys.index_matches());
@@ -238,9 +238,9 @@ mod tests {
         let (mut keys, mut sink) = (IdempotencyKeys::default(), RowSink::new(1));
         let mut of_bob = call(0);
         of_bob.scope.caller = "bob".into();
-        keys.remember(of_bob.clone(), Timestamp(0), &Ok(Answer::Done), &mut sink);
+        keys.remember(of_bob.clone(), Timestamp(0), &Ok(CommandOutput::Done), &mut sink);
         for key in 1..KEYS_MAX {
-            keys.remember(call(key), Timestamp(key as u64), &Ok(Answer::Done), &mut sink);
+            keys.remember(call(key), Timestamp(key as u64), &Ok(CommandOutput::Done), &mut sink);
         }
         let (soon, unbounded) = (Timestamp(0).after(KEPT_MIN), (Usage::default(), None));
         assert_eq!(keys.make_room("ann", soon, unbounded, &mut sink), Err(Rejection::KeysTooFast));

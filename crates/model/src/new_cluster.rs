@@ -17,7 +17,7 @@ use crate::{
     lrp::{self, event::LrpEvent, restart},
     members::{self, Member, Role},
     nodes,
-    reply::Answer,
+    reply::CommandOutput,
     rows::{Key, RowSink, Table},
     state::State,
     task,
@@ -101,9 +101,9 @@ fn fail_tasks(state: &State, at: Timestamp, _: &NewCluster) -> Vec<Event> {
 }
 
 /// Decides on `Release`. A cluster that is not held stays as it is.
-pub(crate) fn release(state: &State, at: Timestamp) -> (Answer, Vec<Event>) {
+pub(crate) fn release(state: &State, at: Timestamp) -> (CommandOutput, Vec<Event>) {
     if !state.is_held() {
-        return (Answer::Done, vec![]);
+        return (CommandOutput::Done, vec![]);
     }
     let is_leaving = |node: NodeId| match state.members.get(node) {
         Some(Member::Present(present)) => present.role == Role::Leaving,
@@ -112,7 +112,7 @@ pub(crate) fn release(state: &State, at: Timestamp) -> (Answer, Vec<Event>) {
     let drained = state.nodes.iter().filter(|(node, record)| record.draining && !is_leaving(**node));
     let undrained = drained.map(|(node, _)| Event::NodeDrained { node: *node, draining: false });
     // The release comes last. So requests are spread over all nodes, and the first one does not get them all.
-    (Answer::Done, undrained.chain([Event::Released { at }]).collect())
+    (CommandOutput::Done, undrained.chain([Event::Released { at }]).collect())
 }
 
 pub(crate) fn evolve(

@@ -13,11 +13,11 @@ use crate::{
 };
 
 /// An answer, or a refusal that changed nothing.
-pub type Reply = Result<Answer, Rejection>;
+pub type Reply = Result<CommandOutput, Rejection>;
 
 /// The result of a command. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CommandOutput {
     /// Success without details, also for a repeat that changed nothing.
     Done,
     VariablePut {
@@ -61,3 +61,7 @@ pub enum Answer {
         created: bool,
     },
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::CommandOutput as Answer;

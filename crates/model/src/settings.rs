@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     event::Event,
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     rows::{self, Key, LoadError, RowSink, Table},
     versions,
 };
@@ -347,10 +347,10 @@ fn invalid(name: &str, reason: String) -> Rejection {
 }
 
 /// Decides on `SetSetting`. A value that the setting has already changes nothing.
-pub(crate) fn set(settings: &Settings, setting: Setting) -> Result<(Answer, Vec<Event>), Rejection> {
+pub(crate) fn set(settings: &Settings, setting: Setting) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     setting.definition().check(&setting.value())?;
     let changed = settings.current(setting) != setting;
-    Ok((Answer::Done, if changed { vec![Event::SettingChanged(setting)] } else { vec![] }))
+    Ok((CommandOutput::Done, if changed { vec![Event::SettingChanged(setting)] } else { vec![] }))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::{
     event::Event,
     ids::VariableName,
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     state::State,
 };
@@ -135,7 +135,7 @@ pub(crate) fn put(
     name: &VariableName,
     value: &Bytes,
     condition: Condition,
-) -> Result<(Answer, Vec<Event>), Rejection> {
+) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     if value.len() > VALUE_BYTES_MAX {
         let (bytes, bytes_max) = (value.len() as u64, VALUE_BYTES_MAX as u64);
         return Err(Rejection::TooLarge { what: format!("the value of variable {name}"), bytes, bytes_max });
@@ -151,7 +151,7 @@ pub(crate) fn put(
         revision = current.unwrap_or(0) + 1;
     }
     let event = Event::VariablePut { name: name.clone(), value: value.clone(), revision };
-    Ok((Answer::VariablePut { revision, created: current.is_none() }, vec![event]))
+    Ok((CommandOutput::VariablePut { revision, created: current.is_none() }, vec![event]))
 }
 
 /// Decides on `DeleteVariable`. Without a condition, a variable that does not exist is
@@ -160,13 +160,13 @@ pub(crate) fn delete(
     state: &State,
     name: &VariableName,
     condition: Condition,
-) -> Result<(Answer, Vec<Event>), Rejection> {
+) -> Result<(CommandOutput, Vec<Event>), Rejection> {
     let current = state.variables.get(name).map(|variable| variable.revision);
     check(name, current, condition)?;
     if current.is_none() {
         return Err(Rejection::NoSuchVariable { name: name.clone() });
     }
-    Ok((Answer::VariableDeleted, vec![Event::VariableDeleted { name: name.clone() }]))
+    Ok((CommandOutput::VariableDeleted, vec![Event::VariableDeleted { name: name.clone() }]))
 }
 
 fn check(name: &VariableName, current: Option<u64>, condition: Condition) -> Result<(), Rejection> {

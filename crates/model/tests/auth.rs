@@ -7,14 +7,14 @@ use capstan_model::{
     auth::{
         Acl, AclEntry, AuthCommand, Author, CreateToken, Credential, DeniedBecause, NotAuthenticated,
         Operation, PolicyChange,
-        audit::{self, Wanted},
+        audit::{self, AuditFilter},
         sign_in::{CreateCode, OpenSession},
         token::{SecretHash, TokenId},
     },
     command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled, Stored},
     ids::{NodeId, RequestId},
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     workflow::command::StopRequest,
 };
 
@@ -97,7 +97,7 @@ impl World {
         entry(self.secs, settled, commands)
     }
 
-    fn records(&self, wanted: &Wanted) -> Vec<String> {
+    fn records(&self, wanted: &AuditFilter) -> Vec<String> {
         let page = audit::page(&MemoryRows(&self.replica.rows), wanted, 100).unwrap();
         page.records
             .iter()
@@ -156,7 +156,7 @@ fn because(reply: &Reply) -> Option<DeniedBecause> {
 fn without_authentication_anonymous_callers_may_write() {
     let mut world = World::new();
     assert!(world.put(&Author::anonymous()).is_ok());
-    assert!(world.records(&Wanted::default()).is_empty(), "the audit needs a caller");
+    assert!(world.records(&AuditFilter::default()).is_empty(), "the audit needs a caller");
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn auth_is_required_only_with_an_administrator() {
     );
     // A role becomes an admin role in the same change.
     let ops = PolicyChange { admin_roles: Some(vec!["operator".into()]), ..require() };
-    assert_eq!(world.change(&nobody, ops), Ok(Answer::Done));
+    assert_eq!(world.change(&nobody, ops), Ok(CommandOutput::Done));
     assert!(world.put(&nobody).is_err() && world.put(&of_token(2)).is_ok());
 }
 
@@ -290,10 +290,10 @@ fn the_last_administrator_stays_as_long_as_auth_is_required() {
         "the other administrator has a day left"
     );
     world.make_token(2, "ann", &["admin"], None).unwrap();
-    assert_eq!(world.revoke(&of_token(3), 1), Ok(Answer::Done));
+    assert_eq!(world.revoke(&of_token(3), 1), Ok(CommandOutput::Done));
     let open = PolicyChange { required: Some(false), ..PolicyChange::default() };
-    assert_eq!(world.change(&of_token(2), open), Ok(Answer::Done));
-    assert_eq!(world.revoke(&Author::anonymous(), 2), Ok(Answer::Done));
+    assert_eq!(world.change(&of_token(2), open), Ok(CommandOutput::Done));
+    assert_eq!(world.revoke(&Author::anonymous(), 2), Ok(CommandOutput::Done));
     assert_eq!(world.replica.state.auth.tokens_len(), 1);
 }
 
@@ -308,17 +308,17 @@ fn a_change_that_locks_its_own_author_out_is_refused() {
     // The cluster would still have an administrator, but not this caller.
     assert_eq!(world.change(&root(), roles(&["reader"])), Err(Rejection::LocksOut));
     assert!(world.put(&root()).is_ok() && world.put(&of_token(2)).is_err());
-    assert_eq!(world.change(&root(), roles(&["admin", "ops"])), Ok(Answer::Done));
+    assert_eq!(world.change(&root(), roles(&["admin", "ops"])), Ok(CommandOutput::Done));
     world.make_token(3, "bob", &["ops"], None).unwrap();
     assert_eq!(
         world.change(&of_token(3), roles(&["ops"])),
-        Ok(Answer::Done),
+        Ok(CommandOutput::Done),
         "the caller keeps its admin role"
     );
     // While authentication is off, no change can lock a caller out.
     let open = PolicyChange { required: Some(false), ..PolicyChange::default() };
-    assert_eq!(world.change(&of_token(3), open), Ok(Answer::Done));
-    assert_eq!(world.change(&of_token(3), roles(&["admin"])), Ok(Answer::Done));
+    assert_eq!(world.change(&of_token(3), open), Ok(CommandOutput::Done));
+    assert_eq!(world.change(&of_token(3), roles(&["admin"])), Ok(CommandOutput::Done));
     let require = PolicyChange { required: Some(true), ..roles(&["ops"]) };
     assert_eq!(world.change(&root(), require), Err(Rejection::LocksOut));
 }
@@ -333,7 +333,7 @@ fn of_two_administrators_who_revoke_each_other_one_stays() {
         command: Command::Auth(AuthCommand::RevokeToken { id: token(id) }),
     };
     let replies = world.apply_batch(vec![revoke(root(), 2), revoke(of_token(2), 1)]);
-    assert_eq!(replies, [Ok(Answer::Done), Err(NotAuthenticated::NoSuchToken.into())]);
+    assert_eq!(replies, [Ok(CommandOutput::Done), Err(NotAuthenticated::NoSuchToken.into())]);
     assert_eq!(world.replica.state.auth.tokens().map(|token| &*token.caller).collect::<Vec<_>>(), ["root"]);
     // Changes of different members do not undo each other.
     world.make_token(3, "bob", &["admin"], None).unwrap();
@@ -411,11 +411,11 @@ fn tokens_whose_time_is_over_make_room() {
     let full = Err(Rejection::TooMany { what: "tokens".to_owned(), count_max: 10_000 });
     assert_eq!(world.apply_batch(batch(10_000..10_001, None)), [full]);
     let drop = || Command::Auth(AuthCommand::DropExpired);
-    assert_eq!(world.apply(None, None, drop()), Ok(Answer::Done));
+    assert_eq!(world.apply(None, None, drop()), Ok(CommandOutput::Done));
     assert_eq!(world.replica.state.auth.tokens_len(), 10_000, "no token has expired");
     world.secs += 3_600;
     for left in [9_744, 9_488, 9_232, 9_000, 9_000] {
-        assert_eq!(world.apply(None, None, drop()), Ok(Answer::Done));
+        assert_eq!(world.apply(None, None, drop()), Ok(CommandOutput::Done));
         assert_eq!(world.replica.state.auth.tokens_len(), left);
     }
     assert_eq!(world.replica.state.auth.next_end(), None);
@@ -438,8 +438,8 @@ fn the_audit_names_the_caller_of_each_change() {
         "1 ann variables:write: set variable a",
         "0 root auth:admin: set auth required to true",
     ];
-    assert_eq!(world.records(&Wanted::default()), all, "newest first, without refused commands");
-    let of = |caller: Option<&str>, operation, after| Wanted {
+    assert_eq!(world.records(&AuditFilter::default()), all, "newest first, without refused commands");
+    let of = |caller: Option<&str>, operation, after| AuditFilter {
         caller: caller.map(str::to_owned),
         operation,
         after,
@@ -447,7 +447,7 @@ fn the_audit_names_the_caller_of_each_change() {
     assert_eq!(world.records(&of(Some("ann"), None, None)), all[1..3]);
     assert_eq!(world.records(&of(None, Some(Operation::Administer), None)), [all[0], all[3]]);
     assert_eq!(world.records(&of(None, None, Some(2))), all[2..]);
-    let page = audit::page(&MemoryRows(&world.replica.rows), &Wanted::default(), 1).unwrap();
+    let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 1).unwrap();
     assert_eq!((page.next, page.records[0].index), (Some(3), world.index));
     assert_eq!(page.records[0].token, Some(token(1)));
 }
@@ -468,7 +468,7 @@ fn the_oldest_records_give_way() {
     assert_eq!(trail.next() - trail.first(), kept);
     let rows = MemoryRows(&world.replica.rows);
     // No record matches, and a page reads only a part of them.
-    let mut wanted = Wanted { caller: Some("nobody".to_owned()), ..Wanted::default() };
+    let mut wanted = AuditFilter { caller: Some("nobody".to_owned()), ..AuditFilter::default() };
     let mut pages = 0;
     loop {
         let page = audit::page(&rows, &wanted, 100).unwrap();

@@ -15,7 +15,7 @@ use capstan_model::{
     lrp::tag::ModificationTag,
     members::InvitationId,
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     settings::{PlainHttp, ReadConsistency, Setting},
     spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
     time::Timestamp,
@@ -40,7 +40,8 @@ fn stored_bytes_are_as_shipped() {
         &Stored::V1 { idempotency: Some(call()), command: first_command() },
     ));
     lines.push(line("entry", &sample_entry()));
-    successors(Some(Answer::Done), answer_after).for_each(|answer| lines.push(line("answer", &answer)));
+    successors(Some(CommandOutput::Done), answer_after)
+        .for_each(|answer| lines.push(line("answer", &answer)));
     successors(Some(first_rejection()), rejection_after).for_each(|r| lines.push(line("rejection", &r)));
     successors(Some(Setting::ArchiveDays(300)), setting_after).for_each(|s| lines.push(line("setting", &s)));
     for (key, value) in replica_with_every_table().rows {
@@ -157,24 +158,24 @@ fn push() -> PushSpecs {
     PushSpecs { files, expected: None, by: "ann".into() }
 }
 
-fn answer_after(answer: &Answer) -> Option<Answer> {
+fn answer_after(answer: &CommandOutput) -> Option<CommandOutput> {
     match answer {
-        Answer::Done => Some(Answer::VariablePut { revision: 300, created: true }),
-        Answer::VariablePut { .. } => Some(Answer::VariableDeleted),
-        Answer::VariableDeleted => Some(Answer::RequestCreated {
+        CommandOutput::Done => Some(CommandOutput::VariablePut { revision: 300, created: true }),
+        CommandOutput::VariablePut { .. } => Some(CommandOutput::VariableDeleted),
+        CommandOutput::VariableDeleted => Some(CommandOutput::RequestCreated {
             id: RequestId([0xab; 12]),
             created_at: Timestamp(1_700_000_000_000_000_001),
             running: true,
         }),
-        Answer::RequestCreated { .. } => Some(Answer::RequestStopping { ended: true }),
-        Answer::RequestStopping { .. } => Some(Answer::TokenCreated { id: token() }),
-        Answer::TokenCreated { .. } => {
-            Some(Answer::SpecsPushed { version: SpecsId([0xcd; 32]), changed: true })
+        CommandOutput::RequestCreated { .. } => Some(CommandOutput::RequestStopping { ended: true }),
+        CommandOutput::RequestStopping { .. } => Some(CommandOutput::TokenCreated { id: token() }),
+        CommandOutput::TokenCreated { .. } => {
+            Some(CommandOutput::SpecsPushed { version: SpecsId([0xcd; 32]), changed: true })
         }
-        Answer::SpecsPushed { .. } => Some(Answer::Invited { id: InvitationId(token().0) }),
-        Answer::Invited { .. } => Some(Answer::Admitted { node: NodeId(300) }),
-        Answer::Admitted { .. } => Some(Answer::LrpVersion { version: 300, created: true }),
-        Answer::LrpVersion { .. } => None,
+        CommandOutput::SpecsPushed { .. } => Some(CommandOutput::Invited { id: InvitationId(token().0) }),
+        CommandOutput::Invited { .. } => Some(CommandOutput::Admitted { node: NodeId(300) }),
+        CommandOutput::Admitted { .. } => Some(CommandOutput::LrpVersion { version: 300, created: true }),
+        CommandOutput::LrpVersion { .. } => None,
     }
 }
 

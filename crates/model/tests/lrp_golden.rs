@@ -15,7 +15,9 @@ use capstan_model::{
         },
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity, RootfsProviders},
-        command::{Apply, Desire, LrpCommand, OfVersion, Place, Placement, PlacementFailure, UpdateDesired},
+        command::{
+            Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure, UpdateDesired,
+        },
         definition::{Changeable, Definition, Update},
         egress::{EgressRule, IcmpInfo, PortRange},
         guid::Guid,
@@ -83,7 +85,7 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
         LrpCommand::UpsertDomain { .. } => LrpCommand::AnnounceCell(Box::new(announcement())),
         LrpCommand::AnnounceCell(_) => LrpCommand::CellSilent { incarnation: incarnation(1, 2), term: 300 },
         LrpCommand::CellSilent { .. } => LrpCommand::CellHeard { incarnation: incarnation(1, 2) },
-        LrpCommand::CellHeard { .. } => LrpCommand::Place(Box::new(Place {
+        LrpCommand::CellHeard { .. } => LrpCommand::Place(Box::new(AuctionResults {
             placements: vec![Placement { key: key.clone(), tag, instance }],
             failures: vec![PlacementFailure { key, tag, error: "no room".into() }],
         })),
@@ -238,7 +240,7 @@ fn replica() -> Replica {
             ..instance(index.into())
         },
     });
-    let place = Place {
+    let place = AuctionResults {
         placements: placements.collect(),
         failures: vec![PlacementFailure { key: key(0), tag: tag(0), error: error.into() }],
     };
@@ -256,8 +258,10 @@ fn replica() -> Replica {
         let (reason, draw) = (Arc::from("Exited with status 1"), 300);
         apply(Command::Lrp(LrpCommand::Crashed { key: key(3), instance: placed, reason, draw }));
         let tag = ModificationTag { index: 2 * crash, ..tag(3) };
-        let place =
-            Place { placements: vec![Placement { key: key(3), tag, instance: placed }], failures: vec![] };
+        let place = AuctionResults {
+            placements: vec![Placement { key: key(3), tag, instance: placed }],
+            failures: vec![],
+        };
         apply(Command::Lrp(LrpCommand::Place(Box::new(place))));
     }
     apply(Command::Lrp(LrpCommand::Kill { key: key(4), draw: 300 }));

@@ -19,7 +19,7 @@ use capstan_model::{
     ids::{ClusterId, JobId, NodeId, RequestId},
     members::{Admit, Authority, InvitationId, Invite, KeyHash, MembersCommand, Raise, Role},
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     settings::PlainHttp,
     spec::Specs,
     time::Timestamp,
@@ -167,7 +167,7 @@ fn remove(node: u64, seen: Option<u64>) -> MembersCommand {
 }
 
 fn admitted(node: u64) -> Reply {
-    Ok(Answer::Admitted { node: NodeId(node) })
+    Ok(CommandOutput::Admitted { node: NodeId(node) })
 }
 
 fn removed(node: u64) -> Reply {
@@ -192,11 +192,11 @@ fn request_with(number: u8, job: &str) -> Arc<CreateRequest> {
     let mut answers = vec![];
     loop {
         match builder.step(std::mem::take(&mut answers)) {
-            graph::Step::Done(built) => {
+            graph::BuildProgress::Done(built) => {
                 return Arc::new(built.into_request(RequestId([number; 12]), "ann".into()));
             }
-            graph::Step::Refused(error) => panic!("{error}"),
-            graph::Step::Need(calls) => answers.extend(
+            graph::BuildProgress::Refused(error) => panic!("{error}"),
+            graph::BuildProgress::Need(calls) => answers.extend(
                 calls.into_iter().map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) }),
             ),
         }

@@ -8,7 +8,7 @@ use capstan_model::{
     event::Event,
     ids::{JobId, RequestId},
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     rows::Table,
     spec::Specs,
     spec_store::{
@@ -18,7 +18,7 @@ use capstan_model::{
     state::State,
     workflow::{
         command::{CreateRequest, StopRequest},
-        graph::{Builder, CreateOutput, Created, Step},
+        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::JsonMap,
     },
 };
@@ -66,7 +66,9 @@ impl World {
 
     /// Pushes, and returns the id of the content.
     fn pushed(&mut self, files: &[(&str, &str)]) -> SpecsId {
-        let Ok(Answer::SpecsPushed { version, .. }) = self.push(files) else { panic!("it was refused") };
+        let Ok(CommandOutput::SpecsPushed { version, .. }) = self.push(files) else {
+            panic!("it was refused")
+        };
         version
     }
 
@@ -108,9 +110,11 @@ fn request(id: RequestId, specs: Option<SpecsId>) -> CreateRequest {
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            Step::Done(built) => return CreateRequest { specs, ..built.into_request(id, "".into()) },
-            Step::Refused(refusal) => panic!("{refusal}"),
-            Step::Need(calls) => {
+            BuildProgress::Done(built) => {
+                return CreateRequest { specs, ..built.into_request(id, "".into()) };
+            }
+            BuildProgress::Refused(refusal) => panic!("{refusal}"),
+            BuildProgress::Need(calls) => {
                 let made = |job| Created { job, result: Ok(CreateOutput::default()) };
                 created.extend(calls.into_iter().map(|call| made(call.job)));
             }
@@ -141,7 +145,7 @@ fn the_same_content_again_is_no_version() {
     let mut world = World::new();
     let id = world.pushed(&[("a.yaml", "1")]);
     let applied = world.entry(push(&[("a.yaml", "1")], Some(id)));
-    assert_eq!(applied.replies[0].1, Ok(Answer::SpecsPushed { version: id, changed: false }));
+    assert_eq!(applied.replies[0].1, Ok(CommandOutput::SpecsPushed { version: id, changed: false }));
     assert_eq!((applied.events.len(), world.state().specs.versions().count()), (0, 1));
 }
 
@@ -155,7 +159,7 @@ fn a_revert_makes_old_content_a_new_version() {
     assert_eq!(world.apply(revert(nothing, Some(second))), Err(Rejection::NoSuchSpecs { version: nothing }));
 
     let applied = world.entry(revert(first, Some(second)));
-    assert_eq!(applied.replies[0].1, Ok(Answer::SpecsPushed { version: first, changed: true }));
+    assert_eq!(applied.replies[0].1, Ok(CommandOutput::SpecsPushed { version: first, changed: true }));
     assert!(matches!(&applied.events[..], [Event::SpecsPushed { texts, .. }] if texts.is_empty()));
     let version = world.state().specs.current().unwrap();
     assert_eq!(
@@ -215,7 +219,7 @@ fn a_request_is_stored_only_from_the_current_specs() {
 #[test]
 fn a_push_is_refused_when_too_much_is_needed() {
     let mut world = World::new();
-    let mut reply = Ok(Answer::Done);
+    let mut reply = Ok(CommandOutput::Done);
     let mut pushes = 0;
     while reply.is_ok() {
         assert!(pushes <= VERSIONS_MAX, "no bound");
@@ -316,7 +320,7 @@ proptest! {
                     let borrowed: Vec<_> = files.iter().map(|(path, text)| (&**path, &**text)).collect();
                     let reply = world.apply(push(&borrowed, if is_stale { Some(stale) } else { current }));
                     prop_assert_eq!(reply.is_ok(), !is_stale);
-                    if let Ok(Answer::SpecsPushed { version, .. }) = reply {
+                    if let Ok(CommandOutput::SpecsPushed { version, .. }) = reply {
                         shadow.push((version, files));
                     }
                 }

@@ -29,7 +29,7 @@ use crate::{
     cell::{
         CellTools,
         counted::Counted,
-        plan::{Held, Step, Unit, plan},
+        plan::{CellAction, Held, Unit, plan},
         report::{Reporter, Subject},
     },
     instance::{run::InstanceRun, stop::StopRules, task::TaskRun},
@@ -82,19 +82,19 @@ impl Cell {
         let kept = self.cell.drivers.kept().into_iter().collect();
         for step in plan(view.state(), me, &held, &kept) {
             match step {
-                Step::Announce => self.announce(view.state(), ctx),
-                Step::Start(unit) => self.start(unit, false, view.state(), ctx),
-                Step::Continue(unit) => {
+                CellAction::Announce => self.announce(view.state(), ctx),
+                CellAction::Start(unit) => self.start(unit, false, view.state(), ctx),
+                CellAction::Continue(unit) => {
                     sometimes!("a restarted node continues an instance or a task");
                     self.start(unit, true, view.state(), ctx);
                 }
-                Step::Stop(unit) => {
+                CellAction::Stop(unit) => {
                     sometimes!("a cell stops an instance or a task");
                     tracing::debug!(parent: &unit.span(), "stopping");
                     self.held[&unit].stop.cancel();
                 }
-                Step::Disown(unit) => self.disown(unit, view.state(), ctx),
-                Step::EndKept(guid) => self.end_kept(guid),
+                CellAction::Disown(unit) => self.disown(unit, view.state(), ctx),
+                CellAction::EndKept(guid) => self.end_kept(guid),
             }
         }
     }

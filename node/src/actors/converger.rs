@@ -14,7 +14,7 @@ use capstan_model::{
     failpoint, history,
     lrp::{
         command::LrpCommand,
-        convergence::{self, STEPS_MAX, Step},
+        convergence::{self, ConvergenceStep, STEPS_MAX},
     },
     rows::LoadError,
     state::State,
@@ -102,7 +102,7 @@ fn next(state: &State, at: Timestamp) -> Option<Next> {
     let mut next = Next { steps: 0, replaced: 0 };
     for step in convergence::steps(state, at).take(STEPS_MAX) {
         next.steps += 1;
-        next.replaced += u32::from(matches!(step, Step::Replace { .. }));
+        next.replaced += u32::from(matches!(step, ConvergenceStep::Replace { .. }));
     }
     (next.steps > 0).then_some(next)
 }
@@ -256,7 +256,7 @@ mod tests {
         lrp::{
             actual::InstanceKey,
             cell::{Announcement, Capacity},
-            command::{Desire, Place, Placement},
+            command::{AuctionResults, Desire, Placement},
             definition::Changeable,
         },
     };
@@ -316,7 +316,7 @@ mod tests {
             })
             .collect();
         for placements in placed.chunks(100) {
-            let place = Place { placements: placements.to_vec(), failures: vec![] };
+            let place = AuctionResults { placements: placements.to_vec(), failures: vec![] };
             commit(&mut state, Command::Lrp(LrpCommand::Place(Box::new(place))));
         }
         state

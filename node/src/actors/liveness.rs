@@ -16,7 +16,7 @@ use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 pub use self::step::StepKey;
 use self::{
     plan::{RECEIVING_MIN, Silence, plan},
-    step::Step,
+    step::LivenessChange,
 };
 use super::{Tools, log_clock::LogClock};
 
@@ -95,7 +95,7 @@ impl Liveness {
         };
         let at = self.clock.at(&view, now);
         for step in plan(&silence, view.state(), at) {
-            if let Step::Lose(incarnation) = step
+            if let LivenessChange::Lose(incarnation) = step
                 && !cluster.give_up(self.term, incarnation, lost_after)
             {
                 continue; // A report has arrived just now.
@@ -106,7 +106,7 @@ impl Liveness {
         }
     }
 
-    fn propose(&self, step: Step, ctx: &mut Context<Self>) {
+    fn propose(&self, step: LivenessChange, ctx: &mut Context<Self>) {
         let (tools, actor, alarm) = (self.tools.clone(), ctx.address(), self.tools.alarm.clone());
         let (key, command) = (step.key(), step.into_command(self.term));
         actix::spawn(async move {

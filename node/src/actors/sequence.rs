@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tracing::{Span, error_span};
 
 use self::{
-    plan::{HeldView, Step, plan},
+    plan::{HeldView, SequenceAction, plan},
     waits::{Wait, Waits},
 };
 use super::Tools;
@@ -132,17 +132,17 @@ impl Sequence {
         let due = retries.keys().copied().collect();
         for step in plan(&stops, &due, &held, &waking) {
             match step {
-                Step::Start(key) if buggify!("buggify: a start is put off") => {
+                SequenceAction::Start(key) if buggify!("buggify: a start is put off") => {
                     ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.look(&[key.job], ctx));
                 }
-                Step::Start(key) => self.start(&wanted[&key], ctx),
-                Step::Stop(key) => {
+                SequenceAction::Start(key) => self.start(&wanted[&key], ctx),
+                SequenceAction::Stop(key) => {
                     sometimes!("a try is taken away while it runs", !wanted.contains_key(&key));
                     self.stop(key, ctx);
                 }
-                Step::Forget(key) => self.forget(key),
-                Step::Wake(key) => self.wake_after(retries[&key], key),
-                Step::CancelWake(key) => {
+                SequenceAction::Forget(key) => self.forget(key),
+                SequenceAction::Wake(key) => self.wake_after(retries[&key], key),
+                SequenceAction::CancelWake(key) => {
                     if let Some(Some(end)) = self.waking.remove(&key) {
                         self.waits.cancel(end, Wait::Retry(key));
                     }

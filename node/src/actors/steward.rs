@@ -13,7 +13,7 @@ use capstan_model::{
     ids::NodeId,
     members::{
         MembersCommand, Raise, Role,
-        plan::{Blocked, RaftMembers, Step, plan},
+        plan::{Blocked, MembershipChange, RaftMembers, plan},
     },
     state::State,
     time::Timestamp,
@@ -50,7 +50,7 @@ pub struct Steward {
 enum Work {
     Raise(Raise),
     /// A step that was planned for this membership of Raft.
-    Change(RaftMembers, Step),
+    Change(RaftMembers, MembershipChange),
     /// Revokes the token of a removed node.
     Revoke(TokenId),
 }
@@ -157,17 +157,20 @@ impl Work {
             }
             Self::Change(raft, step) => {
                 match &step {
-                    Step::HandLeadershipTo(node) => cluster.lead(*node).await?,
-                    Step::Dismiss(node) => {
+                    MembershipChange::HandLeadershipTo(node) => cluster.lead(*node).await?,
+                    MembershipChange::Dismiss(node) => {
                         let leave = MembersCommand::SetRole { node: *node, role: Role::Leaving, seen: None };
                         propose(tools, Command::Members(leave)).await?;
                     }
-                    Step::Forget(node) => {
+                    MembershipChange::Forget(node) => {
                         let by = Arc::from("");
                         let remove = MembersCommand::Remove { node: *node, seen: None, by };
                         propose(tools, Command::Members(remove)).await?;
                     }
-                    Step::Finish | Step::AddLearners(_) | Step::SetVoters(_) | Step::Drop(_) => {
+                    MembershipChange::Finish
+                    | MembershipChange::AddLearners(_)
+                    | MembershipChange::SetVoters(_)
+                    | MembershipChange::Drop(_) => {
                         cluster.change_members(&raft, &step).await.map_err(|error| error.to_string())?;
                     }
                 }
@@ -186,21 +189,23 @@ async fn propose(tools: &Tools, command: Command) -> Result<(), String> {
 }
 
 /// A line for the log.
-fn done(step: &Step) -> String {
+fn done(step: &MembershipChange) -> String {
     let list =
         |nodes: &BTreeSet<NodeId>| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match step {
-        Step::Finish => "completed a change of voters that an earlier leader had begun".to_owned(),
-        Step::AddLearners(nodes) => format!("copying the data to new nodes: {}", list(nodes)),
-        Step::SetVoters(nodes) => format!("changed the voters to {}", list(nodes)),
-        Step::Drop(nodes) => format!("ended the replication to removed nodes: {}", list(nodes)),
-        Step::HandLeadershipTo(node) => {
+        MembershipChange::Finish => {
+            "completed a change of voters that an earlier leader had begun".to_owned()
+        }
+        MembershipChange::AddLearners(nodes) => format!("copying the data to new nodes: {}", list(nodes)),
+        MembershipChange::SetVoters(nodes) => format!("changed the voters to {}", list(nodes)),
+        MembershipChange::Drop(nodes) => format!("ended the replication to removed nodes: {}", list(nodes)),
+        MembershipChange::HandLeadershipTo(node) => {
             format!("asked node {node} to lead, because this one is to lose its vote")
         }
-        Step::Dismiss(node) => {
+        MembershipChange::Dismiss(node) => {
             format!("node {node} was replaced: asked it to hand over its work and to leave")
         }
-        Step::Forget(node) => format!("removed node {node} from the cluster"),
+        MembershipChange::Forget(node) => format!("removed node {node} from the cluster"),
     }
 }
 

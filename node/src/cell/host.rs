@@ -48,11 +48,11 @@ struct HostDrivers {
     address: IpAddr,
     networks: Networks,
     /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
-    kept: Mutex<BTreeMap<u128, Place>>,
+    kept: Mutex<BTreeMap<u128, Allocation>>,
 }
 
 /// The parts of this machine that an instance or a task has for itself.
-struct Place {
+struct Allocation {
     ports: PortLease,
     /// Whether its processes have their own network.
     own_network: bool,
@@ -97,7 +97,7 @@ pub fn tools(
     let ports = HostPorts::new(listened_on, config.ports.clone());
     let place = |kept: Kept| {
         let Kept { id, ports: mappings, own_network, last_number, .. } = kept;
-        (id.0, Place { ports: ports.retake(mappings), own_network, last_number: Some(last_number) })
+        (id.0, Allocation { ports: ports.retake(mappings), own_network, last_number: Some(last_number) })
     };
     let kept = Mutex::new(kept.into_iter().map(place).collect());
     let cell = Arc::new(HostCell::new(host, folders, config.allow_root, networks));
@@ -199,26 +199,26 @@ struct Parts {
     identity: Option<Identity>,
     env: Vec<EnvVar>,
     resources: Resources,
-    place: Place,
+    place: Allocation,
 }
 
 impl HostDrivers {
-    fn take_kept(&self, guid: u128) -> Option<Place> {
+    fn take_kept(&self, guid: u128) -> Option<Allocation> {
         self.kept.lock().expect("no holder panics").remove(&guid)
     }
 
     /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16]) -> Result<Place, String> {
+    fn place(&self, id: InstanceId, ports: &[u16]) -> Result<Allocation, String> {
         if let Some(place) = self.take_kept(id.0) {
             return Ok(place);
         }
         let ports = self.ports.lease(ports).map_err(|error| error.to_string())?;
-        Ok(Place { ports, own_network: self.networks != Networks::Machine, last_number: None })
+        Ok(Allocation { ports, own_network: self.networks != Networks::Machine, last_number: None })
     }
 
     fn driver(&self, id: InstanceId, parts: Parts) -> Arc<dyn Driver> {
         let Parts { output, identity, env, resources, place } = parts;
-        let Place { ports, own_network, last_number } = place;
+        let Allocation { ports, own_network, last_number } = place;
         let environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), own_network };
         let instance = Instance { id, output, environment, resources, ports, last_number };

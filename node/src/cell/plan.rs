@@ -43,7 +43,7 @@ impl Unit {
 
 /// Each step is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum CellAction {
     Announce,
     Start(Unit),
     /// The guardian has kept the unit while the node restarted.
@@ -90,28 +90,28 @@ pub(crate) fn plan(
     me: Incarnation,
     held: &BTreeMap<Unit, Held>,
     kept: &BTreeSet<u128>,
-) -> Vec<Step> {
+) -> Vec<CellAction> {
     let given = given(state, me);
-    let announce = is_unknown(state, me).then_some(Step::Announce);
-    let mut wished: Vec<Step> = given
+    let announce = is_unknown(state, me).then_some(CellAction::Announce);
+    let mut wished: Vec<CellAction> = given
         .iter()
         .filter_map(|(unit, Given { wish, guid })| match (wish, held.get(unit)) {
-            (Wish::Run | Wish::Keep, None) if kept.contains(guid) => Some(Step::Continue(unit.clone())),
-            (Wish::Run, None) => Some(Step::Start(unit.clone())),
-            (Wish::Keep | Wish::End, None) => Some(Step::Disown(unit.clone())),
-            (Wish::End, Some(Held::Active)) => Some(Step::Stop(unit.clone())),
+            (Wish::Run | Wish::Keep, None) if kept.contains(guid) => Some(CellAction::Continue(unit.clone())),
+            (Wish::Run, None) => Some(CellAction::Start(unit.clone())),
+            (Wish::Keep | Wish::End, None) => Some(CellAction::Disown(unit.clone())),
+            (Wish::End, Some(Held::Active)) => Some(CellAction::Stop(unit.clone())),
             (Wish::Run | Wish::Keep, Some(_)) | (Wish::End, Some(Held::Stopping)) => None,
         })
         .collect();
     if mutant!("cell-stop-not-passed-on") {
-        wished.retain(|step| !matches!(step, Step::Stop(_)));
+        wished.retain(|step| !matches!(step, CellAction::Stop(_)));
     }
     let unwished = held.iter().filter(|(unit, held)| **held == Held::Active && !given.contains_key(unit));
-    let mut unwished: Vec<Step> = unwished.map(|(unit, _)| Step::Stop(unit.clone())).collect();
+    let mut unwished: Vec<CellAction> = unwished.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
     if mutant!("unwanted-work-kept") {
         unwished.clear();
     }
-    let replaced = replaced(state, me, kept, &given).map(Step::EndKept);
+    let replaced = replaced(state, me, kept, &given).map(CellAction::EndKept);
     announce.into_iter().chain(wished).chain(unwished).chain(replaced).collect()
 }
 
@@ -164,7 +164,7 @@ mod tests {
         lrp::{
             actual::NetInfo,
             cell::{Announcement, Capacity},
-            command::{Desire, LrpCommand, Place, Placement},
+            command::{AuctionResults, Desire, LrpCommand, Placement},
             definition::Changeable,
         },
         members::Raise,
@@ -223,7 +223,7 @@ mod tests {
             let group = world.0.lrps.group(&key()).unwrap();
             let tag = group.instance.as_ref().unwrap().tag;
             let placements = vec![Placement { key: key(), tag, instance: INSTANCE }];
-            world.lrp(LrpCommand::Place(Box::new(Place { placements, failures: vec![] })));
+            world.lrp(LrpCommand::Place(Box::new(AuctionResults { placements, failures: vec![] })));
             let desire = DesireTask { guid: guid("task"), definition: Default::default() };
             world.commit(Command::Task(TaskCommand::Desire(Arc::new(desire))));
             let updated_at = world.0.tasks.get("task").unwrap().updated_at;
@@ -246,7 +246,7 @@ mod tests {
             assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);
         }
 
-        fn plan(&self, held: impl IntoIterator<Item = (Unit, Held)>) -> Vec<Step> {
+        fn plan(&self, held: impl IntoIterator<Item = (Unit, Held)>) -> Vec<CellAction> {
             self.plan_with([], held)
         }
 
@@ -255,7 +255,7 @@ mod tests {
             &self,
             kept: [u128; N],
             held: impl IntoIterator<Item = (Unit, Held)>,
-        ) -> Vec<Step> {
+        ) -> Vec<CellAction> {
             plan(&self.0, ME, &held.into_iter().collect(), &kept.into())
         }
 
@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn a_cell_announces_itself_once_its_node_is_admitted() {
         assert_eq!(plan(&State::default(), ME, &BTreeMap::new(), &BTreeSet::new()), []);
-        assert_eq!(World::new().plan([]), [Step::Announce]);
+        assert_eq!(World::new().plan([]), [CellAction::Announce]);
         let next_incarnation = Incarnation { boot: 2, ..ME };
         assert_eq!(
             plan(&World::new().0, next_incarnation, &BTreeMap::new(), &BTreeSet::new()),
@@ -302,20 +302,23 @@ mod tests {
     fn a_cell_starts_its_work_once() {
         let world = World::with_work();
         let task = world.task();
-        assert_eq!(world.plan([]), [Step::Start(instance()), Step::Start(task.clone())]);
+        assert_eq!(world.plan([]), [CellAction::Start(instance()), CellAction::Start(task.clone())]);
         assert_eq!(world.plan([(instance(), Held::Active), (task, Held::Active)]), []);
     }
 
     #[test]
     fn a_cell_stops_other_work_once() {
         let world = World::new();
-        assert_eq!(world.plan([(instance(), Held::Active)]), [Step::Announce, Step::Stop(instance())]);
-        assert_eq!(world.plan([(instance(), Held::Stopping)]), [Step::Announce]);
+        assert_eq!(
+            world.plan([(instance(), Held::Active)]),
+            [CellAction::Announce, CellAction::Stop(instance())]
+        );
+        assert_eq!(world.plan([(instance(), Held::Stopping)]), [CellAction::Announce]);
         let mut world = World::with_work();
         let task = world.task();
         world.commit(Command::Task(TaskCommand::Cancel { guid: guid("task") }));
         let held = [(instance(), Held::Active), (task.clone(), Held::Active)];
-        assert_eq!(world.plan(held), [Step::Stop(task)]);
+        assert_eq!(world.plan(held), [CellAction::Stop(task)]);
     }
 
     #[test]
@@ -323,9 +326,9 @@ mod tests {
         let mut world = World::with_work();
         let task = (world.task(), Held::Active);
         world.lrp(LrpCommand::Kill { key: key(), draw: 2 });
-        assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), [Step::Stop(instance())]);
+        assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), [CellAction::Stop(instance())]);
         assert_eq!(world.plan([task.clone(), (instance(), Held::Stopping)]), []);
-        assert_eq!(world.plan([task]), [Step::Disown(instance())], "it was stopped before its start");
+        assert_eq!(world.plan([task]), [CellAction::Disown(instance())], "it was stopped before its start");
     }
 
     #[test]
@@ -335,7 +338,7 @@ mod tests {
         let net = Arc::new(NetInfo { address: "a".into(), ports: vec![] });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
         assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), []);
-        assert_eq!(world.plan([task]), [Step::Disown(instance())]);
+        assert_eq!(world.plan([task]), [CellAction::Disown(instance())]);
     }
 
     #[test]
@@ -345,19 +348,25 @@ mod tests {
         let task = world.task();
         let task_guid = world.0.tasks.get("task").unwrap().instance_guid();
         let both = [KEPT[0], task_guid];
-        assert_eq!(world.plan_with(both, []), [Step::Continue(instance()), Step::Continue(task.clone())]);
-        assert_eq!(world.plan_with([task_guid], []), [Step::Start(instance()), Step::Continue(task.clone())]);
+        assert_eq!(
+            world.plan_with(both, []),
+            [CellAction::Continue(instance()), CellAction::Continue(task.clone())]
+        );
+        assert_eq!(
+            world.plan_with([task_guid], []),
+            [CellAction::Start(instance()), CellAction::Continue(task.clone())]
+        );
         let held = [(instance(), Held::Active), (task.clone(), Held::Active)];
         assert_eq!(world.plan(held), [], "both run here now");
 
         let task = (task, Held::Active);
         let net = Arc::new(NetInfo { address: "a".into(), ports: vec![] });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
-        assert_eq!(world.plan_with(KEPT, [task.clone()]), [Step::Continue(instance())]);
+        assert_eq!(world.plan_with(KEPT, [task.clone()]), [CellAction::Continue(instance())]);
 
         world.lrp(LrpCommand::Kill { key: key(), draw: 2 });
-        assert_eq!(world.plan_with(KEPT, [task.clone()]), [Step::Disown(instance())]);
-        assert_eq!(world.plan([task, (instance(), Held::Active)]), [Step::Stop(instance())]);
+        assert_eq!(world.plan_with(KEPT, [task.clone()]), [CellAction::Disown(instance())]);
+        assert_eq!(world.plan([task, (instance(), Held::Active)]), [CellAction::Stop(instance())]);
     }
 
     #[test]
@@ -372,19 +381,23 @@ mod tests {
         world.join(next);
         let kept = [INSTANCE.instance_guid, 7];
         let plan = |world: &World| plan(&world.0, next, &BTreeMap::new(), &kept.into());
-        assert_eq!(plan(&world), [Step::Announce]);
+        assert_eq!(plan(&world), [CellAction::Announce]);
         let announcement = announcement(next);
         world.lrp(LrpCommand::AnnounceKept { announcement, kept: kept.to_vec() });
         let adopted = Unit::Instance { key: key(), instance: InstanceKey { cell: next, ..INSTANCE } };
-        assert_eq!(plan(&world), [Step::Continue(adopted), Step::EndKept(7)]);
+        assert_eq!(plan(&world), [CellAction::Continue(adopted), CellAction::EndKept(7)]);
     }
 
     #[test]
     fn a_kept_unit_that_was_replaced_ends_once_the_cluster_knows_the_cell() {
         let held = [];
-        assert_eq!(World::new().plan_with([7], held), [Step::Announce], "the cluster may still give it back");
+        assert_eq!(
+            World::new().plan_with([7], held),
+            [CellAction::Announce],
+            "the cluster may still give it back"
+        );
         let world = World::with_work();
         let held = [(instance(), Held::Active), (world.task(), Held::Active)];
-        assert_eq!(world.plan_with([7, 8], held), [Step::EndKept(7), Step::EndKept(8)]);
+        assert_eq!(world.plan_with([7, 8], held), [CellAction::EndKept(7), CellAction::EndKept(8)]);
     }
 }

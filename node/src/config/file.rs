@@ -7,7 +7,7 @@ use std::{
 
 use capstan_model::text_file::{self, Malformed};
 
-use super::{parse_message, place::Place, settings::Settings};
+use super::{parse_message, place::SourceLocation, settings::Settings};
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
@@ -18,7 +18,7 @@ pub enum FileError {
     NoText { path: PathBuf, malformed: Malformed },
     /// It is not TOML, or has an unknown setting.
     #[error("{}:{place} {message}", path.display())]
-    Parse { path: PathBuf, place: Place, message: String },
+    Parse { path: PathBuf, place: SourceLocation, message: String },
 }
 
 impl Settings {
@@ -37,7 +37,7 @@ impl Settings {
     pub fn parse(text: &str, path: &Path) -> Result<Self, FileError> {
         toml::from_str(text).map_err(|error| FileError::Parse {
             path: path.to_owned(),
-            place: Place::of(text, error.span().map_or(0, |span| span.start)),
+            place: SourceLocation::of(text, error.span().map_or(0, |span| span.start)),
             message: parse_message::plain(error.message()),
         })
     }

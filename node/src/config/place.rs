@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A place, with the text of its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     /// Counted from 1.
     pub line: usize,
     /// In characters, counted from 1.
@@ -14,7 +14,7 @@ pub struct Place {
     pub text: String,
 }
 
-impl Place {
+impl SourceLocation {
     /// The place at an offset in bytes.
     pub(super) fn of(text: &str, offset: usize) -> Self {
         let before = text.get(..offset).unwrap_or(text);
@@ -38,7 +38,7 @@ fn header(line: &str) -> &str {
     if line[end..].starts_with(']') { &line[..=end] } else { &line[..end] }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let gap = if self.table.is_empty() { "" } else { " " };
         write!(f, "{}:{}: in `{}{gap}{}`:", self.line, self.column, self.table, self.text.trim())
@@ -54,7 +54,7 @@ mod tests {
         let text = "a = 1\nä = 22\n";
         let cases = [(0, (1, 1)), (4, (1, 5)), (6, (2, 1)), (8, (2, 2)), (999, (3, 1))];
         for (offset, (line, column)) in cases {
-            let place = Place::of(text, offset);
+            let place = SourceLocation::of(text, offset);
             assert_eq!((place.line, place.column), (line, column), "offset {offset}");
         }
     }
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn a_line_is_shown_with_its_table() {
         let text = "a = 1\n[http] # here\nlisten = 5\n[[voter]]\nid = 7\n";
-        let shown = |part: &str| Place::of(text, text.find(part).expect("it is there")).to_string();
+        let shown = |part: &str| SourceLocation::of(text, text.find(part).expect("it is there")).to_string();
         assert_eq!(shown("1"), "1:5: in `a = 1`:");
         assert_eq!(shown("http"), "2:2: in `[http] # here`:");
         assert_eq!(shown("5"), "3:10: in `[http] listen = 5`:");

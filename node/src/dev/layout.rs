@@ -26,7 +26,7 @@ pub(super) struct Layout {
     /// Has a folder for each node; absolute.
     pub(super) directory: PathBuf,
     /// In order of their ids, from 1.
-    pub(super) nodes: Vec<Place>,
+    pub(super) nodes: Vec<NodeLayout>,
     /// Whether the directory already had a cluster.
     pub(super) is_restart: bool,
     /// Keeps a second supervisor out of the directory.
@@ -35,7 +35,7 @@ pub(super) struct Layout {
 
 /// The addresses and the directory of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct NodeLayout {
     pub(super) id: usize,
     pub(super) http: SocketAddr,
     pub(super) peer: SocketAddr,
@@ -43,7 +43,7 @@ pub(super) struct Place {
     pub(super) directory: PathBuf,
 }
 
-impl Place {
+impl NodeLayout {
     pub(super) fn config(&self) -> PathBuf {
         self.directory.join("capstan.toml")
     }
@@ -110,7 +110,7 @@ fn cannot(path: &Path, source: io::Error) -> DevError {
     DevError::File { path: path.to_owned(), source }
 }
 
-fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<Place>, DevError> {
+fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayout>, DevError> {
     let address = |id: usize, after: u16| {
         let offset = u16::try_from(id - 1).ok()?.checked_add(after)?;
         Some(SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.checked_add(offset)?)))
@@ -119,7 +119,7 @@ fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<Place>, 
         .map(|id| {
             let (http, peer) =
                 address(id, 0).zip(address(id, PEER_PORTS_AFTER)).filter(|_| base_port != 0)?;
-            Some(Place { id, http, peer, directory: directory.join(format!("n{id}")) })
+            Some(NodeLayout { id, http, peer, directory: directory.join(format!("n{id}")) })
         })
         .collect::<Option<_>>()
         .ok_or(DevError::BasePort { base_port })

@@ -19,7 +19,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{layout::Place, output};
+use super::{layout::NodeLayout, output};
 
 /// The time between calls to a node that is not ready.
 const CALL_EVERY: Duration = Duration::from_millis(10);
@@ -65,7 +65,11 @@ pub(super) struct Launch {
 }
 
 /// Runs a node until `launch.stop` or its removal from the cluster, and reports its events.
-pub(super) async fn run(place: Place, launch: Launch, events: mpsc::UnboundedSender<(usize, NodeEvent)>) {
+pub(super) async fn run(
+    place: NodeLayout,
+    launch: Launch,
+    events: mpsc::UnboundedSender<(usize, NodeEvent)>,
+) {
     let report = |event| {
         // The receiver stays open until all nodes have ended.
         let _ = events.send((place.id, event));
@@ -109,7 +113,7 @@ fn pause(crashes: u32) -> Duration {
     PAUSE_MIN.saturating_mul(1 << crashes.saturating_sub(1).min(16)).min(PAUSE_MAX)
 }
 
-fn start(place: &Place, launch: &Launch) -> std::io::Result<Child> {
+fn start(place: &NodeLayout, launch: &Launch) -> std::io::Result<Child> {
     let mut command = Command::new(&launch.program);
     command
         .arg("server")
@@ -137,7 +141,7 @@ fn start(place: &Place, launch: &Launch) -> std::io::Result<Child> {
     Ok(child)
 }
 
-async fn wait_until_ready(place: &Place) {
+async fn wait_until_ready(place: &NodeLayout) {
     let client = client_of(place);
     while !client.ready().await.is_ok_and(|answer| answer.ready) {
         sleep(CALL_EVERY).await;
@@ -145,12 +149,12 @@ async fn wait_until_ready(place: &Place) {
 }
 
 /// The requests that a node offers; none if callers need a token.
-pub(super) async fn requests_of(place: &Place) -> Vec<RequestListEntry> {
+pub(super) async fn requests_of(place: &NodeLayout) -> Vec<RequestListEntry> {
     client_of(place).request_list().await.unwrap_or_default()
 }
 
 /// A client that calls this node alone.
-fn client_of(place: &Place) -> Client {
+fn client_of(place: &NodeLayout) -> Client {
     let options = ClientOptions {
         timeout: CALL_MAX,
         attempt_timeout: CALL_MAX,

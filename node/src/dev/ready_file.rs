@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 use serde::Serialize;
 
-use super::{layout, layout::Place};
+use super::{layout, layout::NodeLayout};
 
 #[derive(Debug, Serialize)]
 struct ReadyFile<'a> {
@@ -20,7 +20,7 @@ struct ReadyNode<'a> {
     data_dir: &'a Path,
 }
 
-pub(super) fn write<'a>(path: &Path, nodes: impl Iterator<Item = (&'a Place, u32)>) -> io::Result<()> {
+pub(super) fn write<'a>(path: &Path, nodes: impl Iterator<Item = (&'a NodeLayout, u32)>) -> io::Result<()> {
     let nodes = nodes
         .map(|(place, pid)| ReadyNode { id: place.id, url: place.url(), pid, data_dir: &place.directory })
         .collect();

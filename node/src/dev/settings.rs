@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 use toml::{Table, Value};
 
-use super::{DevArgs, DevError, layout::Place};
+use super::{DevArgs, DevError, layout::NodeLayout};
 use crate::config::{CellSettings, Settings, VOTERS_MAX, home};
 
 /// The user's settings for all nodes.
@@ -54,7 +54,7 @@ impl Given {
     }
 
     /// The file of one node. `secret` is for the peers, and the same for all nodes.
-    pub(super) fn text_for(&self, place: &Place, places: &[Place], secret: &str) -> String {
+    pub(super) fn text_for(&self, place: &NodeLayout, places: &[NodeLayout], secret: &str) -> String {
         let mut table = self.table.clone();
         for (key, default) in [
             // Manifests of Cloud Foundry have this root file system.
@@ -81,7 +81,7 @@ impl Given {
         }
         remove(&mut table, "peer", "address");
         remove(&mut table, "endpoints", "dns");
-        let voter = |place: &Place| {
+        let voter = |place: &NodeLayout| {
             let addresses = [("peer", place.peer), ("http", place.http)];
             let addresses = addresses.map(|(name, address)| (name.to_owned(), address.to_string().into()));
             Value::Table([("id".to_owned(), number(place.id))].into_iter().chain(addresses).collect())
@@ -139,7 +139,7 @@ mod tests {
         dev::layout::Layout,
     };
 
-    fn load(place: &Place) -> Config {
+    fn load(place: &NodeLayout) -> Config {
         Config::load(ServerArgs { config: Some(place.config()), ..ServerArgs::default() }).unwrap()
     }
 

@@ -5,7 +5,7 @@ use capstan_model::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity},
-        command::{Desire, LrpCommand, Place, Placement},
+        command::{AuctionResults, Desire, LrpCommand, Placement},
         definition::Changeable,
         endpoints::Endpoints,
     },
@@ -75,8 +75,10 @@ fn table_of(guid: &str, instances: &[Instance<'_>]) -> Table {
         let key = ActualKey::new(&guid.parse().unwrap(), index);
         let instance = InstanceKey { instance_guid: index.into(), cell: ME };
         let tag = state.lrps.group(&key).unwrap().instance.as_ref().unwrap().tag;
-        let place =
-            Place { placements: vec![Placement { key: key.clone(), tag, instance }], failures: vec![] };
+        let place = AuctionResults {
+            placements: vec![Placement { key: key.clone(), tag, instance }],
+            failures: vec![],
+        };
         commit(&mut state, Command::Lrp(LrpCommand::Place(Box::new(place))));
         let port = |&(container_port, host_port): &(u16, u16)| PortMapping { container_port, host_port };
         let net = NetInfo { address: (*address).into(), ports: ports.iter().map(port).collect() };

@@ -30,11 +30,11 @@ pub(super) struct Machine {
     cluster: ClusterHandle,
     data: PathBuf,
     work_is_admin: bool,
-    seen: Mutex<Seen>,
+    seen: Mutex<MachineSamples>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct MachineSamples {
     /// The free bytes of the disk at each look, oldest first.
     free: VecDeque<u64>,
     /// The time at which this node first saw that a node was drained.
@@ -74,12 +74,12 @@ impl Machine {
         Diagnosis { disk, drained, work_is_admin: self.work_is_admin, ..Diagnosis::default() }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, MachineSamples> {
         self.seen.lock().expect("no holder of this lock panics")
     }
 }
 
-impl Seen {
+impl MachineSamples {
     fn look(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
         self.free.extend(free);
         if self.free.len() > LOOKS_MAX {
@@ -158,7 +158,7 @@ mod tests {
             job_types: vec![],
         };
         commit(&mut state, Command::NodeJoined(joined));
-        let mut seen = Seen::default();
+        let mut seen = MachineSamples::default();
         let mut drained = |state: &State, now: u64| {
             seen.look(None, state, Timestamp(now));
             seen.drained.get(&NodeId(1)).copied()

@@ -51,7 +51,7 @@ const SPANS_MAX: usize = 1_000;
 pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
     let (sent, refused) = (SPANS.as_counter(&["sent"]), SPANS.as_counter(&["refused"]));
     let collector = Collector::new(&collector);
-    let place = Place::after_all(cluster.view().state(), cluster.node_id());
+    let place = EventCursor::after_all(cluster.view().state(), cluster.node_id());
     let mut exporter = Exporter { cluster, collector, place, sent, refused };
     loop {
         sleep(LOOK_EVERY).await;
@@ -65,14 +65,14 @@ pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
 struct Exporter {
     cluster: ClusterHandle,
     collector: Collector,
-    place: Place,
+    place: EventCursor,
     sent: Counter,
     refused: Counter,
 }
 
 /// A place in the events of the cluster.
 #[derive(Debug, Clone, PartialEq)]
-struct Place {
+struct EventCursor {
     /// The number of the next event.
     next: u64,
     /// The requests that this node owned last, as of that event.
@@ -89,7 +89,7 @@ impl Exporter {
             let history = view.state().history;
             if self.place.next < history.first() {
                 warn!("some requests have no trace: the cluster has deleted their events");
-                self.place = Place::after_all(view.state(), me);
+                self.place = EventCursor::after_all(view.state(), me);
             }
             if self.place.next >= history.next() {
                 return Ok(());
@@ -137,7 +137,7 @@ impl Exporter {
 }
 
 /// Reads the next events, and makes the spans of the requests that finished under this node.
-fn read(view: &View, mut place: Place, me: NodeId) -> Result<(Place, Vec<Value>), LoadError> {
+fn read(view: &View, mut place: EventCursor, me: NodeId) -> Result<(EventCursor, Vec<Value>), LoadError> {
     let events = events_from(view, place.next, EVENTS_MAX)?;
     let mut made = Vec::new();
     for request in place.pass(&events, me) {
@@ -151,7 +151,7 @@ fn read(view: &View, mut place: Place, me: NodeId) -> Result<(Place, Vec<Value>)
     Ok((place, made))
 }
 
-impl Place {
+impl EventCursor {
     /// After the newest event.
     fn after_all(state: &State, me: NodeId) -> Self {
         let running = state.requests.in_state(RequestState::Running);
@@ -219,7 +219,7 @@ mod tests {
         };
         let events: Vec<Recorded> = news.into_iter().enumerate().map(recorded).collect();
         let pass = |node| {
-            let mut place = Place { next: 5, owned: Arc::default() };
+            let mut place = EventCursor { next: 5, owned: Arc::default() };
             let finished = place.pass(&events, NodeId(node));
             assert_eq!((place.next, place.owned.len()), (16, 0));
             finished

@@ -50,7 +50,6 @@ pub(crate) struct Browser {
 #[derive(Debug, Clone)]
 pub(crate) struct Page {
     session: String,
-    target: String,
 }
 
 /// Finds the program: `CHROMIUM`, or `chromium` in the path. Without it the test is skipped.
@@ -114,8 +113,7 @@ impl Browser {
         let mut made = self.command(None, "Target.createTarget", json!({ "url": "about:blank" })).await;
         let attach = json!({ "targetId": made["targetId"], "flatten": true });
         let mut attached = self.command(None, "Target.attachToTarget", attach).await;
-        let page =
-            Page { session: text(attached["sessionId"].take()), target: text(made["targetId"].take()) };
+        let page = Page { session: text(attached["sessionId"].take()) };
         for domain in ["Page", "Log", "Runtime"] {
             self.on(&page, &format!("{domain}.enable"), json!({})).await;
         }
@@ -136,10 +134,6 @@ impl Browser {
     /// Brings a tab to the front.
     pub(crate) async fn show(&mut self, page: &Page) {
         self.on(page, "Page.bringToFront", json!({})).await;
-    }
-
-    pub(crate) async fn close(&mut self, page: Page) {
-        self.command(None, "Target.closeTarget", json!({ "targetId": page.target })).await;
     }
 
     /// Runs a script in a page like one of its own, and returns its value or that of its promise.

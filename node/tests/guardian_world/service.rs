@@ -13,7 +13,8 @@ use capstan_guardian::{
     client::{Client, InstanceClient, InstanceStarted, Reports},
     output::{Cursor, read_from},
     protocol::instance::{
-        Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSpec, Output, Place, Resources, StepId,
+        Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSpec, Output, ProcessPlacement,
+        Resources, StepId,
     },
 };
 use capstan_model::ids::Incarnation;
@@ -123,7 +124,7 @@ impl Service {
             open_files: None,
             resources: Resources::default(),
             output: Output::Held,
-            place: Place::Inside { network: None },
+            place: ProcessPlacement::Inside { network: None },
             step,
         }
     }

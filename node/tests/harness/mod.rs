@@ -22,8 +22,6 @@ use capstan_client::cluster::{ClusterStatus, Role};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::ports::free_address;
-
 pub(crate) use self::{
     cables::Cables,
     node::{Node, program, server, without_settings},

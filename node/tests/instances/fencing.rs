@@ -7,7 +7,7 @@ use capstan_guardian::{
     client::InstanceRefused,
     protocol::{
         End,
-        instance::{InstanceId, InstanceProcess, InstanceSpec, Output, Place, Resources},
+        instance::{InstanceId, InstanceProcess, InstanceSpec, Output, ProcessPlacement, Resources},
     },
 };
 use capstan_model::{ids::Incarnation, workflow::command::TryEnd};
@@ -35,7 +35,7 @@ fn spec(world: &World, number: u32, text: &str) -> InstanceSpec {
         open_files: None,
         resources: Resources::default(),
         output: Output::Held,
-        place: Place::Inside { network: None },
+        place: ProcessPlacement::Inside { network: None },
         step: None,
     }
 }

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::{CommandId, NodeId},
     members::{
         KeyHash, Member, Raise,
-        plan::{RaftMembers, Seen, Step},
+        plan::{MemberReport, MembershipChange, RaftMembers},
     },
     versions::{Ready, Upgrade, Wish},
 };
@@ -76,14 +76,18 @@ impl ClusterHandle {
 
     /// Executes one step of [`capstan_model::members::plan::plan`] on the leader, if the membership is still
     /// the one that the step was planned for. Returns once the change is committed. If the future is dropped,
-    /// a change of voters may stay half done, until [`Step::Finish`] completes it.
-    pub async fn change_members(&self, planned_for: &RaftMembers, step: &Step) -> Result<(), ChangeError> {
+    /// a change of voters may stay half done, until [`MembershipChange::Finish`] completes it.
+    pub async fn change_members(
+        &self,
+        planned_for: &RaftMembers,
+        step: &MembershipChange,
+    ) -> Result<(), ChangeError> {
         self.shared.change_members(planned_for, step).await
     }
 
     /// On the leader: all members, as their reports of this term show them. Call it every second: whether a
     /// member has caught up depends on the log of a second ago.
-    pub fn seen_members(&self) -> BTreeMap<NodeId, Seen> {
+    pub fn seen_members(&self) -> BTreeMap<NodeId, MemberReport> {
         self.shared.seen_members()
     }
 

@@ -7,7 +7,7 @@ use capstan_model::{
     command::Command,
     ids::{DiskId, Incarnation, NodeId},
     members::{Admit, KeyHash, Member, MembersCommand, Removed, Role},
-    reply::Answer,
+    reply::CommandOutput,
     sometimes,
     state::State,
     versions,
@@ -297,7 +297,7 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
     let admit = MembersCommand::Admit(Box::new(Admit { invitation, hash, key, address }));
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
     let node = match committed?.reply {
-        Ok(Answer::Admitted { node }) => node,
+        Ok(CommandOutput::Admitted { node }) => node,
         Ok(_) => return Err(JoinRefusal::Lasting("the cluster has answered another command".to_owned())),
         Err(rejection) => return Err(JoinRefusal::Lasting(rejection.to_string())),
     };

@@ -18,7 +18,7 @@ use std::{
 use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
     log_time,
-    members::plan::Seen,
+    members::plan::MemberReport,
     sometimes,
     time::Timestamp,
 };
@@ -249,7 +249,7 @@ impl Heartbeats {
         &self,
         nodes: &BTreeSet<NodeId>,
         has_caught_up: impl Fn(NodeId) -> bool,
-    ) -> BTreeMap<NodeId, Seen> {
+    ) -> BTreeMap<NodeId, MemberReport> {
         let now = self.clock.monotonic();
         let inner = self.lock();
         let median = self.median(&inner, now);
@@ -257,14 +257,14 @@ impl Heartbeats {
             let caught_up = has_caught_up(node);
             let Some(received) = inner.received.get(&node) else {
                 let silence = now.saturating_sub(inner.term_began);
-                return Seen { silence, steady: Duration::ZERO, caught_up, sound: true };
+                return MemberReport { silence, steady: Duration::ZERO, caught_up, sound: true };
             };
             let silence = now.saturating_sub(received.at);
             let is_steady = silence <= SILENCE_MAX;
             let steady = if is_steady { now.saturating_sub(received.steady_since) } else { Duration::ZERO };
             let skew_ms = median.map_or(0, |median| log_time::clock_skew_ms(received.wall(now), median));
             let sound = log_time::is_sane(skew_ms) && !received.heartbeat.disk_nearly_full;
-            Seen { silence, steady, caught_up, sound }
+            MemberReport { silence, steady, caught_up, sound }
         };
         nodes.iter().map(|node| (*node, seen(*node))).collect()
     }

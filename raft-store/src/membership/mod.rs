@@ -19,7 +19,7 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
-    members::plan::{RaftMembers, Seen, Step},
+    members::plan::{MemberReport, MembershipChange, RaftMembers},
 };
 use openraft::{
     ChangeMembers, EmptyNode, Precondition,
@@ -84,20 +84,20 @@ impl Shared {
     pub(crate) async fn change_members(
         &self,
         planned_for: &RaftMembers,
-        step: &Step,
+        step: &MembershipChange,
     ) -> Result<(), ChangeError> {
         let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<BTreeSet<u64>>();
         let change = match step {
-            Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
-            Step::AddLearners(nodes) => {
+            MembershipChange::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
+            MembershipChange::AddLearners(nodes) => {
                 ChangeMembers::AddNodes(ids(nodes).into_iter().map(|id| (id, EmptyNode::default())).collect())
             }
-            Step::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
-            Step::Drop(nodes) => ChangeMembers::RemoveNodes(ids(nodes)),
-            Step::HandLeadershipTo(node) => {
+            MembershipChange::SetVoters(nodes) => ChangeMembers::ReplaceAllVoters(ids(nodes)),
+            MembershipChange::Drop(nodes) => ChangeMembers::RemoveNodes(ids(nodes)),
+            MembershipChange::HandLeadershipTo(node) => {
                 return self.lead(*node).await.map_err(|reason| ChangeError::Refused { reason });
             }
-            Step::Dismiss(node) | Step::Forget(node) => {
+            MembershipChange::Dismiss(node) | MembershipChange::Forget(node) => {
                 let reason = format!("node {node} is a member in State, which only a command can change");
                 return Err(ChangeError::Refused { reason });
             }
@@ -136,7 +136,7 @@ impl Shared {
     }
 
     /// All members, as their reports to this leader show them.
-    pub(crate) fn seen_members(&self) -> BTreeMap<NodeId, Seen> {
+    pub(crate) fn seen_members(&self) -> BTreeMap<NodeId, MemberReport> {
         let view = self.publisher.view();
         let mut nodes: BTreeSet<NodeId> = view.state().members.present().map(|(node, _)| node).collect();
         let (end, matched) = {

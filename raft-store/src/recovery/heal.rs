@@ -74,7 +74,7 @@ async fn open_with_help(options: &Options, parts: &Parts) -> Result<Opened, Star
         return Err(damage.into());
     };
     #[cfg(feature = "simulation")]
-    crate::witness::report(&crate::witness::Step::DamageFound(&damage.to_string()));
+    crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
     tracing::error!("{damage}: this node needs the snapshot of another member");
     if fetch(options, parts, cure).await? {
         return Ok(storage::open(disk(), opening).await?);

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use self::cache::EntryCache;
 pub(crate) use self::flushed::{Flushed, LogMeter};
 #[cfg(feature = "simulation")]
-use crate::witness::{self, Step};
+use crate::witness::{self, StorageChange};
 use crate::{
     peer::GivenVote,
     storage::{
@@ -164,7 +164,7 @@ impl LogStore {
         self.shared.flushed.truncated(Some(applied.index()));
         self.shared.engine.write(batch)?;
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Restarted(witness::position(applied)));
+        witness::report(&StorageChange::Restarted(witness::position(applied)));
         {
             let mut tail = self.tail();
             tail.purged = Some(applied);
@@ -214,7 +214,7 @@ impl LogStore {
         let row = |(_, value): (_, bytes::Bytes)| Ok(witness::row(&rows::decode_entry(&value)?, value));
         let rows = rows.into_iter().map(row).collect::<io::Result<Vec<_>>>()?;
         let tail = self.tail();
-        witness::report(&Step::LogOpened {
+        witness::report(&StorageChange::LogOpened {
             purged: tail.purged.map(witness::position),
             committed: tail.committed.map(witness::position),
             vote: tail.vote.as_ref().map(witness::ballot),

@@ -280,7 +280,7 @@ async fn begin_anew(
 ) -> Result<(Generation, Loaded), OpenError> {
     tracing::error!("{damage}");
     #[cfg(feature = "simulation")]
-    crate::witness::report(&crate::witness::Step::DamageFound(&damage.to_string()));
+    crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
     let checked = Arc::clone(snapshots);
     let newest = runtime::spawn_blocking(move || checked.newest_intact()).await.flatten();
     let newest = newest.map_err(failed("check the snapshots"))?.map(|newest| newest.manifest().last_log_id);
@@ -327,7 +327,7 @@ async fn start_machine(
     finish_install(&mut machine, snapshots).await.map_err(failed("install the newest snapshot"))?;
     reconcile(log, &mut machine, snapshots).await?;
     #[cfg(feature = "simulation")]
-    crate::witness::report(&crate::witness::Step::Opened {
+    crate::witness::report(&crate::witness::StorageChange::Opened {
         applied: machine.applied().map(crate::witness::position),
         flushed,
         voters: crate::witness::voters(machine.membership()),

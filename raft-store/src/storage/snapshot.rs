@@ -268,7 +268,7 @@ impl Snapshots {
 
     fn keep(&self, snapshot: SnapshotHandle) {
         #[cfg(feature = "simulation")]
-        crate::witness::report(&crate::witness::Step::SnapshotKept {
+        crate::witness::report(&crate::witness::StorageChange::SnapshotKept {
             at: crate::witness::position(snapshot.manifest.last_log_id),
             checksum: snapshot.manifest.checksum,
         });

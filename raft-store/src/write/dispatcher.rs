@@ -146,7 +146,7 @@ mod tests {
     use capstan_model::{
         command::{Command, Condition},
         ids::{ClusterId, Incarnation},
-        reply::{Answer, Reply},
+        reply::{CommandOutput, Reply},
     };
     use futures::future::BoxFuture;
 
@@ -154,7 +154,7 @@ mod tests {
     use crate::{handle::ProposeOptions, peer::KnownPeer};
 
     const ME: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 9 };
-    const DONE: Reply = Ok(Answer::Done);
+    const DONE: Reply = Ok(CommandOutput::Done);
 
     /// The answer of a scripted node to a batch.
     #[derive(Debug, Clone)]

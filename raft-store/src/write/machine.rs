@@ -31,7 +31,7 @@ use tokio::time::Instant;
 pub(crate) use self::checksums::Checksums;
 pub(crate) use self::load::{Loaded, load, position};
 #[cfg(feature = "simulation")]
-use crate::witness::{self, Step};
+use crate::witness::{self, StorageChange};
 use crate::{
     handle::APPLY_SECONDS,
     read::view::View,
@@ -148,7 +148,7 @@ impl StateMachine {
         self.apply_seconds.record(started.elapsed());
         #[cfg(feature = "simulation")]
         if let Some(applied) = self.applied {
-            witness::report(&Step::Stored(witness::position(applied)));
+            witness::report(&StorageChange::Stored(witness::position(applied)));
         }
         failpoint!("apply: not published");
         if !effects.requests.is_empty() {
@@ -167,7 +167,7 @@ impl StateMachine {
     fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut Batch, effects: &mut Effects) -> io::Result<()> {
         let (index, term) = (entry.index(), entry.log_id.committed_leader_id().term);
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Applying {
+        witness::report(&StorageChange::Applying {
             at: witness::position(entry.log_id),
             content: match &entry.payload {
                 EntryPayload::Normal(data) => witness::Content::Commands(&data.0),
@@ -195,7 +195,7 @@ impl StateMachine {
             }
         };
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Applied { index, rows: &changes });
+        witness::report(&StorageChange::Applied { index, rows: &changes });
         for change in changes {
             match change {
                 RowChange::Put { key, value } => batch.put(key, value),
@@ -261,7 +261,7 @@ impl StateMachine {
         #[cfg(feature = "simulation")]
         if let Some(applied) = self.applied {
             let (checksum, voters) = (self.state.checksum(), witness::voters(&self.membership));
-            witness::report(&Step::Installed { at: witness::position(applied), checksum, voters });
+            witness::report(&StorageChange::Installed { at: witness::position(applied), checksum, voters });
         }
         if let Some(publisher) = &self.parts.publisher {
             publisher.installed(self.view());

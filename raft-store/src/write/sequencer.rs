@@ -36,7 +36,7 @@ const ENTRIES_IN_FLIGHT: usize = 4;
 /// Client commands that may wait at the leader. It refuses further ones.
 const CLIENT_QUEUE_MAX: usize = 16 * 1024;
 
-type Answer = oneshot::Sender<Result<u64, ForwardError>>;
+type ReplySender = oneshot::Sender<Result<u64, ForwardError>>;
 type Outcome = Result<ClientWriteResult<TypeConfig>, String>;
 
 /// Batches waiting at the leader.
@@ -48,9 +48,9 @@ pub(crate) struct Sequencer {
 
 #[derive(Default)]
 struct Queue {
-    batches: VecDeque<(Batch, Answer)>,
+    batches: VecDeque<(Batch, ReplySender)>,
     client_commands: usize,
-    raises: VecDeque<(Raising, Answer)>,
+    raises: VecDeque<(Raising, ReplySender)>,
 }
 
 /// A new cluster version, which travels in an entry of its own.
@@ -145,7 +145,7 @@ impl Sequencer {
                     let answer = settle(outcome);
                     for sender in answers {
                         // An error means that the forwarding node does not wait any more.
-                        let _: Result<_, _> = Answer::send(sender, answer.clone());
+                        let _: Result<_, _> = ReplySender::send(sender, answer.clone());
                     }
                 }
                 () = self.ready.notified(), if in_flight.len() < in_flight_max => {}
@@ -163,7 +163,7 @@ impl Sequencer {
                     }
                     Err(error) => {
                         for sender in answers {
-                            let _: Result<_, _> = Answer::send(sender, Err(error.clone()));
+                            let _: Result<_, _> = ReplySender::send(sender, Err(error.clone()));
                         }
                     }
                 }
@@ -177,7 +177,7 @@ impl Sequencer {
         queue.batches.iter().map(|(batch, _)| batch.progress.len() + batch.client.len()).sum()
     }
 
-    fn next_content(&self) -> Option<(Content, Vec<Answer>)> {
+    fn next_content(&self) -> Option<(Content, Vec<ReplySender>)> {
         let raising = {
             let raises = &mut self.queue.lock().expect("no holder of this lock panics").raises;
             raises.retain(|(_, answer)| !answer.is_closed());
@@ -193,7 +193,7 @@ impl Sequencer {
     ///
     /// Drops batches whose sender does not wait any more. The sender repeats them, and the copies would fill
     /// the queue of a node that is slow or cut off.
-    fn gather(&self) -> Option<(Gathered, Vec<Answer>)> {
+    fn gather(&self) -> Option<(Gathered, Vec<ReplySender>)> {
         let mut queue = self.queue.lock().expect("no holder of this lock panics");
         let mut gathered = Gathered::default();
         let mut answers = Vec::new();

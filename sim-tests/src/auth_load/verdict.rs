@@ -1,7 +1,7 @@
 //! Compares the audit with the commands that the log accepted from named callers. The audit must have each
 //! one, once.
 
-use capstan_model::auth::audit::{self, Record, Wanted};
+use capstan_model::auth::audit::{self, AuditFilter, Record};
 use capstan_raft_store::handle::View;
 
 use crate::{history::callers::Done, oracle::Oracle};
@@ -24,7 +24,7 @@ pub(crate) fn check(oracle: &Oracle, end: &View) {
 /// All records, oldest first.
 fn records(view: &View) -> Vec<Record> {
     let mut all = Vec::new();
-    let mut wanted = Wanted::default();
+    let mut wanted = AuditFilter::default();
     loop {
         let page = audit::page(view, &wanted, PAGE).expect("what nodes store can be read");
         all.extend(page.records);

@@ -17,7 +17,7 @@ use capstan_raft_store::{
     identity::identity_of,
     ports::Clock,
     restore::{Later, Restore, RestoreError, Restored, restore},
-    witness::{Ballot, Step},
+    witness::{Ballot, StorageChange},
 };
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 
@@ -75,7 +75,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     let (term, node) = (founding.term(old), begun.node.0);
     live(old, founding, machine, rng, |oracle| {
         // No node has reported this vote, because a restore writes it.
-        let vote = Step::VoteWritten(Ballot { term, candidate: node, committed: false });
+        let vote = StorageChange::VoteWritten(Ballot { term, candidate: node, committed: false });
         oracle.observe(&Observation::Stepped { node, step: &vote, disks: &Disks::new() });
     })
     .await;

@@ -13,7 +13,7 @@ use capstan_model::{
     lrp::command::LrpCommand,
     members::MembersCommand,
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     spec_store::SpecStore,
     task::command::TaskCommand,
     time::Timestamp,
@@ -155,7 +155,7 @@ impl Callers {
                 let (name, roles) = (Arc::clone(&create.caller), create.roles.clone());
                 let bearer = Bearer { name, roles, ends, parent: None, opens_until: None };
                 self.tokens.insert(create.id, bearer);
-                Ok(Answer::TokenCreated { id: create.id })
+                Ok(CommandOutput::TokenCreated { id: create.id })
             }
             AuthCommand::CreateCode(create) => self.create_code(create, at),
             AuthCommand::OpenSession(open) => self.open_session(open),
@@ -167,12 +167,12 @@ impl Callers {
                     return Err(Rejection::NoAdminLeft);
                 }
                 self.tokens.retain(|other, bearer| other != id && bearer.parent != Some(*id));
-                Ok(Answer::Done)
+                Ok(CommandOutput::Done)
             }
             AuthCommand::ChangePolicy(change) => self.change(change),
             AuthCommand::DropExpired => {
                 self.tokens.retain(|_, bearer| !bearer.is_over(at));
-                Ok(Answer::Done)
+                Ok(CommandOutput::Done)
             }
         }
     }
@@ -191,14 +191,14 @@ impl Callers {
         let replaced = first.filter(|_| children().count() >= CHILDREN_MAX);
         replaced.map(|id| self.tokens.remove(&id));
         self.tokens.insert(create.id, Bearer { name, roles, ends, parent: Some(parent), opens_until });
-        Ok(Answer::TokenCreated { id: create.id })
+        Ok(CommandOutput::TokenCreated { id: create.id })
     }
 
     /// Exchanges a code for a session. [`Self::may`] has checked the code.
     fn open_session(&mut self, open: &OpenSession) -> Reply {
         let code = self.tokens.remove(&open.code).expect("the code is valid");
         self.tokens.insert(open.id, Bearer { ends: code.opens_until, opens_until: None, ..code });
-        Ok(Answer::TokenCreated { id: open.id })
+        Ok(CommandOutput::TokenCreated { id: open.id })
     }
 
     fn change(&mut self, change: &PolicyChange) -> Reply {
@@ -210,7 +210,7 @@ impl Callers {
         }
         self.is_strict = change.strict.unwrap_or(self.is_strict);
         (self.is_required, self.admin_roles) = (is_required, admin_roles);
-        Ok(Answer::Done)
+        Ok(CommandOutput::Done)
     }
 
     fn has_lasting_admin(&self, without: Option<TokenId>, admin_roles: &[Arc<str>]) -> bool {
@@ -368,7 +368,7 @@ mod tests {
         {
             assert!(callers.execute(&token, AT).is_ok());
         }
-        assert_eq!(callers.execute(&AuthCommand::ChangePolicy(required), AT), Ok(Answer::Done));
+        assert_eq!(callers.execute(&AuthCommand::ChangePolicy(required), AT), Ok(CommandOutput::Done));
         let may = |callers: &Callers, number| callers.may(Some(&author(number, None)), &put, AT);
         assert_eq!([1, 2, 3, 4].map(|number| may(&callers, number)), [true, true, false, false]);
         assert!(!callers.may(Some(&Author::anonymous()), &put, AT) && callers.may(None, &put, AT));
@@ -376,7 +376,7 @@ mod tests {
         assert!(!callers.may(Some(&author(2, None)), &put, later), "its time is over");
         let revoke = |number| AuthCommand::RevokeToken { id: TokenId([number; 8]) };
         assert_eq!(callers.execute(&revoke(1), AT), Err(Rejection::NoAdminLeft));
-        assert_eq!(callers.execute(&revoke(2), AT), Ok(Answer::Done));
+        assert_eq!(callers.execute(&revoke(2), AT), Ok(CommandOutput::Done));
         assert!(!may(&callers, 2), "it was revoked");
     }
 

@@ -11,7 +11,7 @@ use capstan_model::{
     command::{Command, Condition, IdempotencyScope},
     ids::{CommandId, VariableName},
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     time::Timestamp,
 };
 
@@ -206,13 +206,13 @@ impl Registers {
             (None, None) => (None, Err(Rejection::NoSuchVariable { name: name.clone() })),
             (None, Some(_)) => {
                 self.variables.remove(name);
-                (None, Ok(Answer::VariableDeleted))
+                (None, Ok(CommandOutput::VariableDeleted))
             }
             (Some(value), _) => {
                 self.revision += 1;
                 self.variables.insert(name.clone(), (self.revision, value.clone()));
                 let (revision, created) = (self.revision, current.is_none());
-                (Some((revision, created)), Ok(Answer::VariablePut { revision, created }))
+                (Some((revision, created)), Ok(CommandOutput::VariablePut { revision, created }))
             }
         };
         if let Some(value) = value {
@@ -368,7 +368,7 @@ mod tests {
         let well = || log_of(&[(1, key, "x"), (2, key, "x"), (3, None, "y")]);
         assert!(holds(&well()));
         let mut answered = well();
-        answered[2].commands[0].1 = Ok(Answer::VariablePut { revision: 2, created: false });
+        answered[2].commands[0].1 = Ok(CommandOutput::VariablePut { revision: 2, created: false });
         assert!(!holds(&answered), "a repeat has the first answer");
         let mut executed = well();
         executed[2].after = executed[3].after.clone();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     event::Event,
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
     spec_store::{PushSpecs, RevertSpecs, SpecsId, VERSIONS_KEPT},
     state::State,
 };
@@ -64,7 +64,7 @@ impl SpecVersions {
         if changed {
             self.kept.insert(newest.map_or(1, |(number, _)| number + 1), id);
         }
-        Ok(Answer::SpecsPushed { version: id, changed })
+        Ok(CommandOutput::SpecsPushed { version: id, changed })
     }
 
     /// Ends an entry. Fails if it drops a version that must stay, or if the state has other versions than
@@ -143,7 +143,7 @@ mod tests {
         let mut versions = SpecVersions::default();
         let id = |text| content([("a.yaml", text)].into_iter());
         let (one, two) = (id("one"), id("two"));
-        let done = |version, changed| Ok(Answer::SpecsPushed { version, changed });
+        let done = |version, changed| Ok(CommandOutput::SpecsPushed { version, changed });
         assert_eq!(versions.push(&push("one", None)), done(one, true));
         assert_eq!(versions.push(&push("one", Some(one))), done(one, false));
         assert_eq!(versions.push(&push("two", None)), Err(Rejection::OtherSpecs { current: Some(one) }));

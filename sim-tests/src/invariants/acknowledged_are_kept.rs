@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::Step;
+use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -32,8 +32,8 @@ impl Invariant for AcknowledgedAreKept {
             }
             Observation::Stepped { node, step, .. } => {
                 let applied = match step {
-                    Step::Opened { applied, .. } => applied.map_or(0, |applied| applied.index),
-                    Step::Installed { at, .. } | Step::Applying { at, .. } => at.index,
+                    StorageChange::Opened { applied, .. } => applied.map_or(0, |applied| applied.index),
+                    StorageChange::Installed { at, .. } | StorageChange::Applying { at, .. } => at.index,
                     _ => return Ok(()),
                 };
                 self.applied.insert(*node, applied);
@@ -86,7 +86,8 @@ mod tests {
                 after,
             };
             kept.observe(&Observation::Committed(&committed)).expect("nothing was acknowledged");
-            let applying = Step::Applying { at: Position { term: 1, index }, content: Content::Blank };
+            let applying =
+                StorageChange::Applying { at: Position { term: 1, index }, content: Content::Blank };
             stepped(&mut kept, 1, &applying).expect("nobody leads");
         }
         assert!(kept.observe(&Observation::Acknowledged { index: 4 }).is_err(), "it is nowhere");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::{LogRow, Position, Step};
+use capstan_raft_store::witness::{LogRow, Position, StorageChange};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// All entries that were ever in a log, and the end of each node's log.
@@ -23,22 +23,22 @@ pub(super) struct Link {
 impl Chain {
     /// Takes a step of a node's log. Fails if an entry has other bytes or another predecessor than in another
     /// log, or if its index or term cannot follow.
-    pub(super) fn heed(&mut self, node: u64, step: &Step<'_>) -> Result<(), String> {
+    pub(super) fn heed(&mut self, node: u64, step: &StorageChange<'_>) -> Result<(), String> {
         match step {
-            Step::LogOpened { purged, rows, .. } => {
+            StorageChange::LogOpened { purged, rows, .. } => {
                 self.ends_at(node, *purged);
                 self.add(node, rows)
             }
-            Step::Appended(rows) => self.add(node, rows),
-            Step::Truncated(last) => {
+            StorageChange::Appended(rows) => self.add(node, rows),
+            StorageChange::Truncated(last) => {
                 self.ends_at(node, *last);
                 Ok(())
             }
-            Step::Restarted(behind) => {
+            StorageChange::Restarted(behind) => {
                 self.ends_at(node, Some(*behind));
                 Ok(())
             }
-            Step::Purged(upto) if self.last(node).is_none_or(|last| last.index < upto.index) => {
+            StorageChange::Purged(upto) if self.last(node).is_none_or(|last| last.index < upto.index) => {
                 self.ends_at(node, Some(*upto));
                 Ok(())
             }

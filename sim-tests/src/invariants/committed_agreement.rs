@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::Step;
+use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -26,7 +26,8 @@ impl Invariant for CommittedAgreement {
             Observation::Committed(committed) => (&0, committed.index, committed.after.checksum()),
             Observation::Stepped {
                 node,
-                step: Step::SnapshotKept { at, checksum } | Step::Installed { at, checksum, .. },
+                step:
+                    StorageChange::SnapshotKept { at, checksum } | StorageChange::Installed { at, checksum, .. },
                 ..
             } => (node, at.index, *checksum),
             _ => return Ok(()),
@@ -47,9 +48,9 @@ mod tests {
     #[test]
     fn a_snapshot_carries_the_checksum_of_its_index() {
         let mut agreement = CommittedAgreement::default();
-        let kept = |index, checksum| Step::SnapshotKept { at: at(index), checksum };
+        let kept = |index, checksum| StorageChange::SnapshotKept { at: at(index), checksum };
         assert!(stepped(&mut agreement, 1, &kept(7, 1)).is_ok());
-        let installed = |checksum| Step::Installed { at: at(7), checksum, voters: vec![] };
+        let installed = |checksum| StorageChange::Installed { at: at(7), checksum, voters: vec![] };
         assert!(stepped(&mut agreement, 2, &installed(1)).is_ok());
         assert!(stepped(&mut agreement, 3, &installed(2)).is_err());
     }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_raft_store::witness::{self, LogRow, Position, Step, Voters};
+use capstan_raft_store::witness::{self, LogRow, Position, StorageChange, Voters};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -47,14 +47,16 @@ impl Invariant for CommittedIsKept {
         }
         let Observation::Stepped { node, step, disks } = observation else { return Ok(()) };
         let led = match step {
-            Step::Appended(rows) => self.appending(*node, rows),
+            StorageChange::Appended(rows) => self.appending(*node, rows),
             _ => Ok(()),
         };
         // Another invariant judges the logs.
         drop(self.chain.heed(*node, step));
         self.members.entry(*node).or_default().heed(step);
         match step {
-            Step::Committed(at) | Step::Applying { at, .. } => led.and(self.committed(*node, *at, disks)),
+            StorageChange::Committed(at) | StorageChange::Applying { at, .. } => {
+                led.and(self.committed(*node, *at, disks))
+            }
             _ => led,
         }
     }
@@ -110,19 +112,19 @@ impl CommittedIsKept {
 }
 
 impl Members {
-    fn heed(&mut self, step: &Step<'_>) {
+    fn heed(&mut self, step: &StorageChange<'_>) {
         match step {
-            Step::LogOpened { rows, .. } => {
+            StorageChange::LogOpened { rows, .. } => {
                 self.in_log.clear();
                 self.add(rows);
             }
-            Step::Appended(rows) => self.add(rows),
-            Step::Truncated(last) => {
+            StorageChange::Appended(rows) => self.add(rows),
+            StorageChange::Truncated(last) => {
                 self.in_log.retain(|index, _| last.is_some_and(|last| *index <= last.index));
             }
-            Step::Restarted(_) => self.in_log.clear(),
-            Step::Opened { voters, .. } => self.in_state.clone_from(voters),
-            Step::Installed { at, voters, .. } => {
+            StorageChange::Restarted(_) => self.in_log.clear(),
+            StorageChange::Opened { voters, .. } => self.in_state.clone_from(voters),
+            StorageChange::Installed { at, voters, .. } => {
                 self.in_log.retain(|index, _| *index > at.index);
                 self.in_state.clone_from(voters);
             }

@@ -23,7 +23,7 @@ impl Invariant for LogMatching {
 
 #[cfg(test)]
 mod tests {
-    use capstan_raft_store::witness::{Position, Step};
+    use capstan_raft_store::witness::{Position, StorageChange};
 
     use super::*;
     use crate::invariants::testing::{rows, stepped};
@@ -31,8 +31,9 @@ mod tests {
     /// Two nodes append entries of these terms, from index 1 on.
     fn holds(first: &[u64], second: &[u64], written: &'static str) -> bool {
         let mut matching = LogMatching::default();
-        stepped(&mut matching, 1, &Step::Appended(&rows(1, first, "a"))).expect("one log alone matches");
-        stepped(&mut matching, 2, &Step::Appended(&rows(1, second, written))).is_ok()
+        stepped(&mut matching, 1, &StorageChange::Appended(&rows(1, first, "a")))
+            .expect("one log alone matches");
+        stepped(&mut matching, 2, &StorageChange::Appended(&rows(1, second, written))).is_ok()
     }
 
     #[test]
@@ -48,12 +49,12 @@ mod tests {
     fn what_was_cut_off_may_be_replaced() {
         let mut matching = LogMatching::default();
         let steps = [
-            Step::Appended(&rows(1, &[1, 1, 1], "a")),
-            Step::Truncated(Some(Position { term: 1, index: 1 })),
-            Step::Appended(&rows(2, &[2, 2], "b")),
+            StorageChange::Appended(&rows(1, &[1, 1, 1], "a")),
+            StorageChange::Truncated(Some(Position { term: 1, index: 1 })),
+            StorageChange::Appended(&rows(2, &[2, 2], "b")),
         ];
         assert!(steps.iter().all(|step| stepped(&mut matching, 1, step).is_ok()));
         let hole = rows(5, &[2], "b");
-        assert!(stepped(&mut matching, 1, &Step::Appended(&hole)).is_err(), "3 is the last");
+        assert!(stepped(&mut matching, 1, &StorageChange::Appended(&hole)).is_err(), "3 is the last");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use capstan_raft_store::witness::{Ballot, LogRow, Position, Step};
+use capstan_raft_store::witness::{Ballot, LogRow, Position, StorageChange};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Invariant;
@@ -72,24 +72,24 @@ impl Invariant for LogsSurvive {
 }
 
 impl Written {
-    fn heed(&mut self, step: &Step<'_>) -> Result<(), String> {
+    fn heed(&mut self, step: &StorageChange<'_>) -> Result<(), String> {
         let write = match step {
-            Step::VoteWritten(vote) => Write::Vote(*vote),
-            Step::Appended(rows) => Write::Append(rows.iter().map(entry).collect()),
-            Step::Truncated(last) => Write::Truncate(*last),
-            Step::Purged(upto) => Write::Purge(*upto),
-            Step::Restarted(behind) => Write::Restart(*behind),
-            Step::SyncStarted(number) => {
+            StorageChange::VoteWritten(vote) => Write::Vote(*vote),
+            StorageChange::Appended(rows) => Write::Append(rows.iter().map(entry).collect()),
+            StorageChange::Truncated(last) => Write::Truncate(*last),
+            StorageChange::Purged(upto) => Write::Purge(*upto),
+            StorageChange::Restarted(behind) => Write::Restart(*behind),
+            StorageChange::SyncStarted(number) => {
                 if self.is_open {
                     self.syncs.insert(*number, self.writes);
                 }
                 return Ok(());
             }
-            Step::SyncDone(number) => {
+            StorageChange::SyncDone(number) => {
                 self.synced(*number);
                 return Ok(());
             }
-            Step::LogOpened { purged, vote, rows, .. } => {
+            StorageChange::LogOpened { purged, vote, rows, .. } => {
                 let entries = rows.iter().map(entry).collect();
                 return self.opened(Log { vote: *vote, purged: *purged, entries });
             }
@@ -168,8 +168,8 @@ mod tests {
     use super::*;
     use crate::invariants::testing::{at, rows, stepped};
 
-    fn opened(rows: &[LogRow]) -> Step<'_> {
-        Step::LogOpened { purged: None, committed: None, vote: None, rows }
+    fn opened(rows: &[LogRow]) -> StorageChange<'_> {
+        StorageChange::LogOpened { purged: None, committed: None, vote: None, rows }
     }
 
     /// Writes three entries, one by one, and syncs only the first. Returns whether a log of `found` entries
@@ -179,11 +179,11 @@ mod tests {
         let entry = |index| rows(index, &[1], "a");
         for step in [
             opened(&[]),
-            Step::Appended(&entry(0)),
-            Step::SyncStarted(1),
-            Step::Appended(&entry(1)),
-            Step::SyncDone(1),
-            Step::Appended(&entry(2)),
+            StorageChange::Appended(&entry(0)),
+            StorageChange::SyncStarted(1),
+            StorageChange::Appended(&entry(1)),
+            StorageChange::SyncDone(1),
+            StorageChange::Appended(&entry(2)),
         ] {
             stepped(&mut logs, 1, &step).expect("writes are no crash");
         }
@@ -206,11 +206,11 @@ mod tests {
         let (old, new) = (rows(0, &[1, 1, 1], "a"), rows(1, &[2], "b"));
         for step in [
             opened(&[]),
-            Step::Appended(&old),
-            Step::Truncated(Some(at(0))),
-            Step::Appended(&new),
-            Step::SyncStarted(1),
-            Step::SyncDone(1),
+            StorageChange::Appended(&old),
+            StorageChange::Truncated(Some(at(0))),
+            StorageChange::Appended(&new),
+            StorageChange::SyncStarted(1),
+            StorageChange::SyncDone(1),
         ] {
             stepped(&mut logs, 1, &step).expect("writes are no crash");
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::{Position, Step, Voters};
+use capstan_raft_store::witness::{Position, StorageChange, Voters};
 
 use crate::oracle::Observation;
 
@@ -31,7 +31,7 @@ impl Memberships {
     /// Takes an observation. If it commits a configuration, returns the one before and the new one.
     pub(crate) fn heed(&mut self, observation: &Observation<'_>) -> Option<(Membership, Membership)> {
         match observation {
-            Observation::Stepped { step: Step::Appended(rows), .. } => {
+            Observation::Stepped { step: StorageChange::Appended(rows), .. } => {
                 for row in *rows {
                     let Some(voters) = &row.voters else { continue };
                     // No node reports that the founding is committed.

@@ -145,7 +145,7 @@ mod tests {
         cluster::Cluster,
         ids::{ClusterId, Incarnation, NodeId},
         members::{InvitationId, MembersCommand},
-        reply::Answer,
+        reply::CommandOutput,
         state::State,
         time::Timestamp,
     };
@@ -173,7 +173,7 @@ mod tests {
         events: Vec<Event>,
         rows: Vec<RowChange>,
     ) -> bool {
-        let commands = commands.into_iter().map(|command| (command, Ok(Answer::Done))).collect();
+        let commands = commands.into_iter().map(|command| (command, Ok(CommandOutput::Done))).collect();
         let (index, term, sent) = (1, 1, vec![]);
         let committed =
             Committed { index, term, sent, commands, events, rows, before: at(from), after: at(to) };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_model::versions::FIRST;
-use capstan_raft_store::witness::Step;
+use capstan_raft_store::witness::StorageChange;
 
 use super::{Invariant, memberships::Memberships};
 use crate::oracle::Observation;
@@ -57,8 +57,8 @@ impl Invariant for OldProgramsStop {
             }
             Observation::Stepped { node, step, .. } => {
                 let index = match step {
-                    Step::Applied { index, .. } => *index,
-                    Step::Installed { at, .. } => at.index,
+                    StorageChange::Applied { index, .. } => *index,
+                    StorageChange::Installed { at, .. } => at.index,
                     _ => return Ok(()),
                 };
                 let (_, version) = self.raised.range(..=index).next_back().unwrap_or((&0, &FIRST));
@@ -106,7 +106,7 @@ mod tests {
         boot(&mut property, 1, 2, 0);
         boot(&mut property, 2, 1, 0);
         property.raised.insert(5, 2);
-        let applied = |index| Step::Applied { index, rows: &[] };
+        let applied = |index| StorageChange::Applied { index, rows: &[] };
         assert!(stepped(&mut property, 1, &applied(5)).is_ok());
         assert!(stepped(&mut property, 2, &applied(4)).is_ok());
         assert!(stepped(&mut property, 2, &applied(5)).is_err());
@@ -119,7 +119,7 @@ mod tests {
         let mut property = OldProgramsStop::default();
         let mut founding = rows(0, &[0], "");
         founding[0].voters = Some(vec![[1, 2].into()]);
-        stepped(&mut property, 1, &Step::Appended(&founding)).expect("nothing is applied");
+        stepped(&mut property, 1, &StorageChange::Appended(&founding)).expect("nothing is applied");
         boot(&mut property, 1, 2, 0);
         boot(&mut property, 2, 1, 0);
         assert!(property.judge_raise(2).is_err());

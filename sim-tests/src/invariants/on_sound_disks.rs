@@ -31,7 +31,7 @@ impl<I: Invariant> Invariant for OnSoundDisks<I> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_raft_store::witness::Step;
+    use capstan_raft_store::witness::StorageChange;
 
     use super::*;
     use crate::invariants::testing::stepped;
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn a_node_is_excused_once_its_data_is_damaged_and_no_other() {
         let mut property = OnSoundDisks::<Still>::default();
-        let step = Step::SyncStarted(1);
+        let step = StorageChange::SyncStarted(1);
         assert!(stepped(&mut property, 1, &step).is_err());
         property.observe(&Observation::Damaged { node: 1 }).expect("damage is no step");
         assert!(stepped(&mut property, 1, &step).is_ok());

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::{Position, Step};
+use capstan_raft_store::witness::{Position, StorageChange};
 
 use super::Invariant;
 use crate::{disk::Loss, oracle::Observation};
@@ -67,22 +67,22 @@ impl Invariant for PositionsInOrder {
 
 impl Positions {
     /// Takes a step, and returns whether the order holds.
-    fn heed(&mut self, step: &Step<'_>) -> bool {
+    fn heed(&mut self, step: &StorageChange<'_>) -> bool {
         let index = |at: &Option<Position>| at.map(|at| at.index);
         match step {
             // A node finds its snapshots before it opens the log, and installs one after that.
-            Step::LogOpened { purged, committed, rows, .. } => {
+            StorageChange::LogOpened { purged, committed, rows, .. } => {
                 self.purged = index(purged);
                 self.last = rows.last().map(|row| row.at.index).max(self.purged);
                 self.found = self.last;
                 self.committed = index(committed);
                 self.committed <= self.last && self.purged <= self.snapshot
             }
-            Step::Restarted(behind) => {
+            StorageChange::Restarted(behind) => {
                 (self.purged, self.last) = (Some(behind.index), Some(behind.index));
                 self.purged <= self.snapshot
             }
-            Step::Opened { applied, flushed, .. } => {
+            StorageChange::Opened { applied, flushed, .. } => {
                 self.applied = index(applied);
                 self.committed = self.committed.max(self.applied);
                 let (snapshot, stored) = self.before;
@@ -93,26 +93,26 @@ impl Positions {
                 (self.before.1, self.loss) = (None, None);
                 is_kept && self.found >= *flushed && self.snapshot >= snapshot && self.is_ordered()
             }
-            Step::Appended(rows) => {
+            StorageChange::Appended(rows) => {
                 self.last = rows.last().map(|row| row.at.index).max(self.last);
                 true
             }
-            Step::Truncated(last) => {
+            StorageChange::Truncated(last) => {
                 self.last = index(last);
                 self.is_ordered()
             }
-            Step::Committed(at) => {
+            StorageChange::Committed(at) => {
                 let has_grown = self.committed <= Some(at.index);
                 self.committed = Some(at.index);
                 has_grown && self.is_ordered()
             }
-            Step::Applying { at, .. } => {
+            StorageChange::Applying { at, .. } => {
                 let is_next = self.applied.map_or(0, |applied| applied + 1) == at.index;
                 self.applied = Some(at.index);
                 is_next && self.is_ordered()
             }
             // The log is truncated to the snapshot later, and counts as truncated until then.
-            Step::Installed { at, .. } => {
+            StorageChange::Installed { at, .. } => {
                 let has_grown = self.applied <= Some(at.index);
                 self.applied = Some(at.index);
                 self.stored = self.applied;
@@ -120,26 +120,26 @@ impl Positions {
                 self.last = self.last.max(self.applied);
                 has_grown
             }
-            Step::Stored(at) => {
+            StorageChange::Stored(at) => {
                 self.stored = Some(at.index);
                 self.stored == self.applied
             }
             // A snapshot that is about to be installed is ahead of the applied entries.
-            Step::SnapshotKept { at, .. } => {
+            StorageChange::SnapshotKept { at, .. } => {
                 self.snapshot = self.snapshot.max(Some(at.index));
                 true
             }
-            Step::Purged(upto) => {
+            StorageChange::Purged(upto) => {
                 self.purged = self.purged.max(Some(upto.index));
                 self.last = self.last.max(self.purged);
                 self.is_ordered()
             }
-            Step::DamageFound(_)
-            | Step::VoteWritten(_)
-            | Step::VoteSaved(_)
-            | Step::SyncStarted(_)
-            | Step::SyncDone(_)
-            | Step::Applied { .. } => true,
+            StorageChange::DamageFound(_)
+            | StorageChange::VoteWritten(_)
+            | StorageChange::VoteSaved(_)
+            | StorageChange::SyncStarted(_)
+            | StorageChange::SyncDone(_)
+            | StorageChange::Applied { .. } => true,
         }
     }
 
@@ -156,23 +156,27 @@ mod tests {
     use super::*;
     use crate::invariants::testing::{at, rows, stepped};
 
-    fn opened(applied: Option<u64>, flushed: Option<u64>) -> Step<'static> {
-        Step::Opened { applied: applied.map(at), flushed, voters: vec![] }
+    fn opened(applied: Option<u64>, flushed: Option<u64>) -> StorageChange<'static> {
+        StorageChange::Opened { applied: applied.map(at), flushed, voters: vec![] }
     }
 
-    fn applying(index: u64) -> Step<'static> {
-        Step::Applying { at: at(index), content: Content::Blank }
+    fn applying(index: u64) -> StorageChange<'static> {
+        StorageChange::Applying { at: at(index), content: Content::Blank }
     }
 
-    fn kept(index: u64) -> Step<'static> {
-        Step::SnapshotKept { at: at(index), checksum: 0 }
+    fn kept(index: u64) -> StorageChange<'static> {
+        StorageChange::SnapshotKept { at: at(index), checksum: 0 }
     }
 
     /// Opens a log of three entries, takes these steps, and returns how many were in order.
-    fn in_order(steps: &[Step<'_>]) -> usize {
+    fn in_order(steps: &[StorageChange<'_>]) -> usize {
         let mut positions = PositionsInOrder::default();
-        let found =
-            Step::LogOpened { purged: None, committed: None, vote: None, rows: &rows(0, &[1; 3], "") };
+        let found = StorageChange::LogOpened {
+            purged: None,
+            committed: None,
+            vote: None,
+            rows: &rows(0, &[1; 3], ""),
+        };
         stepped(&mut positions, 1, &found).expect("an untouched log is in order");
         steps.iter().take_while(|step| stepped(&mut positions, 1, step).is_ok()).count()
     }
@@ -181,39 +185,45 @@ mod tests {
     fn nothing_is_ahead_of_what_it_rests_on() {
         let well = [
             opened(None, None),
-            Step::Committed(at(2)),
+            StorageChange::Committed(at(2)),
             applying(0),
             applying(1),
             kept(1),
-            Step::Purged(at(1)),
+            StorageChange::Purged(at(1)),
         ];
         assert_eq!(in_order(&well), well.len());
         assert_eq!(in_order(&[opened(None, None), applying(0)]), 1, "not committed");
-        assert_eq!(in_order(&[opened(None, None), Step::Committed(at(3))]), 1, "not in the log");
+        assert_eq!(in_order(&[opened(None, None), StorageChange::Committed(at(3))]), 1, "not in the log");
         assert_eq!(
-            in_order(&[opened(None, None), Step::Committed(at(2)), applying(1)]),
+            in_order(&[opened(None, None), StorageChange::Committed(at(2)), applying(1)]),
             2,
             "one is left out"
         );
-        let purge = [opened(None, None), Step::Committed(at(2)), applying(0), Step::Purged(at(0))];
+        let purge =
+            [opened(None, None), StorageChange::Committed(at(2)), applying(0), StorageChange::Purged(at(0))];
         assert_eq!(in_order(&purge), 3, "in no snapshot");
-        let truncate = [opened(None, None), Step::Committed(at(2)), Step::Truncated(Some(at(1)))];
+        let truncate =
+            [opened(None, None), StorageChange::Committed(at(2)), StorageChange::Truncated(Some(at(1)))];
         assert_eq!(in_order(&truncate), 2, "committed");
         assert_eq!(in_order(&[opened(Some(2), Some(3))]), 0, "flushed and gone");
     }
 
     #[test]
     fn a_crash_takes_no_snapshot_back_and_a_kill_nothing_at_all() {
-        let rest = |loss, step: Step<'_>| {
+        let rest = |loss, step: StorageChange<'_>| {
             let mut positions = PositionsInOrder::default();
-            let found =
-                Step::LogOpened { purged: None, committed: None, vote: None, rows: &rows(0, &[1; 3], "") };
+            let found = StorageChange::LogOpened {
+                purged: None,
+                committed: None,
+                vote: None,
+                rows: &rows(0, &[1; 3], ""),
+            };
             for step in [
                 &found,
                 &opened(Some(1), None),
-                &Step::Committed(at(2)),
+                &StorageChange::Committed(at(2)),
                 &applying(2),
-                &Step::Stored(at(2)),
+                &StorageChange::Stored(at(2)),
                 &kept(1),
             ] {
                 stepped(&mut positions, 1, step).expect("all is in order");
@@ -231,11 +241,19 @@ mod tests {
     #[test]
     fn what_a_loss_of_power_took_is_not_asked_for_again() {
         let mut positions = PositionsInOrder::default();
-        let found =
-            Step::LogOpened { purged: None, committed: None, vote: None, rows: &rows(0, &[1; 3], "") };
-        for step in
-            [&found, &opened(Some(1), None), &Step::Committed(at(2)), &applying(2), &Step::Stored(at(2))]
-        {
+        let found = StorageChange::LogOpened {
+            purged: None,
+            committed: None,
+            vote: None,
+            rows: &rows(0, &[1; 3], ""),
+        };
+        for step in [
+            &found,
+            &opened(Some(1), None),
+            &StorageChange::Committed(at(2)),
+            &applying(2),
+            &StorageChange::Stored(at(2)),
+        ] {
             stepped(&mut positions, 1, step).expect("all is in order");
         }
         for loss in [Loss::Power, Loss::Process] {

@@ -1,7 +1,7 @@
 //! A node that finds damaged data repairs itself. So other checks would miss a store that damages its own
 //! data.
 
-use capstan_raft_store::witness::Step;
+use capstan_raft_store::witness::StorageChange;
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -17,7 +17,7 @@ impl Invariant for SoundDisksReadTrue {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Stepped { node, step: Step::DamageFound(found), .. } => {
+            Observation::Stepped { node, step: StorageChange::DamageFound(found), .. } => {
                 Err(format!("node {node}: {found}"))
             }
             _ => Ok(()),
@@ -33,7 +33,7 @@ mod tests {
     #[test]
     fn damage_is_a_violation() {
         let mut property = SoundDisksReadTrue;
-        assert!(stepped(&mut property, 1, &Step::SyncStarted(1)).is_ok());
-        assert!(stepped(&mut property, 1, &Step::DamageFound("a row")).is_err());
+        assert!(stepped(&mut property, 1, &StorageChange::SyncStarted(1)).is_ok());
+        assert!(stepped(&mut property, 1, &StorageChange::DamageFound("a row")).is_err());
     }
 }

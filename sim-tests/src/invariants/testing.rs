@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use capstan_model::history::EventId;
-use capstan_raft_store::witness::{LogRow, Position, Step};
+use capstan_raft_store::witness::{LogRow, Position, StorageChange};
 
 use super::Invariant;
 use crate::{
@@ -26,7 +26,11 @@ pub(crate) fn rows(first: u64, terms: &[u64], written: &'static str) -> Vec<LogR
 }
 
 /// Reports a step of a node, in a world without disks.
-pub(crate) fn stepped(invariant: &mut dyn Invariant, node: u64, step: &Step<'_>) -> Result<(), String> {
+pub(crate) fn stepped(
+    invariant: &mut dyn Invariant,
+    node: u64,
+    step: &StorageChange<'_>,
+) -> Result<(), String> {
     invariant.observe(&Observation::Stepped { node, step, disks: &Disks::new() })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use capstan_raft_store::witness::{Position, Step};
+use capstan_raft_store::witness::{Position, StorageChange};
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -60,26 +60,26 @@ impl VotersHaveCaughtUp {
         }
     }
 
-    fn heed(&mut self, node: u64, step: &Step<'_>) {
+    fn heed(&mut self, node: u64, step: &StorageChange<'_>) {
         let end = match step {
-            Step::LogOpened { purged, rows, .. } => {
+            StorageChange::LogOpened { purged, rows, .. } => {
                 rows.last().map(|row| row.at.index).or(purged.map(|purged| purged.index)).unwrap_or(0)
             }
-            Step::Appended(rows) => match rows.last() {
+            StorageChange::Appended(rows) => match rows.last() {
                 Some(last) => last.at.index,
                 None => return,
             },
-            Step::Truncated(last) => last.map_or(0, |last| last.index),
-            Step::Restarted(at) => at.index,
-            Step::Installed { at, .. } => at.index.max(self.ends.get(&node).copied().unwrap_or(0)),
+            StorageChange::Truncated(last) => last.map_or(0, |last| last.index),
+            StorageChange::Restarted(at) => at.index,
+            StorageChange::Installed { at, .. } => at.index.max(self.ends.get(&node).copied().unwrap_or(0)),
             _ => return,
         };
         self.ends.insert(node, end);
     }
 
     /// Judges a change of voters when the first node, its leader, appends it.
-    fn judge(&mut self, leader: u64, step: &Step<'_>) -> Result<(), String> {
-        let Step::Appended(rows) = step else { return Ok(()) };
+    fn judge(&mut self, leader: u64, step: &StorageChange<'_>) -> Result<(), String> {
+        let StorageChange::Appended(rows) = step else { return Ok(()) };
         for row in *rows {
             let Some(voters) = row.voters.as_ref().filter(|_| Some(row.at) > self.changed) else { continue };
             self.changed = Some(row.at);
@@ -114,16 +114,18 @@ mod tests {
     /// Node 2 has the entries from 1 to `has`, and gets a vote after ten seconds with an entry a second.
     fn may_vote(has: usize) -> bool {
         let mut property = VotersHaveCaughtUp::default();
-        stepped(&mut property, 2, &Step::Appended(&rows(1, &vec![1; has], ""))).expect("it does not vote");
+        stepped(&mut property, 2, &StorageChange::Appended(&rows(1, &vec![1; has], "")))
+            .expect("it does not vote");
         for index in 1..=10 {
             let applied = Observation::Applied { node: 1, index, at_us: index * 1_000_000 };
             property.observe(&applied).expect("no vote moves");
         }
         let voters = Some(vec![BTreeSet::from([1]), BTreeSet::from([1, 2, 3])]);
-        stepped(&mut property, 3, &Step::Appended(&rows(1, &[1; 10], ""))).expect("it does not vote");
+        stepped(&mut property, 3, &StorageChange::Appended(&rows(1, &[1; 10], "")))
+            .expect("it does not vote");
         let at = Position { term: 1, index: 11 };
         let change = LogRow { at, value: bytes::Bytes::new(), voters };
-        stepped(&mut property, 1, &Step::Appended(&[change])).is_ok()
+        stepped(&mut property, 1, &StorageChange::Appended(&[change])).is_ok()
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_raft_store::witness::{Ballot, Step};
+use capstan_raft_store::witness::{Ballot, StorageChange};
 
 use super::Invariant;
 use crate::oracle::Observation;
@@ -33,9 +33,9 @@ impl Invariant for VotesGrow {
         let Observation::Stepped { node, step, .. } = observation else { return Ok(()) };
         let votes = self.nodes.entry(*node).or_default();
         let holds = match step {
-            Step::VoteWritten(vote) => votes.write(*vote),
-            Step::VoteSaved(vote) => votes.save(*vote),
-            Step::LogOpened { vote, .. } => votes.find(*vote),
+            StorageChange::VoteWritten(vote) => votes.write(*vote),
+            StorageChange::VoteSaved(vote) => votes.save(*vote),
+            StorageChange::LogOpened { vote, .. } => votes.find(*vote),
             _ => true,
         };
         if holds { Ok(()) } else { Err(format!("node {node} had {votes:?} before {step:?}")) }
@@ -90,23 +90,27 @@ mod tests {
         Ballot { term, candidate, committed: false }
     }
 
-    fn opened(vote: Option<Ballot>) -> Step<'static> {
-        Step::LogOpened { purged: None, committed: None, vote, rows: &[] }
+    fn opened(vote: Option<Ballot>) -> StorageChange<'static> {
+        StorageChange::LogOpened { purged: None, committed: None, vote, rows: &[] }
     }
 
-    fn holds(steps: &[Step<'_>]) -> bool {
+    fn holds(steps: &[StorageChange<'_>]) -> bool {
         let mut votes = VotesGrow::default();
         steps.iter().all(|step| stepped(&mut votes, 1, step).is_ok())
     }
 
     #[test]
     fn a_vote_is_found_again_after_a_crash() {
-        let (written, saved) = (Step::VoteWritten(vote(3, 1)), Step::VoteSaved(vote(3, 1)));
+        let (written, saved) = (StorageChange::VoteWritten(vote(3, 1)), StorageChange::VoteSaved(vote(3, 1)));
         assert!(holds(&[written, saved, opened(Some(vote(3, 1)))]));
-        assert!(!holds(&[Step::VoteWritten(vote(3, 1)), Step::VoteSaved(vote(3, 1)), opened(None)]));
-        assert!(holds(&[Step::VoteWritten(vote(3, 1)), opened(None)]), "nobody was told");
+        assert!(!holds(&[
+            StorageChange::VoteWritten(vote(3, 1)),
+            StorageChange::VoteSaved(vote(3, 1)),
+            opened(None)
+        ]));
+        assert!(holds(&[StorageChange::VoteWritten(vote(3, 1)), opened(None)]), "nobody was told");
         assert!(
-            holds(&[Step::VoteWritten(vote(3, 1)), opened(Some(vote(3, 1)))]),
+            holds(&[StorageChange::VoteWritten(vote(3, 1)), opened(Some(vote(3, 1)))]),
             "it may have come through"
         );
         assert!(!holds(&[opened(Some(vote(3, 1)))]), "nobody wrote it");
@@ -114,14 +118,19 @@ mod tests {
 
     #[test]
     fn a_term_has_one_candidate_until_it_has_a_leader() {
-        assert!(!holds(&[Step::VoteWritten(vote(3, 1)), Step::VoteWritten(vote(3, 2))]));
-        assert!(!holds(&[Step::VoteWritten(vote(3, 1)), Step::VoteWritten(vote(2, 1))]));
-        let lost = [Step::VoteWritten(vote(3, 1)), opened(None), Step::VoteWritten(vote(3, 2))];
+        assert!(!holds(&[StorageChange::VoteWritten(vote(3, 1)), StorageChange::VoteWritten(vote(3, 2))]));
+        assert!(!holds(&[StorageChange::VoteWritten(vote(3, 1)), StorageChange::VoteWritten(vote(2, 1))]));
+        let lost =
+            [StorageChange::VoteWritten(vote(3, 1)), opened(None), StorageChange::VoteWritten(vote(3, 2))];
         assert!(holds(&lost), "nobody was told of the first");
-        let told = [Step::VoteWritten(vote(3, 1)), opened(Some(vote(3, 1))), Step::VoteWritten(vote(3, 2))];
+        let told = [
+            StorageChange::VoteWritten(vote(3, 1)),
+            opened(Some(vote(3, 1))),
+            StorageChange::VoteWritten(vote(3, 2)),
+        ];
         assert!(!holds(&told), "it was found again");
         let elected = Ballot { committed: true, ..vote(3, 2) };
-        assert!(holds(&[Step::VoteWritten(vote(3, 1)), Step::VoteWritten(elected)]));
-        assert!(!holds(&[Step::VoteWritten(elected), Step::VoteWritten(vote(3, 2))]));
+        assert!(holds(&[StorageChange::VoteWritten(vote(3, 1)), StorageChange::VoteWritten(elected)]));
+        assert!(!holds(&[StorageChange::VoteWritten(elected), StorageChange::VoteWritten(vote(3, 2))]));
     }
 }

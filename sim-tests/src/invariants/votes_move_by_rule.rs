@@ -99,7 +99,7 @@ fn do_quorums_overlap(one: &Voters, other: &Voters) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use capstan_raft_store::witness::{LogRow, Position, Step};
+    use capstan_raft_store::witness::{LogRow, Position, StorageChange};
 
     use super::*;
     use crate::{invariants::testing::stepped, ledger::Committed};
@@ -114,7 +114,7 @@ mod tests {
         let mut holds = |index: u64, sets: &[&[u64]]| {
             let at = Position { term: 1, index };
             let row = LogRow { at, value: bytes::Bytes::new(), voters: Some(voters(sets)) };
-            stepped(&mut property, 1, &Step::Appended(&[row])).expect("it is not committed yet");
+            stepped(&mut property, 1, &StorageChange::Appended(&[row])).expect("it is not committed yet");
             let (before, after) = (State::default(), State::default());
             let (sent, commands, events, rows) = Default::default();
             let committed = Committed { index, term: 1, sent, commands, events, rows, before, after };

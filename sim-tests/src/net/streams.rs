@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_api::{AnswerBody, Api};
+use capstan_api::{Api, ResponseBody};
 use capstan_model::sometimes;
 use futures::StreamExt;
 use http::{Request, Response};
@@ -191,7 +191,7 @@ impl Net {
     }
 
     /// Sends the pieces of an answer until the reader leaves.
-    async fn write(&self, call: u64, node: Place, incarnation_no: u64, mut body: AnswerBody) {
+    async fn write(&self, call: u64, node: Place, incarnation_no: u64, mut body: ResponseBody) {
         loop {
             let Some(moved) = self.lock().moved(call) else { return };
             let item = tokio::select! {

@@ -18,7 +18,7 @@ use capstan_model::{
     command::{Command, Condition, NodeJoined},
     ids::{DiskId, Incarnation, NodeId},
     members::{InvitationId, KeyHash},
-    reply::Answer,
+    reply::CommandOutput,
     time::Timestamp,
     versions,
 };
@@ -515,7 +515,7 @@ pub fn put_command(name: &str, bytes: usize) -> Command {
 pub async fn put(handle: &ClusterHandle, name: &str, bytes: usize) -> Result<u64, ProposeError> {
     let committed = handle.propose(put_command(name, bytes), ProposeOptions::client()).await?;
     match committed.reply {
-        Ok(Answer::VariablePut { revision, .. }) => Ok(revision),
+        Ok(CommandOutput::VariablePut { revision, .. }) => Ok(revision),
         other => panic!("not set: {other:?}"),
     }
 }

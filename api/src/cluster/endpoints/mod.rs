@@ -19,14 +19,14 @@ use tokio::time::sleep;
 
 pub use self::formats::TRAEFIK_NAME_BYTES_MAX;
 pub(crate) use self::formats::any_format;
-use self::wanted::{Format, Wanted};
+use self::wanted::{EndpointsQuery, Format};
 use crate::{
     context::{Context, busy, endpoints::Tables},
     http::{
-        answer::{self, Answer, StreamError, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, ArchiveError, InputError},
         quote::excerpt,
+        request::{Head, decode_segment},
+        response::{self, Response, StreamError, at_index},
     },
 };
 
@@ -39,44 +39,44 @@ struct Version<'a> {
 }
 
 /// Answers with the endpoints under all names.
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
-    let wanted = Wanted::of(head.query)?;
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
     // A large cluster has hundreds of thousands of names.
-    let answer = busy::elsewhere(move || all(&table, stale_for, wanted.format)).await;
-    Ok(answer.map_err(ArchiveError::Task)?)
+    let response = busy::elsewhere(move || all(&table, stale_for, wanted.format)).await;
+    Ok(response.map_err(ArchiveError::Task)?)
 }
 
-fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Answer {
+fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Response {
     let lists: Vec<_> = table.lists().collect();
-    let answer = match format {
+    let response = match format {
         Format::Own => {
             let names = lists.iter().map(|(name, list)| ((*name).to_owned(), endpoints(table, list)));
             let (index, names) = (table.index(), names.collect());
-            answer::json(StatusCode::OK, &EndpointLists { index, stale_for, names })
+            response::json(StatusCode::OK, &EndpointLists { index, stale_for, names })
         }
-        Format::Traefik => answer::json(StatusCode::OK, &formats::traefik(table, &lists)),
-        Format::Prometheus => answer::json(StatusCode::OK, &formats::prometheus(table, &lists)),
+        Format::Traefik => response::json(StatusCode::OK, &formats::traefik(table, &lists)),
+        Format::Prometheus => response::json(StatusCode::OK, &formats::prometheus(table, &lists)),
     };
-    at_index(answer, table.index())
+    at_index(response, table.index())
 }
 
 /// Answers with the endpoints under one name.
-pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     let name = decode_segment(name)?;
-    let wanted = Wanted::of(head.query)?;
+    let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, Some(&name), &wanted).await?;
     let list = table.list(&name).ok_or_else(|| InputError::NoSuchName { name: excerpt(&name) })?;
     let lists = [(&*name, list)];
-    let answer = match wanted.format {
+    let response = match wanted.format {
         Format::Own => {
             let (index, endpoints) = (list.index(), endpoints(&table, list));
-            answer::json(StatusCode::OK, &EndpointList { index, stale_for, endpoints })
+            response::json(StatusCode::OK, &EndpointList { index, stale_for, endpoints })
         }
-        Format::Traefik => answer::json(StatusCode::OK, &formats::traefik(&table, &lists)),
-        Format::Prometheus => answer::json(StatusCode::OK, &formats::prometheus(&table, &lists)),
+        Format::Traefik => response::json(StatusCode::OK, &formats::traefik(&table, &lists)),
+        Format::Prometheus => response::json(StatusCode::OK, &formats::prometheus(&table, &lists)),
     };
-    Ok(at_index(answer, table.index()))
+    Ok(at_index(response, table.index()))
 }
 
 /// The newest table, and its age as in [`age`]. If the caller has its version already, waits for the next
@@ -85,7 +85,7 @@ async fn newest(
     api: &Context,
     head: &Head<'_>,
     name: Option<&str>,
-    wanted: &Wanted,
+    wanted: &EndpointsQuery,
 ) -> Result<(Arc<Table>, Option<u64>), ApiError> {
     let stale_for = age(api, wanted)?;
     let version = Version { name, after: wanted.after };
@@ -134,7 +134,7 @@ impl Version<'_> {
 ///
 /// # Errors
 /// [`InputError::TooStale`] if the caller does not accept that.
-fn age(api: &Context, wanted: &Wanted) -> Result<Option<u64>, InputError> {
+fn age(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError> {
     let cluster = &api.parts.cluster;
     let Some(silence) = cluster.silence() else { return Ok(None) };
     if wanted.max_stale.is_some_and(|max| silence > max) {

@@ -13,7 +13,7 @@ const WAIT: Duration = Duration::from_secs(60);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct EndpointsQuery {
     /// The version that the caller has.
     pub(super) after: Option<u64>,
     /// The longest wait for the next version.
@@ -30,7 +30,7 @@ pub(super) enum Format {
     Prometheus,
 }
 
-impl Wanted {
+impl EndpointsQuery {
     /// # Errors
     /// [`InputError::Query`].
     pub(super) fn of(query: &str) -> Result<Self, InputError> {
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn waits_have_a_default_and_a_bound() {
-        let of = |query| Wanted::of(query).unwrap();
+        let of = |query| EndpointsQuery::of(query).unwrap();
         let (after, max_stale, format) = (None, None, Format::Own);
-        assert_eq!(of(""), Wanted { after, wait: WAIT, max_stale, format });
+        assert_eq!(of(""), EndpointsQuery { after, wait: WAIT, max_stale, format });
         let query = "after=90112&wait=1h&max_stale=5s&format=prometheus";
-        let expected = Wanted {
+        let expected = EndpointsQuery {
             after: Some(90_112),
             wait: WAIT_MAX,
             max_stale: Some(Duration::from_secs(5)),
@@ -88,7 +88,7 @@ mod tests {
             ("format=nginx", "parameter format: \"nginx\" is neither traefik nor prometheus"),
         ];
         for (query, message) in cases {
-            assert_eq!(Wanted::of(query).unwrap_err().to_string(), message);
+            assert_eq!(EndpointsQuery::of(query).unwrap_err().to_string(), message);
         }
     }
 }

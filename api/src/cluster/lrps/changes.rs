@@ -11,7 +11,7 @@ use capstan_model::{
         guid::ProcessGuid,
         version,
     },
-    reply::Answer as Reply,
+    reply::CommandOutput,
 };
 use capstan_raft_store::handle::Committed;
 use capstan_types::cluster::{LrpApplied, LrpRevert};
@@ -22,10 +22,10 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, decode_segment},
         error::{ApiError, InputError, lrps::Refusal},
         headers, json_body, query,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
     },
     ops::lrps::{
         apply, draw,
@@ -40,7 +40,7 @@ pub(crate) async fn apply(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let is_plan = query::bare_flag(head.query, "plan")?;
     let if_version = headers::expected_version(head.headers)?;
     let manifest = manifest::read(&decode_segment(guid)?, body)?;
@@ -49,16 +49,19 @@ pub(crate) async fn apply(
         return plan::plan(api, head, apply).await;
     }
     let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
-    let answer = propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?;
-    if !answer.status().is_success() {
-        return Ok(answer);
+    let response = propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?;
+    if !response.status().is_success() {
+        return Ok(response);
     }
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
-    Ok(name_unenforced(answer, &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged }))
+    Ok(name_unenforced(
+        response,
+        &Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged },
+    ))
 }
 
 /// Continues an update after its canaries.
-pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn promote(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), b"", LrpCommand::Promote(of)).await
 }
@@ -69,14 +72,14 @@ pub(crate) async fn revert(
     head: &Head<'_>,
     guid: &str,
     body: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let LrpRevert { to } = json_body::read_or_default(body)?;
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), body, LrpCommand::Revert { of, to }).await
 }
 
 /// Replaces all instances by a new version that is equal to the present one.
-pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn restart(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let of = of_version(api, head, guid)?;
     propose(api, head, &of.guid.clone(), b"", LrpCommand::RestartAll(of)).await
 }
@@ -103,7 +106,7 @@ async fn propose(
     guid: &ProcessGuid,
     body: &[u8],
     command: LrpCommand,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
     let reply = match reply {
@@ -111,12 +114,12 @@ async fn propose(
         Err(rejection) => return Ok(refused(rejection, index)),
     };
     let (version, created) = match reply {
-        Reply::LrpVersion { version, created } => (version, created),
+        CommandOutput::LrpVersion { version, created } => (version, created),
         // A revert to the first version changes nothing in an LRP without versions.
         _ => (version::FIRST, false),
     };
     let applied = LrpApplied { process_guid: guid.to_string(), version, created };
-    let mut answer = answer::json(StatusCode::ACCEPTED, &applied);
-    answer.headers_mut().insert(ETAG, headers::etag(version.into()));
-    Ok(at_index(answer, index))
+    let mut response = response::json(StatusCode::ACCEPTED, &applied);
+    response.headers_mut().insert(ETAG, headers::etag(version.into()));
+    Ok(at_index(response, index))
 }

@@ -14,10 +14,10 @@ use http::{HeaderValue, StatusCode};
 use crate::{
     context::{Context, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::ApiError,
         headers, query,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::lrps::summary::summaries,
 };
@@ -25,7 +25,7 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let (only_problems, after) = (query::flag(head.query, "problem")?, query::first(head.query, "after"));
     let limit = query::limit(head.query, PAGE_MAX)?;
     let view = read::view(&api.parts.cluster, head).await?;
@@ -33,10 +33,10 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Answer, ApiEr
         summaries(view.state(), api.parts.clock.wall(), only_problems, after.as_deref(), limit + 1);
     let has_more = page.len() > limit;
     page.truncate(limit);
-    let mut answer = at_index(answer::json(StatusCode::OK, &page), view.index());
+    let mut response = at_index(response::json(StatusCode::OK, &page), view.index());
     if let Some(last) = page.last().filter(|_| has_more) {
         let next = HeaderValue::from_str(&last.process_guid).expect("guids are legal in a header");
-        answer.headers_mut().insert(headers::NEXT, next);
+        response.headers_mut().insert(headers::NEXT, next);
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -14,15 +14,15 @@ use crate::{
     cluster::refused,
     context::{Context, busy, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, ArchiveError},
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::lrps::shapes::cell_id,
 };
 
 /// Answers with the plan of an update, and proposes nothing.
-pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result<Answer, ApiError> {
+pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let (version, index) = (view.state().version(), view.index());
     if version < versions::UPDATES {
@@ -31,7 +31,7 @@ pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
     let planned = busy::elsewhere(move || planned(view.state(), &apply)).await;
     Ok(match planned.map_err(ArchiveError::from)? {
-        Ok(plan) => at_index(answer::json(StatusCode::OK, &plan), index),
+        Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
         Err(rejection) => refused(rejection, index),
     })
 }

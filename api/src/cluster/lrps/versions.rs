@@ -7,10 +7,10 @@ use crate::{
     cluster::refused,
     context::{Context, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, InputError, lrps::Refusal},
         headers, query,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::lrps::versions::versions,
 };
@@ -18,7 +18,7 @@ use crate::{
 /// The largest page, and the default. The cluster keeps fewer versions of an LRP.
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
     let (guid, limit) = (process_guid(guid)?, query::limit(head.query, PAGE_MAX)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let (state, index) = (view.state(), view.index());
@@ -30,7 +30,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>, guid: &str) -> Result<A
         };
         return Ok(refused(error, index));
     };
-    let mut answer = answer::json(StatusCode::OK, &found);
-    answer.headers_mut().insert(ETAG, headers::etag(found.update.version.into()));
-    Ok(at_index(answer, index))
+    let mut response = response::json(StatusCode::OK, &found);
+    response.headers_mut().insert(ETAG, headers::etag(found.update.version.into()));
+    Ok(at_index(response, index))
 }

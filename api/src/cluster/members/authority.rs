@@ -16,9 +16,9 @@ use super::check_version;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, members::Refusal},
+        request::Head,
+        response::{self, Response, at_index},
     },
 };
 
@@ -26,12 +26,12 @@ use crate::{
 const LINE_LEN: usize = 64;
 
 /// Answers from memory, because new clients need the certificate even when there is no leader.
-pub(crate) fn get(api: &Context) -> Result<Answer, ApiError> {
+pub(crate) fn get(api: &Context) -> Result<Response, ApiError> {
     show(&api.parts.cluster.view())
 }
 
 /// Replaces the authority, and answers with the new certificates.
-pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Answer, ApiError> {
+pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
@@ -45,11 +45,11 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Answer, Api
     show(&cluster.read(Consistency::AtLeast(index)).await?)
 }
 
-fn show(view: &View) -> Result<Answer, ApiError> {
+fn show(view: &View) -> Result<Response, ApiError> {
     let state = view.state();
     let authority = state.members.authority().ok_or(Refusal::NoAuthority)?;
     let text = certificates(authority, state.log_time());
-    Ok(at_index(answer::with_body(StatusCode::OK, answer::TEXT, text), view.index()))
+    Ok(at_index(response::with_body(StatusCode::OK, response::TEXT, text), view.index()))
 }
 
 /// The certificate of the authority, and that of the former one until clients have had time to change. Each

@@ -5,7 +5,7 @@ use capstan_model::{
     ids::NodeId,
     members::{InvitationId, Invite, JoinToken, MembersCommand},
     rejection::Rejection,
-    reply::Answer as Reply,
+    reply::CommandOutput,
     state::State,
 };
 use capstan_raft_store::{
@@ -19,11 +19,11 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, members::Refusal},
         json_body,
         quote::excerpt,
+        request::Head,
+        response::{self, Response, at_index},
         times::utc,
     },
     ops::status::members::address,
@@ -34,7 +34,7 @@ const LIFETIME_SECS: u64 = 3_600;
 /// The most addresses in a token.
 const ADDRESSES_MAX: usize = 3;
 
-pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let InvitationCreate { uses, expires_in_seconds, learner, replaces } = json_body::read_or_default(body)?;
     let mut token = draw(&*api.parts.entropy);
     let invite = Invite {
@@ -47,7 +47,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     };
     let (cluster, command) = (&api.parts.cluster, Command::Members(MembersCommand::Invite(invite)));
     let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
-    let Reply::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
+    let CommandOutput::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
     if id != token.id {
         return Err(Refusal::TokenShown { id }.into());
     }
@@ -59,16 +59,16 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
         state.members.invitation(id).map_or(state.log_time(), |invitation| invitation.expires_at);
     let created =
         InvitationCreated { id: id.to_string(), token: token.to_string(), expires_at: utc(expires_at) };
-    Ok(at_index(answer::json(StatusCode::CREATED, &created), index))
+    Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }
 
-pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let id = invitation_id(id)?;
     let command = Command::Members(MembersCommand::Withdraw { id });
     let options = auth::options(head, b"")?;
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(match reply {
-        Ok(_) => at_index(answer::empty(StatusCode::NO_CONTENT), index),
+        Ok(_) => at_index(response::empty(StatusCode::NO_CONTENT), index),
         Err(Rejection::NoSuchToken { .. }) => {
             refused(Refusal::NoSuchInvitation { id: id.to_string() }, index)
         }

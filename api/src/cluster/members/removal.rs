@@ -19,15 +19,15 @@ use crate::{
     cluster::refused,
     context::{Context, auth},
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::{ApiError, InputError, members::Refusal},
         headers, query,
+        request::Head,
+        response::{self, Response, at_index},
     },
     ops::nodes::node_id,
 };
 
-pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Answer, ApiError> {
+pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let (node, lost) = (node_id(id)?, query::flag(head.query, "lost")?);
     let seen = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;
@@ -55,7 +55,7 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<A
     Ok(match reply {
         Ok(_) => {
             let removal = NodeRemoval { id: node.0, removed: lost };
-            at_index(answer::json(StatusCode::ACCEPTED, &removal), index)
+            at_index(response::json(StatusCode::ACCEPTED, &removal), index)
         }
         // The node has returned since the check.
         Err(Rejection::NodeActive { node }) => refused(Refusal::NodeActive { node }, index),
@@ -93,8 +93,8 @@ fn check_votes(
     has_successor: bool,
 ) -> Result<(), Refusal> {
     let voters = remaining + usize::from(has_successor);
-    let answering = voters - silent.len();
-    if 2 * answering > voters { Ok(()) } else { Err(Refusal::TooFewVoters { node, remaining, silent }) }
+    let responding = voters - silent.len();
+    if 2 * responding > voters { Ok(()) } else { Err(Refusal::TooFewVoters { node, remaining, silent }) }
 }
 
 #[cfg(test)]

@@ -12,14 +12,14 @@ use http::StatusCode;
 use crate::{
     context::Context,
     http::{
-        answer::{self, Answer},
         error::{ApiError, InputError, members::Refusal},
         json_body,
+        response::{self, Response},
     },
 };
 
 /// Stores the choice at this node. The leader learns of it within a second, and then changes the version.
-pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let VersionChange { finalize, hold, without } = json_body::read(body)?;
     let wish = match (finalize, hold) {
         (true, false) => Wish::Now,
@@ -43,7 +43,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Answer, ApiErro
         stored.map_err(Refusal::ChoiceNotStored)?;
     }
     let changed = VersionChanged { version, to, held: wish == Wish::Hold && to > version };
-    Ok(answer::json(StatusCode::ACCEPTED, &changed))
+    Ok(response::json(StatusCode::ACCEPTED, &changed))
 }
 
 /// Refuses to leave out a node that may still run.

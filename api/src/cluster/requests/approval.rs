@@ -14,11 +14,11 @@ use super::{change, not_live};
 use crate::{
     context::{Context, auth},
     http::{
-        answer::Answer,
-        call::{Head, Params, request_id},
         error::{ApiError, requests::Refusal},
         headers, json_body,
         quote::excerpt,
+        request::{Head, Params, request_id},
+        response::Response,
     },
 };
 
@@ -29,7 +29,7 @@ pub(crate) async fn decide(
     [id, job]: Params<'_>,
     approved: bool,
     sent: &[u8],
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let acl = auth::requests::may_change(api, head, Operation::Start, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, sent)?, acl);

@@ -8,16 +8,16 @@ use super::plan;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::{self, Answer},
-        call::Head,
         error::{ApiError, InputError, requests::Refusal},
         query,
+        request::Head,
+        response::{self, Response},
     },
     ops::requests::create,
 };
 
 /// Answers with the plan of the request.
-pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     match query::first(head.query, "dry_run").as_deref() {
         Some("" | "true") => {}
         Some(other) => return Err(query::refused("dry_run", other, "is not true").into()),
@@ -27,5 +27,5 @@ pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Resu
     let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
     auth::requests::may_start(api, head, &in_use.specs, &kind)?;
     let built = create::build_in_time(&api.parts, in_use, (&kind, &args), Instant::now()).await?;
-    Ok(answer::json(StatusCode::OK, &plan::of_built(&built)))
+    Ok(response::json(StatusCode::OK, &plan::of_built(&built)))
 }

@@ -10,7 +10,7 @@ pub(crate) mod retry;
 mod plan;
 
 use capstan_model::{
-    archive, command::Command, ids::RequestId, rejection::Rejection, reply::Answer as Reply, rows::LoadError,
+    archive, command::Command, ids::RequestId, rejection::Rejection, reply::CommandOutput, rows::LoadError,
 };
 use capstan_raft_store::handle::{Consistency, ProposeOptions, View};
 use http::StatusCode;
@@ -19,9 +19,9 @@ use serde::Serialize;
 use crate::{
     context::{Context, archive::read as read_archive, read},
     http::{
-        answer::{self, Answer, at_index},
-        call::{Head, no_such_request, request_id},
         error::{ApiError, InputError, requests::Refusal},
+        request::{Head, no_such_request, request_id},
+        response::{self, Response, at_index},
     },
     ops::requests::detail,
 };
@@ -35,27 +35,27 @@ pub(crate) async fn get<T: Serialize + Send + 'static>(
     head: &Head<'_>,
     id: &str,
     find: Find<T>,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    answer_with(view, request, StatusCode::OK, find).await
+    respond_with(view, request, StatusCode::OK, find).await
 }
 
 /// Answers with a request.
-async fn show(view: View, request: RequestId, status: StatusCode) -> Result<Answer, ApiError> {
-    answer_with(view, request, status, detail).await
+async fn show(view: View, request: RequestId, status: StatusCode) -> Result<Response, ApiError> {
+    respond_with(view, request, status, detail).await
 }
 
-async fn answer_with<T: Serialize + Send + 'static>(
+async fn respond_with<T: Serialize + Send + 'static>(
     view: View,
     request: RequestId,
     status: StatusCode,
     find: Find<T>,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let index = view.index();
     let found = read_archive(view, move |view| find(view, request)).await?;
     let found = found.ok_or_else(|| no_such_request(&request.to_string()))?;
-    Ok(at_index(answer::json(status, &found), index))
+    Ok(at_index(response::json(status, &found), index))
 }
 
 /// Commits a change of a live request, and answers with the changed request.
@@ -64,11 +64,11 @@ async fn change(
     options: ProposeOptions,
     request: RequestId,
     command: Command,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let committed = api.parts.cluster.propose(command, options).await?;
     let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
     match committed.reply {
-        Ok(Reply::Done) => show(view, request, StatusCode::OK).await,
+        Ok(CommandOutput::Done) => show(view, request, StatusCode::OK).await,
         Ok(other) => unreachable!("a change of a request is answered with nothing, not {other:?}"),
         Err(Rejection::NotAwaiting { job, .. } | Rejection::NoSuchJob { job, .. }) => {
             Err(InputError::from(approval::not_awaiting(view.state(), request, &job.to_string())).into())

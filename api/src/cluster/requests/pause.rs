@@ -10,10 +10,10 @@ use super::change;
 use crate::{
     context::{Context, auth},
     http::{
-        answer::Answer,
-        call::{Head, request_id},
         error::ApiError,
         headers,
+        request::{Head, request_id},
+        response::Response,
     },
 };
 
@@ -23,7 +23,7 @@ pub(crate) async fn pause(
     head: &Head<'_>,
     id: &str,
     paused: bool,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let (request, by) = (request_id(id)?, head.caller().name);
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let command = if paused {

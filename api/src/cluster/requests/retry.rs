@@ -7,7 +7,7 @@ use capstan_model::{
     auth::{Acl, Operation},
     ids::RequestId,
     rejection::Rejection,
-    reply::Answer as Reply,
+    reply::CommandOutput,
     workflow::{
         json::{JsonMap, JsonText},
         request_retry::{Finished, RequestRetry},
@@ -22,16 +22,21 @@ use super::{plan, show};
 use crate::{
     context::{Context, archive::read as read_archive, auth},
     http::{
-        answer::{self, Answer},
-        call::{Head, no_such_request, request_id},
         error::{ApiError, CreateError, InputError, requests::Refusal},
         headers, json_body,
+        request::{Head, no_such_request, request_id},
+        response::{self, Response},
     },
     ops::requests::create::{self, Rebuilds},
 };
 
 /// Stores the new request, or answers with its plan.
-pub(crate) async fn retry(api: &Context, head: &Head<'_>, id: &str, sent: &[u8]) -> Result<Answer, ApiError> {
+pub(crate) async fn retry(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    sent: &[u8],
+) -> Result<Response, ApiError> {
     let started = Instant::now();
     let request = request_id(id)?;
     let RetryRequest { args, preview } = json_body::read_or_default(sent)?;
@@ -47,7 +52,7 @@ pub(crate) async fn retry(api: &Context, head: &Head<'_>, id: &str, sent: &[u8])
     let committed = loop {
         let (retry, acl) = plan_retry(api, head, &finished, &given, started).await?;
         if preview {
-            return Ok(answer::json(StatusCode::OK, &plan::of_retry(&finished, &retry)));
+            return Ok(response::json(StatusCode::OK, &plan::of_retry(&finished, &retry)));
         }
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
@@ -59,7 +64,7 @@ pub(crate) async fn retry(api: &Context, head: &Head<'_>, id: &str, sent: &[u8])
         }
     };
     let new = match committed.reply {
-        Ok(Reply::RequestCreated { id, .. }) => id,
+        Ok(CommandOutput::RequestCreated { id, .. }) => id,
         Ok(other) => unreachable!("a creation is answered as one, not {other:?}"),
         Err(Rejection::NotFinished { request }) => {
             return Err(InputError::from(Refusal::NotEnded { request }).into());
@@ -67,10 +72,10 @@ pub(crate) async fn retry(api: &Context, head: &Head<'_>, id: &str, sent: &[u8])
         Err(refusal) => return Err(refusal.into()),
     };
     let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
-    let mut answer = show(view, new, StatusCode::CREATED).await?;
+    let mut response = show(view, new, StatusCode::CREATED).await?;
     let location = HeaderValue::try_from(location(new)).expect("a path of ids is legal in a header");
-    answer.headers_mut().insert(LOCATION, location);
-    Ok(answer)
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
 }
 
 async fn find(view: View, request: RequestId) -> Result<Finished, ApiError> {

@@ -9,8 +9,8 @@ use http::{
 };
 
 use crate::http::{
-    answer::{Answer, empty},
-    call::Head,
+    request::Head,
+    response::{Response, empty},
 };
 
 const COOKIE_NAME: &str = "receptor_authorization";
@@ -45,13 +45,13 @@ impl Credentials {
 }
 
 /// `POST /v1/auth_cookie`: turns the credentials of a call into a cookie.
-pub(crate) fn cookie(head: &Head<'_>) -> Answer {
-    let mut answer = empty(StatusCode::NO_CONTENT);
+pub(crate) fn cookie(head: &Head<'_>) -> Response {
+    let mut response = empty(StatusCode::NO_CONTENT);
     let given = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
     if !given.is_empty() {
-        answer.headers_mut().insert(SET_COOKIE, set_cookie(given));
+        response.headers_mut().insert(SET_COOKIE, set_cookie(given));
     }
-    answer
+    response
 }
 
 /// Removes characters that a cookie cannot hold, and quotes as Go's library does.
@@ -130,9 +130,9 @@ mod tests {
         let given = |pairs: &[(&'static str, &str)]| {
             let headers = headers(pairs);
             let head = Head::new(&Method::POST, "/v1/auth_cookie", "", &headers);
-            let answer = cookie(&head);
-            assert_eq!(answer.status(), StatusCode::NO_CONTENT);
-            answer.headers().get(SET_COOKIE).map(|value| value.to_str().unwrap().to_owned())
+            let response = cookie(&head);
+            assert_eq!(response.status(), StatusCode::NO_CONTENT);
+            response.headers().get(SET_COOKIE).map(|value| value.to_str().unwrap().to_owned())
         };
         assert_eq!(given(&[]), None);
         assert_eq!(

@@ -8,25 +8,25 @@ use http::{
     },
 };
 
-use crate::http::answer::{Answer, empty};
+use crate::http::response::{Response, empty};
 
 /// Allows all methods and headers that the browser names.
-pub(super) fn preflight(headers: &HeaderMap) -> Answer {
-    let mut answer = empty(StatusCode::OK);
+pub(super) fn preflight(headers: &HeaderMap) -> Response {
+    let mut response = empty(StatusCode::OK);
     let echoed = |name: HeaderName| headers.get(name).cloned().unwrap_or(HeaderValue::from_static(""));
     let methods = echoed(ACCESS_CONTROL_REQUEST_METHOD);
     let names = echoed(ACCESS_CONTROL_REQUEST_HEADERS);
-    answer.headers_mut().insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
-    answer.headers_mut().insert(ACCESS_CONTROL_ALLOW_HEADERS, names);
-    answer
+    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
+    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_HEADERS, names);
+    response
 }
 
 /// Allows the page's origin to read the answer.
-pub(super) fn share(headers: &HeaderMap, answer: &mut Answer) {
+pub(super) fn share(headers: &HeaderMap, response: &mut Response) {
     let origin = headers.get(ORIGIN).filter(|origin| !matches!(origin.as_bytes(), b"" | b"*"));
     if let Some(origin) = origin {
-        answer.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        answer.headers_mut().insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     }
 }
 
@@ -34,8 +34,8 @@ pub(super) fn share(headers: &HeaderMap, answer: &mut Answer) {
 mod tests {
     use super::*;
 
-    fn shown(answer: &Answer) -> Vec<(&str, &str)> {
-        answer.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect()
+    fn shown(response: &Response) -> Vec<(&str, &str)> {
+        response.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect()
     }
 
     #[test]
@@ -44,22 +44,22 @@ mod tests {
             (ACCESS_CONTROL_REQUEST_METHOD, HeaderValue::from_static("POST")),
             (ACCESS_CONTROL_REQUEST_HEADERS, HeaderValue::from_static("X-A")),
         ];
-        let answer = preflight(&HeaderMap::from_iter(sent));
+        let response = preflight(&HeaderMap::from_iter(sent));
         let expected = [("access-control-allow-methods", "POST"), ("access-control-allow-headers", "X-A")];
-        assert_eq!(shown(&answer), expected);
-        let answer = preflight(&HeaderMap::new());
-        assert_eq!(answer.status(), StatusCode::OK);
-        assert_eq!(shown(&answer), expected.map(|(name, _)| (name, "")));
+        assert_eq!(shown(&response), expected);
+        let response = preflight(&HeaderMap::new());
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(shown(&response), expected.map(|(name, _)| (name, "")));
     }
 
     #[test]
     fn an_origin_is_echoed_unless_it_is_none() {
         for (origin, echoed) in [("http://e.com", true), ("null", true), ("*", false), ("", false)] {
-            let mut answer = empty(StatusCode::NOT_FOUND);
-            share(&HeaderMap::from_iter([(ORIGIN, HeaderValue::from_str(origin).unwrap())]), &mut answer);
+            let mut response = empty(StatusCode::NOT_FOUND);
+            share(&HeaderMap::from_iter([(ORIGIN, HeaderValue::from_str(origin).unwrap())]), &mut response);
             let expected =
                 [("access-control-allow-origin", origin), ("access-control-allow-credentials", "true")];
-            assert_eq!(shown(&answer), if echoed { &expected[..] } else { &[] }, "{origin}");
+            assert_eq!(shown(&response), if echoed { &expected[..] } else { &[] }, "{origin}");
         }
     }
 }

@@ -6,7 +6,7 @@ mod cors;
 
 use http::Method;
 
-use crate::http::{answer::Answer, call::Head};
+use crate::http::{request::Head, response::Response};
 
 pub use self::basic::Credentials;
 pub(crate) use self::basic::{cookie, cookie_of};
@@ -23,7 +23,7 @@ pub struct Access {
 
 impl Access {
     /// Answers a preflight for any path and any caller.
-    pub(crate) fn preflight(&self, head: &Head<'_>) -> Option<Answer> {
+    pub(crate) fn preflight(&self, head: &Head<'_>) -> Option<Response> {
         (self.cors && *head.method == Method::OPTIONS).then(|| cors::preflight(head.headers))
     }
 
@@ -39,9 +39,9 @@ impl Access {
     }
 
     /// Adds the headers that let the calling page read the answer.
-    pub(crate) fn share(&self, head: &Head<'_>, answer: &mut Answer) {
+    pub(crate) fn share(&self, head: &Head<'_>, response: &mut Response) {
         if self.cors {
-            cors::share(head.headers, answer);
+            cors::share(head.headers, response);
         }
     }
 }

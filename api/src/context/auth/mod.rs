@@ -19,9 +19,9 @@ use self::credentials::Credentials;
 use crate::{
     context::access::Access,
     http::{
-        call::{Head, Identity, Surface},
         error::InputError,
         headers,
+        request::{Head, Identity, Surface},
     },
 };
 

@@ -12,8 +12,8 @@ use capstan_raft_store::handle::{Consistency, View};
 use crate::{
     context::{Context, archive},
     http::{
-        call::Head,
         error::{ApiError, InputError},
+        request::Head,
     },
 };
 

@@ -19,7 +19,7 @@ use http::{
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
-use crate::http::{answer::Answer, call::Surface, request_id::HttpRequestId};
+use crate::http::{request::Surface, request_id::HttpRequestId, response::Response};
 
 pub(crate) use self::input::InputError;
 
@@ -85,8 +85,8 @@ impl ApiError {
     pub(crate) fn render(
         &self,
         surface: Surface,
-        write: impl FnOnce(StatusCode, &'static str, String) -> Answer,
-    ) -> Answer {
+        write: impl FnOnce(StatusCode, &'static str, String) -> Response,
+    ) -> Response {
         let mut verdict = self.verdict();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
         let knows_403 = !matches!(surface, Surface::SpinCycle | Surface::Receptor);
@@ -94,9 +94,9 @@ impl ApiError {
             verdict.status = StatusCode::UNAUTHORIZED;
         }
         let message = self.public_message(verdict.status);
-        let mut answer = write(verdict.status, verdict.code, message);
-        let status = answer.status();
-        let headers = answer.headers_mut();
+        let mut response = write(verdict.status, verdict.code, message);
+        let status = response.status();
+        let headers = response.headers_mut();
         match status {
             StatusCode::TOO_MANY_REQUESTS
             | StatusCode::SERVICE_UNAVAILABLE
@@ -117,7 +117,7 @@ impl ApiError {
                 HeaderValue::try_from(location).expect("a path of ids is legal in a header"),
             );
         }
-        answer
+        response
     }
 
     /// The status and the message for the caller.

@@ -15,7 +15,7 @@ use tokio::{
 use super::frame::{Frame, HEARTBEAT};
 use crate::{
     context::{archive, streams::Open},
-    http::answer::{Pieces, StreamError},
+    http::response::{Pieces, StreamError},
 };
 
 /// The most rows of one read.

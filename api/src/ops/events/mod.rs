@@ -22,9 +22,9 @@ use self::{cursor::Cursor, position::Position};
 use crate::{
     context::Context,
     http::{
-        answer::{self, Answer, at_index},
-        call::Head,
         error::ApiError,
+        request::Head,
+        response::{self, Response, at_index},
     },
 };
 
@@ -37,13 +37,13 @@ pub(crate) async fn stream(
     api: &Context,
     head: &Head<'_>,
     show: impl Fn(&Recorded) -> Option<Frame> + Send + Sync + Clone + 'static,
-) -> Result<Answer, ApiError> {
+) -> Result<Response, ApiError> {
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
     open.may_begin()?;
     let Position { next, index } = position::find(&api.parts.cluster, head).await?;
-    let mut answer = answer::in_pieces(EVENT_STREAM, Cursor::new(open, next, show).pieces());
-    let headers = answer.headers_mut();
+    let mut response = response::in_pieces(EVENT_STREAM, Cursor::new(open, next, show).pieces());
+    let headers = response.headers_mut();
     headers.insert(CACHE_CONTROL, NOT_CACHED);
     headers.insert(CONNECTION, KEPT_ALIVE);
-    Ok(at_index(answer, index))
+    Ok(at_index(response, index))
 }

@@ -10,9 +10,9 @@ use http::{HeaderMap, HeaderName};
 use crate::{
     context::{archive, read},
     http::{
-        call::Head,
         error::{ApiError, InputError},
         headers,
+        request::Head,
     },
 };
 

@@ -13,8 +13,8 @@ use capstan_raft_store::handle::View;
 use crate::{
     context::archive,
     http::{
-        call::no_such_request,
         error::{ApiError, InputError, requests::Refusal},
+        request::no_such_request,
     },
 };
 

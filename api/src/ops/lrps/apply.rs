@@ -14,9 +14,9 @@ use capstan_types::LrpManifest;
 use crate::{
     context::Context,
     http::{
-        call::Head,
         error::{InputError, lrps::Refusal},
         query,
+        request::Head,
     },
     ops::lrps::draw,
 };

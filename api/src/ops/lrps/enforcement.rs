@@ -3,7 +3,7 @@
 use capstan_model::lrp::egress::EgressRule;
 use http::{HeaderName, HeaderValue};
 
-use crate::http::answer::Answer;
+use crate::http::response::Response;
 
 /// Lists these members, so that callers do not rely on them.
 const NOT_ENFORCED: HeaderName = HeaderName::from_static("x-capstan-not-enforced");
@@ -15,7 +15,7 @@ pub(crate) struct Requirements<'a> {
 }
 
 /// Adds the header if the manifest requires any of these members.
-pub(crate) fn name_unenforced(mut answer: Answer, required: &Requirements<'_>) -> Answer {
+pub(crate) fn name_unenforced(mut response: Response, required: &Requirements<'_>) -> Response {
     let members = [
         ("disk_mb", required.disk_mb > 0),
         ("egress_rules", !required.egress_rules.is_empty()),
@@ -25,7 +25,7 @@ pub(crate) fn name_unenforced(mut answer: Answer, required: &Requirements<'_>) -
         members.into_iter().filter(|(_, is_required)| *is_required).map(|(name, _)| name).collect();
     if !names.is_empty() {
         let value = HeaderValue::try_from(names.join(", ")).expect("names of members are legal in a header");
-        answer.headers_mut().insert(NOT_ENFORCED, value);
+        response.headers_mut().insert(NOT_ENFORCED, value);
     }
-    answer
+    response
 }

@@ -42,13 +42,13 @@ pub(crate) async fn measure(
         // Before version 2, other nodes may run a program that cannot measure instances for this node.
         let is_asked = cell.node == me || state.allows(MEMBERS);
         // A node that restarts does not answer, although its guardian keeps the instances.
-        let answers = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
-        if is_asked && answers {
+        let responses = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
+        if is_asked && responses {
             by_node.entry(cell.node).or_default().push(instance_guid);
         }
     }
-    let answers = by_node.into_iter().map(|(node, guids)| api.parts.instance_usage.measure(node, guids));
-    let measured = join_all(answers).await.into_iter().flatten();
+    let responses = by_node.into_iter().map(|(node, guids)| api.parts.instance_usage.measure(node, guids));
+    let measured = join_all(responses).await.into_iter().flatten();
     let uses = measured.map(|measured| {
         let usage = InstanceUse { memory_bytes: measured.memory_bytes, cpu_ms: measured.cpu_ms };
         (measured.instance_guid, usage)

@@ -11,7 +11,7 @@ use capstan_model::{
     spec::Specs,
     versions,
     workflow::{
-        graph::{Builder, Built, Step},
+        graph::{BuildProgress, Builder, Built},
         json::{JsonMap, JsonText},
         trace::TraceParent,
     },
@@ -25,8 +25,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     context::{Context, Parts, auth, specs_in_use::Versioned},
     http::{
-        call::Head,
         error::{ApiError, CreateError, InputError, closed::Closed},
+        request::Head,
     },
     ops::requests::create_body::{self, NewRequest},
 };
@@ -153,9 +153,9 @@ async fn build(parts: &Parts, specs: Arc<Specs>, kind: &str, args: &JsonMap) -> 
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            Step::Need(calls) => created = parts.job_types.create(calls).await,
-            Step::Done(built) => return Ok(*built),
-            Step::Refused(refusal) => return Err(refusal.into()),
+            BuildProgress::Need(calls) => created = parts.job_types.create(calls).await,
+            BuildProgress::Done(built) => return Ok(*built),
+            BuildProgress::Refused(refusal) => return Err(refusal.into()),
         }
     }
 }

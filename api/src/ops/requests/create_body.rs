@@ -6,7 +6,7 @@ use http::header::CONTENT_TYPE;
 use serde::{Deserialize, Deserializer, de::MapAccess, de::Visitor};
 use serde_json::{Map, Value, error::Category, value::RawValue};
 
-use crate::http::{call::Head, error::InputError, json_body, query};
+use crate::http::{error::InputError, json_body, query, request::Head};
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct NewRequest {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    archive::{Filter, Page, Place},
+    archive::{ArchiveCursor, Filter, Page},
     workflow::request::RequestState,
 };
 use capstan_types::spin_cycle::{RequestFilter, State, UtcTime};
@@ -19,7 +19,7 @@ use crate::http::{
 const ARGS_MAX: usize = 64;
 
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct RequestQuery {
     /// `None` when no request can ever match.
     pub(crate) filter: Option<Filter>,
     pub(crate) page: Page,
@@ -31,7 +31,7 @@ pub(crate) struct Wanted {
 /// # Errors
 /// [`InputError::Query`] for the first malformed one in the order state, arg, since, until, limit, offset,
 /// after.
-pub(crate) fn read(query: &str) -> Result<Wanted, InputError> {
+pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
     let all = |name| query::parameters(query).filter(move |(given, _)| given == name).map(|(_, value)| value);
     let given = |name| query::first(query, name).filter(|value| !value.is_empty());
 
@@ -47,7 +47,7 @@ pub(crate) fn read(query: &str) -> Result<Wanted, InputError> {
     let after = given("after").map(|text| place(&text)).transpose()?;
     let (kind, user) = (given("type").map(Into::into), given("user").map(Into::into));
     let wanted = RequestFilter { kind, user, states, args, since, until, ..RequestFilter::default() };
-    Ok(Wanted { filter: of_model(wanted), page: page(after, limit, offset) })
+    Ok(RequestQuery { filter: of_model(wanted), page: page(after, limit, offset) })
 }
 
 /// The same filter for the model; `None` when no request can ever match. The result does not say which part
@@ -81,7 +81,7 @@ pub(crate) fn distinct(args: Vec<(String, String)>) -> Result<Vec<(String, Strin
 }
 
 /// As in Spin Cycle, a limit of zero is no limit, and an offset needs a limit.
-fn page(after: Option<Place>, limit: Option<u64>, offset: Option<u64>) -> Page {
+fn page(after: Option<ArchiveCursor>, limit: Option<u64>, offset: Option<u64>) -> Page {
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     match limit {
         None | Some(0) => Page { after, ..Page::default() },
@@ -89,7 +89,7 @@ fn page(after: Option<Place>, limit: Option<u64>, offset: Option<u64>) -> Page {
     }
 }
 
-fn place(text: &str) -> Result<Place, InputError> {
+fn place(text: &str) -> Result<ArchiveCursor, InputError> {
     text.parse().map_err(|error| {
         let (shown, header) = (quoted(&excerpt(text)), capstan_types::NEXT_HEADER);
         refused("after", format!("{shown}: {error}, as the {header} of the page before has it"))
@@ -169,7 +169,7 @@ mod tests {
     fn filters_are_read() {
         let query = "type=t&user=u&state=FAIL&state=STOPPED&arg=a%3Db%3Dc&since=2026-11-20T14:16:53.38Z&limit=2&offset=1&x=y\
             &after=7-9m4e2mr0ui3e8a215n4g";
-        let Wanted { filter, page } = read(query).unwrap();
+        let RequestQuery { filter, page } = read(query).unwrap();
         let filter = filter.unwrap();
         assert_eq!((filter.request_type.as_deref(), filter.user.as_deref()), (Some("t"), Some("u")));
         assert_eq!(filter.states, [RequestState::Failed, RequestState::Stopped]);

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::NodeId,
     members::{
         Present, Role,
-        plan::{self, Blocked, RaftMembers, Seen, Step},
+        plan::{self, Blocked, MemberReport, MembershipChange, RaftMembers},
     },
     nodes::NodeRecord,
     state::State,
@@ -42,7 +42,7 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
 
 /// Whether the cluster needs the vote of a node that has been unfit to vote since it started, and not only
 /// for a moment.
-fn is_blocked(node: NodeId, planned: &Planned, seen: Option<&Seen>) -> bool {
+fn is_blocked(node: NodeId, planned: &Planned, seen: Option<&MemberReport>) -> bool {
     let is_needed = matches!(planned, Err(Blocked::NotFit { node: unfit, .. }) if *unfit == node);
     is_needed && seen.is_some_and(|seen| seen.steady >= FIT_WITHIN)
 }
@@ -80,7 +80,7 @@ fn shown(
 }
 
 /// The next step of the leader's steward, or the reason why there is none.
-type Planned = Result<Option<Step>, Blocked>;
+type Planned = Result<Option<MembershipChange>, Blocked>;
 
 fn no_vote_reason(
     node: NodeId,
@@ -148,7 +148,12 @@ mod tests {
             // Other nodes than the leader do not know the reason.
             (Role::Any, Some(&up), None, None),
             (Role::Any, Some(&up), Some(Ok(None)), Some("the cluster has enough voters")),
-            (Role::Any, Some(&up), Some(Ok(Some(Step::Finish))), Some("the leader is changing the members")),
+            (
+                Role::Any,
+                Some(&up),
+                Some(Ok(Some(MembershipChange::Finish))),
+                Some("the leader is changing the members"),
+            ),
             (Role::Any, Some(&up), Some(unfit(4)), Some("it has not caught up")),
         ];
         for (role, record, planned, expected) in cases {
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn a_member_is_blocked_once_it_has_been_unfit_for_minutes() {
         let planned = Err(Blocked::NotFit { node: NodeId(4), reason: "it does not have the whole log yet" });
-        let seen = |steady| Seen { silence: Duration::ZERO, steady, caught_up: false, sound: true };
+        let seen = |steady| MemberReport { silence: Duration::ZERO, steady, caught_up: false, sound: true };
         assert!(is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN))));
         assert!(!is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN / 2))), "it joined a moment ago");
         assert!(!is_blocked(NodeId(5), &planned, Some(&seen(FIT_WITHIN))), "another node");

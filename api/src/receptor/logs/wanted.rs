@@ -9,7 +9,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct LogQuery {
     pub(super) from: OutputFrom,
     pub(super) stream: Option<OutputStream>,
     /// Only lines of the last instance that ran this version.
@@ -18,7 +18,7 @@ pub(super) struct Wanted {
     pub(super) follow: bool,
 }
 
-impl Wanted {
+impl LogQuery {
     /// Reads the parameters. Of a repeated one the first counts.
     ///
     /// # Errors
@@ -69,12 +69,12 @@ mod tests {
         ];
         for (query, from, stream, follow) in cases {
             let version = None;
-            assert_eq!(Wanted::of(query).unwrap(), Wanted { from, stream, version, follow }, "{query}");
+            assert_eq!(LogQuery::of(query).unwrap(), LogQuery { from, stream, version, follow }, "{query}");
         }
-        assert_eq!(Wanted::of("version=8").unwrap().version, Some(8));
+        assert_eq!(LogQuery::of("version=8").unwrap().version, Some(8));
         let wrong = ["since=yesterday", "since=", "tail=-1", "tail=+1", "tail=", "stream=out", "follow=1"];
         for query in wrong.into_iter().chain(["version=", "version=v8", "version=4294967296"]) {
-            assert!(matches!(Wanted::of(query), Err(InputError::Query { .. })), "{query}");
+            assert!(matches!(LogQuery::of(query), Err(InputError::Query { .. })), "{query}");
         }
     }
 }

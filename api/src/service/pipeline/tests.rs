@@ -61,9 +61,9 @@ fn each_outcome_has_its_status() {
     for (error, status, retry_after) in cases {
         let shown = error.to_string();
         for surface in [Surface::Cluster, Surface::SpinCycle, Surface::Receptor] {
-            let answer = error_response(&error, surface);
-            assert_eq!(answer.status().as_u16(), status, "{shown}");
-            assert_eq!(answer.headers().contains_key(RETRY_AFTER), retry_after, "{shown}");
+            let response = error_response(&error, surface);
+            assert_eq!(response.status().as_u16(), status, "{shown}");
+            assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after, "{shown}");
         }
     }
 }
@@ -77,9 +77,9 @@ fn a_closed_node_gives_the_reason_and_retry_after() {
         (Closed::Held, "60", "capstan cluster release"),
     ];
     for (closed, retry_after, expected) in cases {
-        let answer = error_response(&ApiError::from(InputError::from(closed)), Surface::SpinCycle);
-        assert_eq!(answer.headers()[RETRY_AFTER], retry_after);
-        let body = String::from_utf8(answer.into_body().into_whole().into()).unwrap();
+        let response = error_response(&ApiError::from(InputError::from(closed)), Surface::SpinCycle);
+        assert_eq!(response.headers()[RETRY_AFTER], retry_after);
+        let body = String::from_utf8(response.into_body().into_whole().into()).unwrap();
         assert!(body.contains(expected), "{body}");
     }
 }

@@ -53,10 +53,10 @@ fn nodes(reading: &Reading, key: &ActualKey, past: &Past) -> Vec<NodeId> {
         InstanceStep::Placed { node } => Some(NodeId(node)),
         _ => None,
     });
-    let answers = |node: NodeId| state.lrps.cells().any(|(of, cell)| of == node && !cell.silent);
+    let responses = |node: NodeId| state.lrps.cells().any(|(of, cell)| of == node && !cell.silent);
     let mut nodes: Vec<NodeId> = Vec::new();
     for node in
-        ops::instance_output::holder(state, key).into_iter().chain(former.filter(|node| answers(*node)))
+        ops::instance_output::holder(state, key).into_iter().chain(former.filter(|node| responses(*node)))
     {
         if nodes.len() < CELLS_MAX && !nodes.contains(&node) {
             nodes.push(node);

@@ -19,7 +19,7 @@ use crate::{
 
 /// The answer from one address, or the reason why there is none.
 #[derive(Debug)]
-pub(super) struct Answer<T = ClusterStatus> {
+pub(super) struct NodeResponse<T = ClusterStatus> {
     pub(super) address: String,
     /// The node at the address. `None` if neither this answer nor another names it.
     pub(super) node_id: Option<u64>,
@@ -39,7 +39,7 @@ impl HasStatus for ClusterStatus {
 
 /// The status of each node. Nodes that do not answer here are asked through one that does: a firewall, a load
 /// balancer or a certificate may let this machine reach only that one.
-pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<Answer>, Failure> {
+pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>, Failure> {
     let mut answers = of_all_nodes(options, |client| async move { client.cluster_status().await }).await?;
     let statuses = statuses_of(&answers);
     let Some(best) = doctor::best(&statuses) else { return Ok(answers) };
@@ -53,7 +53,10 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<Answer>, Failu
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
             answers.retain(|answer| answer.node_id != Some(id));
             let place = answers.partition_point(|answer| answer.node_id < Some(id));
-            answers.insert(place, Answer { address: address.clone(), node_id: Some(id), result: Ok(status) });
+            answers.insert(
+                place,
+                NodeResponse { address: address.clone(), node_id: Some(id), result: Ok(status) },
+            );
         }
     }
     Ok(answers)
@@ -63,7 +66,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<Answer>, Failu
 pub(super) async fn of_all_nodes<T, F>(
     options: &CallOptions,
     call: impl Fn(Client) -> F,
-) -> Result<Vec<Answer<T>>, Failure>
+) -> Result<Vec<NodeResponse<T>>, Failure>
 where
     T: HasStatus,
     F: Future<Output = Result<T, CallError>> + Send + 'static,
@@ -80,7 +83,7 @@ async fn call_all<T, F>(
     options: &CallOptions,
     addresses: Vec<String>,
     call: &impl Fn(Client) -> F,
-) -> Result<Vec<Answer<T>>, Failure>
+) -> Result<Vec<NodeResponse<T>>, Failure>
 where
     T: HasStatus,
     F: Future<Output = Result<T, CallError>> + Send + 'static,
@@ -91,14 +94,14 @@ where
         calls.spawn(async move {
             let result = answer.await;
             let node_id = result.as_ref().ok().map(|answer| answer.status().node_id);
-            Answer { address, node_id, result }
+            NodeResponse { address, node_id, result }
         });
     }
     Ok(calls.join_all().await)
 }
 
 /// The addresses of nodes that other nodes name, and that were not called yet.
-fn addresses_not_called<T: HasStatus>(answers: &[Answer<T>]) -> Vec<String> {
+fn addresses_not_called<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<String> {
     let statuses = statuses_of(answers);
     let answered: BTreeSet<u64> = statuses.iter().map(|status| status.node_id).collect();
     let tried: BTreeSet<&str> = answers.iter().map(|answer| answer.address.as_str()).collect();
@@ -112,7 +115,7 @@ fn addresses_not_called<T: HasStatus>(answers: &[Answer<T>]) -> Vec<String> {
 }
 
 /// Fills in the ids of silent nodes from the answers of the others.
-fn name_silent_nodes<T: HasStatus>(answers: &mut [Answer<T>]) {
+fn name_silent_nodes<T: HasStatus>(answers: &mut [NodeResponse<T>]) {
     let known: BTreeMap<String, u64> = statuses_of(answers)
         .into_iter()
         .flat_map(|status| &status.nodes)
@@ -123,7 +126,7 @@ fn name_silent_nodes<T: HasStatus>(answers: &mut [Answer<T>]) {
     }
 }
 
-pub(super) fn statuses_of<T: HasStatus>(answers: &[Answer<T>]) -> Vec<&ClusterStatus> {
+pub(super) fn statuses_of<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<&ClusterStatus> {
     answers.iter().filter_map(|answer| Some(answer.result.as_ref().ok()?.status())).collect()
 }
 

@@ -12,7 +12,7 @@ use clap::ValueHint;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 
-use super::answers::{self, Answer, HasStatus};
+use super::answers::{self, HasStatus, NodeResponse};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -44,7 +44,7 @@ pub(super) async fn run(
     let answers = answers::of_all_nodes(options, |client| async move { client.node_bundle().await }).await?;
     // By node id and by address.
     let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
-    for Answer { address, result, .. } in answers {
+    for NodeResponse { address, result, .. } in answers {
         match result {
             Ok(bundle) => drop(nodes.insert(bundle.status.node_id, bundle)),
             Err(error) => drop(failures.insert(address, error)),

@@ -5,7 +5,7 @@ use capstan_client::doctor::{self, Finding};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::answers::{self, Answer, statuses_of};
+use super::answers::{self, NodeResponse, statuses_of};
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
@@ -56,8 +56,8 @@ fn draw(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(),
 
 /// Names a node of the cluster that did not answer. Skips addresses without a known node, because the default
 /// addresses may have none.
-fn note_silent(answer: &Answer, console: &mut Console) -> Result<(), Failure> {
-    let Answer { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };
+fn note_silent(answer: &NodeResponse, console: &mut Console) -> Result<(), Failure> {
+    let NodeResponse { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };
     let reason = answers::reason(error);
     let text = format!("node {node} was not checked, because it did not answer: {reason}");
     Ok(console.note(&escape::line(&text))?)

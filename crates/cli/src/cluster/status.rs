@@ -3,7 +3,7 @@
 use capstan_client::cluster::{ClusterStatus, NextVersion, NodeStatus, Role};
 use serde_json::{Value, json};
 
-use super::answers::{self, Answer, statuses_of};
+use super::answers::{self, NodeResponse, statuses_of};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -30,14 +30,14 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     Err(answers::nobody())
 }
 
-fn as_json(Answer { address, node_id, result }: &Answer) -> Value {
+fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
     match result {
         Ok(status) => json!({ "address": address, "node_id": node_id, "status": status }),
         Err(error) => json!({ "address": address, "node_id": node_id, "error": answers::reason(error) }),
     }
 }
 
-fn draw(answers: &[Answer], console: &mut Console) -> Result<(), Failure> {
+fn draw(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     let statuses = statuses_of(answers);
     let Some(newest) = statuses.iter().copied().max_by_key(|status| (status.term, status.leader_id)) else {
         let table = node_table(answers, None);
@@ -63,7 +63,7 @@ fn draw(answers: &[Answer], console: &mut Console) -> Result<(), Failure> {
     draw_remarks(answers, console)
 }
 
-fn draw_remarks(answers: &[Answer], console: &mut Console) -> Result<(), Failure> {
+fn draw_remarks(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     for remark in remarks(answers) {
         console.line(format!("{} {remark}", console.painted(Shade::Bad, "!")))?;
     }
@@ -125,7 +125,7 @@ fn learner_line(learners: &[u64], informed: &ClusterStatus) -> String {
 }
 
 /// One line for each node. SEEN and SKEW come from the leader, which alone receives heartbeats.
-fn node_table(answers: &[Answer], leader: Option<&ClusterStatus>) -> Table {
+fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table {
     let mut table = Table::new(&[
         "NODE",
         "HTTP",
@@ -191,7 +191,7 @@ fn specs_cell(status: &ClusterStatus) -> Cell {
 }
 
 /// Problems for the operator, each with its node.
-fn remarks(answers: &[Answer]) -> Vec<String> {
+fn remarks(answers: &[NodeResponse]) -> Vec<String> {
     let mut remarks = Vec::new();
     for answer in answers {
         let who = answer.node_id.map_or_else(|| answer.address.clone(), |id| format!("node {id}"));

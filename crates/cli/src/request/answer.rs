@@ -20,7 +20,7 @@ const SEVERAL_LINES: &str = "it has several lines, and this terminal does not ma
 const CONTROL: &str = "it has a control character, such as an arrow key";
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PromptInput {
     Text(String),
     /// The input ended before a line did.
     End,
@@ -31,13 +31,13 @@ pub(super) enum Answer {
 }
 
 /// Reads one answer. `shown` gets the typed text, if the terminal does not show it by itself.
-pub(super) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> io::Result<Answer> {
+pub(super) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> io::Result<PromptInput> {
     let mut line = Line::default();
     let mut chunk = [0; CHUNK_BYTES];
     loop {
         let count = input.read(&mut chunk)?;
         if count == 0 {
-            return Ok(if line.text.is_empty() { Answer::End } else { line.finish() });
+            return Ok(if line.text.is_empty() { PromptInput::End } else { line.finish() });
         }
         line.waiting.extend_from_slice(&chunk[..count]);
         let answer = line.take();
@@ -64,7 +64,7 @@ struct Line {
 
 impl Line {
     /// Parses the received bytes; `None` while the answer is not complete.
-    fn take(&mut self) -> Option<Answer> {
+    fn take(&mut self) -> Option<PromptInput> {
         let waiting = std::mem::take(&mut self.waiting);
         let mut rest = &waiting[..];
         while let Some((&byte, after)) = rest.split_first() {
@@ -83,14 +83,14 @@ impl Line {
                 b'\t' | b' '..=0x7e | 0x80.. => self.push(byte),
                 b'\r' | b'\n' if self.is_pasting => self.push(byte),
                 b'\r' | b'\n' if after.is_empty() => return Some(self.finish()),
-                b'\r' | b'\n' => return Some(Answer::Refused(SEVERAL_LINES)),
-                _ if self.is_pasting => return Some(Answer::Refused(CONTROL)),
+                b'\r' | b'\n' => return Some(PromptInput::Refused(SEVERAL_LINES)),
+                _ if self.is_pasting => return Some(PromptInput::Refused(CONTROL)),
                 BACKSPACE | DELETE => self.erase(1),
                 CTRL_U => self.erase(usize::MAX),
                 CTRL_W => self.erase(self.last_word_chars()),
-                CTRL_C => return Some(Answer::Interrupted),
-                CTRL_D if self.text.is_empty() => return Some(Answer::End),
-                _ => return Some(Answer::Refused(CONTROL)),
+                CTRL_C => return Some(PromptInput::Interrupted),
+                CTRL_D if self.text.is_empty() => return Some(PromptInput::End),
+                _ => return Some(PromptInput::Refused(CONTROL)),
             }
             rest = after;
         }
@@ -120,13 +120,13 @@ impl Line {
     }
 
     /// The text with Unix line ends, and without those at its end, as in a shell's `$(…)`.
-    fn finish(&mut self) -> Answer {
+    fn finish(&mut self) -> PromptInput {
         match String::from_utf8(std::mem::take(&mut self.text)) {
             Ok(text) => {
                 let text = text.replace("\r\n", "\n").replace('\r', "\n");
-                Answer::Text(text.trim_end_matches('\n').to_owned())
+                PromptInput::Text(text.trim_end_matches('\n').to_owned())
             }
-            Err(_) => Answer::Refused("the text is not UTF-8"),
+            Err(_) => PromptInput::Refused("the text is not UTF-8"),
         }
     }
 }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     /// The answer to keys that arrive in these pieces, and the text that the terminal shows.
-    fn entered(pieces: &[&str]) -> (Answer, String) {
+    fn entered(pieces: &[&str]) -> (PromptInput, String) {
         let none: Box<dyn Read> = Box::new(io::empty());
         let mut keys = pieces.iter().fold(none, |before, piece| Box::new(before.chain(piece.as_bytes())));
         let mut shown = Vec::new();
@@ -144,8 +144,8 @@ mod tests {
         (answer, String::from_utf8(shown).unwrap())
     }
 
-    fn text(text: &str) -> Answer {
-        Answer::Text(text.to_owned())
+    fn text(text: &str) -> PromptInput {
+        PromptInput::Text(text.to_owned())
     }
 
     #[test]
@@ -168,16 +168,16 @@ mod tests {
 
     #[test]
     fn a_text_that_would_arrive_cut_or_changed_is_refused() {
-        assert_eq!(entered(&["{\n \"a\": 1\n}\n"]).0, Answer::Refused(SEVERAL_LINES));
-        assert_eq!(entered(&["1.2\x1b[D3\n"]).0, Answer::Refused(CONTROL));
-        assert_eq!(entered(&["\x1b[200~a\x1b[D\x1b[201~\n"]).0, Answer::Refused(CONTROL));
+        assert_eq!(entered(&["{\n \"a\": 1\n}\n"]).0, PromptInput::Refused(SEVERAL_LINES));
+        assert_eq!(entered(&["1.2\x1b[D3\n"]).0, PromptInput::Refused(CONTROL));
+        assert_eq!(entered(&["\x1b[200~a\x1b[D\x1b[201~\n"]).0, PromptInput::Refused(CONTROL));
     }
 
     #[test]
     fn the_end_of_the_input_and_an_interruption_are_not_answers() {
-        assert_eq!(entered(&[]).0, Answer::End);
-        assert_eq!(entered(&["\x04"]).0, Answer::End);
-        assert_eq!(entered(&["db", "\x03"]).0, Answer::Interrupted);
+        assert_eq!(entered(&[]).0, PromptInput::End);
+        assert_eq!(entered(&["\x04"]).0, PromptInput::End);
+        assert_eq!(entered(&["db", "\x03"]).0, PromptInput::Interrupted);
         assert_eq!(entered(&["db7"]).0, text("db7"));
     }
 }

@@ -40,12 +40,12 @@ pub(super) async fn run(export: Export, options: &CallOptions, console: &mut Con
 /// The failure of an export that broke off. It suggests how to continue.
 fn broken(error: CallError, last: Option<&[u8]>) -> Failure {
     #[derive(Deserialize)]
-    struct Place {
+    struct ExportPosition {
         cursor: String,
     }
     let failure = Failure::from(error);
-    match last.and_then(|line| serde_json::from_slice::<Place>(line).ok()) {
-        Some(Place { cursor }) => failure.suggesting(format!(
+    match last.and_then(|line| serde_json::from_slice::<ExportPosition>(line).ok()) {
+        Some(ExportPosition { cursor }) => failure.suggesting(format!(
             "repeat it with --after {cursor} for the rest; all lines so far are complete"
         )),
         None => failure,

@@ -8,7 +8,7 @@ use capstan_client::{
 };
 use serde_json::{Map, Value};
 
-use super::answer::{self, Answer};
+use super::answer::{self, PromptInput};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -42,19 +42,19 @@ pub(super) fn complete(
             let shown: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
             let answer = answer::read(&mut console.input, shown)?;
             // With single keys the terminal does not show the enter key. The end of the input is not a line.
-            if keys.is_some() || answer == Answer::End {
+            if keys.is_some() || answer == PromptInput::End {
                 writeln!(console.err)?;
             }
             match answer {
-                Answer::Text(text) if text.is_empty() => {}
-                Answer::Text(text) => break text,
-                Answer::End => return Err(not_entered(&entry.name, &arg.name)),
-                Answer::Interrupted => {
+                PromptInput::Text(text) if text.is_empty() => {}
+                PromptInput::Text(text) => break text,
+                PromptInput::End => return Err(not_entered(&entry.name, &arg.name)),
+                PromptInput::Interrupted => {
                     drop(keys);
                     keys::interrupt();
                     return Err(not_entered(&entry.name, &arg.name));
                 }
-                Answer::Refused(reason) => {
+                PromptInput::Refused(reason) => {
                     if let Some(keys) = &keys {
                         keys.discard();
                     }

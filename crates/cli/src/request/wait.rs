@@ -98,7 +98,7 @@ async fn follow(
 }
 
 /// A request at the last look.
-struct Seen {
+struct PolledRequest {
     request: Request,
     /// The status of a job that waits for a person.
     waits_for: Option<&'static str>,
@@ -106,7 +106,11 @@ struct Seen {
 
 /// Reads the request without its chain while it runs: the chain may have ten thousand jobs.
 /// `counted` has the complete jobs of the chain at the last poll, and the counts of the outline for them.
-async fn look(client: &Client, id: &str, counted: &mut Option<(u64, (u64, u64))>) -> Result<Seen, Failure> {
+async fn look(
+    client: &Client,
+    id: &str,
+    counted: &mut Option<(u64, (u64, u64))>,
+) -> Result<PolledRequest, Failure> {
     let mut running = client.running(Some(id), ReadOptions::default()).await?;
     if let Some(mut request) = running.requests.remove(id) {
         let of_chain = request.finished_jobs;
@@ -118,13 +122,13 @@ async fn look(client: &Client, id: &str, counted: &mut Option<(u64, (u64, u64))>
         }
         *counted = Some((of_chain, (request.finished_jobs, request.total_jobs)));
         let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
-        return Ok(Seen { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
+        return Ok(PolledRequest { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
     }
     let mut request = client.request(id, ReadOptions::default()).await.map_err(about_request)?;
     if !request.state.is_final() {
         outline::recount(client, &mut request).await?;
     }
-    Ok(Seen { request, waits_for: None })
+    Ok(PolledRequest { request, waits_for: None })
 }
 
 /// Shows a bar on a terminal, and otherwise a line for each change.
@@ -141,7 +145,11 @@ impl Progress {
         Self { bar, started: Instant::now(), shown: None, silent: false }
     }
 
-    fn show(&mut self, Seen { request, waits_for }: &Seen, console: &mut Console) -> Result<(), Failure> {
+    fn show(
+        &mut self,
+        PolledRequest { request, waits_for }: &PolledRequest,
+        console: &mut Console,
+    ) -> Result<(), Failure> {
         self.silent = false;
         let state = waits_for.map_or(Cow::Borrowed(request.state.name()), |waits_for| {
             Cow::Owned(format!("{} {waits_for}", request.state))

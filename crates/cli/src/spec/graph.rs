@@ -6,7 +6,7 @@ use capstan_model::{
     ids::JobId,
     workflow::{
         chain::{JobPlace, ValidChain},
-        graph::{BuildError, Builder, Built, CreateError, Step},
+        graph::{BuildError, BuildProgress, Builder, Built, CreateError},
         json::{JsonMap, JsonText},
     },
 };
@@ -113,9 +113,9 @@ async fn build<D: FnMut() -> JobId>(
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            Step::Need(calls) => created = jobs.create(calls).await,
-            Step::Done(built) => return Ok(*built),
-            Step::Refused(refusal) => return Err(refusal),
+            BuildProgress::Need(calls) => created = jobs.create(calls).await,
+            BuildProgress::Done(built) => return Ok(*built),
+            BuildProgress::Refused(refusal) => return Err(refusal),
         }
     }
 }

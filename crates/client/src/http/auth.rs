@@ -4,7 +4,7 @@ use http::Method;
 
 use super::{
     Client, ReadOptions,
-    call::{Call, Repeat},
+    call::{HttpRequest, Repeat},
     error::CallError,
     segment,
 };
@@ -33,7 +33,7 @@ impl Client {
 
     /// Changes the policy of authentication.
     pub async fn change_auth(&self, change: &AuthChange) -> Result<AuthStatus, CallError> {
-        let call = Call::new(Method::PATCH, "/cluster/v1/auth".to_owned(), Repeat::Harmless);
+        let call = HttpRequest::new(Method::PATCH, "/cluster/v1/auth".to_owned(), Repeat::Harmless);
         self.call(&call.with_json(change)).await?.json()
     }
 
@@ -60,7 +60,7 @@ impl Client {
 
     /// Revokes a token. The status is 404 if there is none.
     pub async fn revoke_token(&self, id: &str) -> Result<(), CallError> {
-        let call = Call::new(Method::DELETE, format!("{TOKENS}/{}", segment(id)?), Repeat::Harmless);
+        let call = HttpRequest::new(Method::DELETE, format!("{TOKENS}/{}", segment(id)?), Repeat::Harmless);
         let outcome = self.call_noting_repeats(&call).await;
         match outcome.result {
             // An earlier attempt revoked the token, and its answer was lost.
@@ -73,7 +73,8 @@ impl Client {
     /// no tokens.
     pub async fn session_code(&self) -> Result<SessionCode, CallError> {
         // If the answer is lost, the code expires unused.
-        let call = Call::new(Method::POST, "/cluster/v1/auth/sessions/codes".to_owned(), Repeat::Harmless);
+        let call =
+            HttpRequest::new(Method::POST, "/cluster/v1/auth/sessions/codes".to_owned(), Repeat::Harmless);
         self.call(&call).await?.json()
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 
-use super::{Client, ReadOptions, call::Call, error::CallError, opened::Opened};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, opened::Opened};
 use crate::cluster::ClusterRelease;
 
 /// The longest wait for the beginning of a backup. The node first takes a snapshot, and reads all of it for
@@ -20,7 +20,7 @@ impl Client {
     /// Takes a backup. It has every write that was answered before, unless it is `stale`: then the called
     /// node uses its own state, and needs no majority.
     pub async fn backup(&self, stale: bool) -> Result<BackupStream, CallError> {
-        let mut call = Call::read("/cluster/v1/backup".to_owned(), ReadOptions::default());
+        let mut call = HttpRequest::read("/cluster/v1/backup".to_owned(), ReadOptions::default());
         call.begins_within = Some(BEGINS_WITHIN);
         if stale {
             call.query.push(("stale", "true".to_owned()));

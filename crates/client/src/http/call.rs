@@ -20,7 +20,7 @@ use super::{
 
 /// A call that any node can receive.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct HttpRequest {
     pub(super) method: Method,
     /// Absolute and percent-encoded.
     pub(super) path: String,
@@ -52,7 +52,7 @@ pub(super) enum Target {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
@@ -60,7 +60,7 @@ pub(super) struct Answer {
 }
 
 pub(super) struct Outcome {
-    pub(super) result: Result<Answer, CallError>,
+    pub(super) result: Result<HttpResponse, CallError>,
     /// Whether an earlier attempt may already have taken effect.
     pub(super) repeated: bool,
 }
@@ -94,7 +94,7 @@ pub(super) struct Attempts {
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(25);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(400);
 
-impl Call {
+impl HttpRequest {
     pub(super) fn read(path: String, options: ReadOptions) -> Self {
         let mut call = Self::new(Method::GET, path, Repeat::Harmless);
         match options.consistency {
@@ -141,12 +141,12 @@ impl Call {
 
 impl Client {
     /// Makes the call and returns its answer, which has a status of success unless the call is about a node.
-    pub(super) async fn call(&self, call: &Call) -> Result<Answer, CallError> {
+    pub(super) async fn call(&self, call: &HttpRequest) -> Result<HttpResponse, CallError> {
         self.call_noting_repeats(call).await.result
     }
 
     /// As [`Client::call`], and also returns whether an earlier attempt may have taken effect.
-    pub(super) async fn call_noting_repeats(&self, call: &Call) -> Outcome {
+    pub(super) async fn call_noting_repeats(&self, call: &HttpRequest) -> Outcome {
         let started = Instant::now();
         let mut attempts = Attempts::default();
         match self.try_nodes(call, started, &mut attempts).await {
@@ -162,10 +162,10 @@ impl Client {
     /// harm.
     async fn try_nodes(
         &self,
-        call: &Call,
+        call: &HttpRequest,
         started: Instant,
         attempts: &mut Attempts,
-    ) -> Option<Result<Answer, CallError>> {
+    ) -> Option<Result<HttpResponse, CallError>> {
         let deadline = started + self.options.timeout;
         let mut pause = PAUSE_MIN;
         loop {
@@ -197,11 +197,11 @@ impl Client {
     /// Sends the call to one node. `None` means that another node may still answer.
     async fn attempt(
         &self,
-        call: &Call,
+        call: &HttpRequest,
         node: Node<'_>,
         left: Duration,
         attempts: &mut Attempts,
-    ) -> Option<Result<Answer, CallError>> {
+    ) -> Option<Result<HttpResponse, CallError>> {
         let address = shown(node.url);
         let answer = match self.send(call, node, left.min(self.options.attempt_timeout)).await {
             Ok(answer) => answer,
@@ -220,16 +220,21 @@ impl Client {
         Some(if wanted { Ok(answer) } else { Err(answer.refusal()) })
     }
 
-    async fn send(&self, call: &Call, node: Node<'_>, timeout: Duration) -> Result<Answer, NoAnswer> {
+    async fn send(
+        &self,
+        call: &HttpRequest,
+        node: Node<'_>,
+        timeout: Duration,
+    ) -> Result<HttpResponse, NoAnswer> {
         let request = self.prepared(call, node).timeout(timeout);
         let response = request.send().await.map_err(|e| no_answer(&e))?;
         let (status, headers) = (response.status(), response.headers().clone());
         let body = response.bytes().await.map_err(|e| no_answer(&e))?;
-        Ok(Answer { status, headers, body, address: shown(node.url) })
+        Ok(HttpResponse { status, headers, body, address: shown(node.url) })
     }
 
     /// The HTTP request for one node, without a timeout.
-    pub(super) fn prepared(&self, call: &Call, node: Node<'_>) -> reqwest::RequestBuilder {
+    pub(super) fn prepared(&self, call: &HttpRequest, node: Node<'_>) -> reqwest::RequestBuilder {
         let mut url = node.url.clone();
         url.set_path(&call.path);
         let mut headers = call.headers.clone();
@@ -243,8 +248,8 @@ impl Client {
 
     /// A write with an `Idempotency-Key`, which makes it safe to repeat. [`super::ClientOptions`] can turn
     /// keys off.
-    pub(super) fn keyed(&self, method: Method, path: String) -> Call {
-        let mut call = Call::new(method, path, Repeat::Harmful);
+    pub(super) fn keyed(&self, method: Method, path: String) -> HttpRequest {
+        let mut call = HttpRequest::new(method, path, Repeat::Harmful);
         if self.options.idempotency_keys {
             let key = format!("{:032x}", rand::random::<u128>());
             let key = HeaderValue::try_from(key).expect("hexadecimal digits are legal");
@@ -261,7 +266,7 @@ impl Client {
         query: Vec<(&'static str, String)>,
         options: ReadOptions,
     ) -> Result<T, CallError> {
-        let mut call = Call::read(path, options);
+        let mut call = HttpRequest::read(path, options);
         call.query.extend(query);
         self.call(&call).await?.json()
     }
@@ -279,7 +284,7 @@ impl Attempts {
         self.tried.push(Tried { address, failure });
     }
 
-    pub(super) fn note_refused(&mut self, answer: Answer, verdict: Verdict) {
+    pub(super) fn note_refused(&mut self, answer: HttpResponse, verdict: Verdict) {
         if verdict == Verdict::MayHaveHappened {
             self.uncertain = true;
             self.location = answer.header(&header::LOCATION).or(self.location.take());
@@ -294,7 +299,7 @@ impl Attempts {
         self.refusal.is_none() && !self.uncertain
     }
 
-    pub(super) fn into_error(self, call: &Call, waited: Duration) -> CallError {
+    pub(super) fn into_error(self, call: &HttpRequest, waited: Duration) -> CallError {
         let Self { tried, refusal, location, uncertain } = self;
         if uncertain && call.method != Method::GET {
             return CallError::UnknownOutcome { waited, location, tried };
@@ -307,7 +312,7 @@ impl Attempts {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, CallError> {
         serde_json::from_slice(&self.body).map_err(|source| CallError::Unreadable {
             status: self.status.as_u16(),
@@ -420,7 +425,7 @@ mod tests {
             ("", "Not Found", None),
         ];
         for (body, message, code) in cases {
-            let answer = Answer {
+            let answer = HttpResponse {
                 status: StatusCode::NOT_FOUND,
                 headers: HeaderMap::new(),
                 body: Bytes::from_static(body.as_bytes()),

@@ -4,7 +4,7 @@ use http::Method;
 
 use super::{
     Client, ReadOptions,
-    call::{Call, Repeat, Target},
+    call::{HttpRequest, Repeat, Target},
     error::CallError,
     requests::next_header,
     segment,
@@ -26,12 +26,12 @@ impl Client {
     /// Reads the status of the cluster from the first node that answers. For the view of a certain node, make
     /// a client with only its address.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, CallError> {
-        self.call(&Call::read("/cluster/v1/status".to_owned(), ReadOptions::default())).await?.json()
+        self.call(&HttpRequest::read("/cluster/v1/status".to_owned(), ReadOptions::default())).await?.json()
     }
 
     /// Reads a node's part of a support bundle, from the first node that answers.
     pub async fn node_bundle(&self) -> Result<NodeBundle, CallError> {
-        let call = Call::read("/cluster/v1/bundle".to_owned(), ReadOptions::default());
+        let call = HttpRequest::read("/cluster/v1/bundle".to_owned(), ReadOptions::default());
         // Its log may take longer than the time limit of one attempt.
         self.open(&call, None).await?.json().await
     }
@@ -42,7 +42,7 @@ impl Client {
     pub async fn drain_node(&self, node: u64, draining: bool) -> Result<NodeDrain, CallError> {
         let verb = if draining { "drain" } else { "undrain" };
         let path = format!("/cluster/v1/nodes/{node}/{verb}");
-        self.call(&Call::new(Method::POST, path, Repeat::Harmless)).await?.json()
+        self.call(&HttpRequest::new(Method::POST, path, Repeat::Harmless)).await?.json()
     }
 
     /// Lists all cells by node, with their capacity and use.
@@ -60,7 +60,7 @@ impl Client {
     pub async fn lrp_summaries(&self, only_problems: bool) -> Result<Vec<LrpSummary>, CallError> {
         let (mut summaries, mut after) = (Vec::new(), None::<String>);
         loop {
-            let mut call = Call::read("/cluster/v1/lrps".to_owned(), ReadOptions::default());
+            let mut call = HttpRequest::read("/cluster/v1/lrps".to_owned(), ReadOptions::default());
             call.query.extend(only_problems.then(|| ("problem", "true".to_owned())));
             call.query.extend(after.map(|after| ("after", after)));
             let answer = self.call(&call).await?;
@@ -80,12 +80,12 @@ impl Client {
 
     /// Succeeds if any node answers.
     pub async fn health(&self) -> Result<(), CallError> {
-        self.call(&Call::read("/health".to_owned(), ReadOptions::default())).await.map(drop)
+        self.call(&HttpRequest::read("/health".to_owned(), ReadOptions::default())).await.map(drop)
     }
 
     /// Reads from the first node that answers whether it is ready.
     pub async fn ready(&self) -> Result<Ready, CallError> {
-        let mut call = Call::new(Method::GET, "/ready".to_owned(), Repeat::Harmless);
+        let mut call = HttpRequest::new(Method::GET, "/ready".to_owned(), Repeat::Harmless);
         call.target = Target::Node;
         let answer = self.call(&call).await?;
         Ok(Ready { ready: answer.status.is_success(), detail: answer.message().0 })

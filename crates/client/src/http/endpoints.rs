@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, ReadOptions, call::Call, error::CallError, segment};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, segment};
 use crate::cluster::EndpointList;
 
 /// Selects a version of a list. The default is the present one of the first node that answers.
@@ -21,7 +21,7 @@ impl Client {
     pub async fn endpoints(&self, name: &str, query: EndpointQuery) -> Result<EndpointList, CallError> {
         let EndpointQuery { after, wait, max_stale } = query;
         let path = format!("/cluster/v1/endpoints/{}", segment(name)?);
-        let mut call = Call::read(path, ReadOptions::default());
+        let mut call = HttpRequest::read(path, ReadOptions::default());
         let duration = |time: Duration| format!("{}ms", time.as_millis());
         if let Some(after) = after {
             call.query.extend([("after", after.to_string()), ("wait", duration(wait))]);

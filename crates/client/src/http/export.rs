@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Client, ReadOptions, call::Call, error::CallError, lines::Lines};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, lines::Lines};
 use crate::spin_cycle::RequestFilter;
 
 /// The longest line in bytes. It fits a request with the most jobs and all their stored output, escaped.
@@ -20,7 +20,7 @@ impl Client {
         with_logs: bool,
         options: ReadOptions,
     ) -> Result<ExportStream, CallError> {
-        let mut call = Call::read("/cluster/v1/requests/export".to_owned(), options);
+        let mut call = HttpRequest::read("/cluster/v1/requests/export".to_owned(), options);
         call.query.extend(filter.to_query());
         if with_logs {
             call.query.push(("logs", "true".to_owned()));

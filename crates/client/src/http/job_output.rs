@@ -2,7 +2,7 @@
 
 use super::{
     Client, ReadOptions,
-    call::Call,
+    call::HttpRequest,
     error::CallError,
     lines::{Lines, OUTPUT_LINE_BYTES_MAX},
     receptor::Stream,
@@ -38,7 +38,7 @@ impl Client {
         query: JobOutputQuery,
     ) -> Result<JobOutputStream, CallError> {
         let path = format!("/cluster/v1/requests/{}/jobs/{}/output", segment(id)?, segment(job)?);
-        let mut call = Call::read(path, ReadOptions::default());
+        let mut call = HttpRequest::read(path, ReadOptions::default());
         call.query.extend(query.try_no.map(|try_no| ("try", try_no.to_string())));
         call.query.extend(query.tail.map(|tail| ("tail", tail.to_string())));
         call.query.extend(query.stream.map(|stream| ("stream", stream.name().to_owned())));

@@ -4,7 +4,7 @@ use http::Method;
 
 use super::{
     Client, ReadOptions,
-    call::{Answer, Call, Repeat},
+    call::{HttpRequest, HttpResponse, Repeat},
     error::CallError,
     segment,
 };
@@ -24,7 +24,8 @@ impl Client {
 
     /// Withdraws an invitation. The status is 404 if there is none.
     pub async fn withdraw_invitation(&self, id: &str) -> Result<(), CallError> {
-        let call = Call::new(Method::DELETE, format!("{INVITATIONS}/{}", segment(id)?), Repeat::Harmless);
+        let call =
+            HttpRequest::new(Method::DELETE, format!("{INVITATIONS}/{}", segment(id)?), Repeat::Harmless);
         let outcome = self.call_noting_repeats(&call).await;
         match outcome.result {
             // An earlier attempt withdrew the invitation, and its answer was lost.
@@ -51,12 +52,12 @@ impl Client {
     /// Makes a node the leader. Returns before it leads. The status is 409 if the node cannot lead now.
     pub async fn lead_node(&self, node: u64) -> Result<NodeLead, CallError> {
         let path = format!("/cluster/v1/nodes/{node}/lead");
-        self.call(&Call::new(Method::POST, path, Repeat::Harmless)).await?.json()
+        self.call(&HttpRequest::new(Method::POST, path, Repeat::Harmless)).await?.json()
     }
 
     /// Reads the certificates of the cluster's authority, in PEM. The status is 404 before version 2.
     pub async fn ca(&self) -> Result<String, CallError> {
-        let call = Call::read("/cluster/v1/ca.pem".to_owned(), ReadOptions::default());
+        let call = HttpRequest::read("/cluster/v1/ca.pem".to_owned(), ReadOptions::default());
         Ok(text(&self.call(&call).await?))
     }
 
@@ -69,11 +70,11 @@ impl Client {
     /// Finalizes or holds the next cluster version. Returns before the cluster has it. The status is 409 if a
     /// node does not support it.
     pub async fn change_version(&self, change: VersionChange) -> Result<VersionChanged, CallError> {
-        let call = Call::new(Method::PUT, "/cluster/v1/version".to_owned(), Repeat::Harmless);
+        let call = HttpRequest::new(Method::PUT, "/cluster/v1/version".to_owned(), Repeat::Harmless);
         self.call(&call.with_json(&change)).await?.json()
     }
 }
 
-fn text(answer: &Answer) -> String {
+fn text(answer: &HttpResponse) -> String {
     String::from_utf8_lossy(&answer.body).into_owned()
 }

@@ -9,7 +9,9 @@ use tokio::time::Instant;
 use super::{
     Client,
     address::shown,
-    call::{Answer, Attempts, Call, NoAnswer, PAUSE_MAX, PAUSE_MIN, Verdict, no_answer, verdict},
+    call::{
+        Attempts, HttpRequest, HttpResponse, NoAnswer, PAUSE_MAX, PAUSE_MIN, Verdict, no_answer, verdict,
+    },
     error::{CallError, Tried},
 };
 
@@ -62,7 +64,7 @@ impl Opened {
 impl Client {
     /// Tries the nodes in turn until one begins to answer or the time is up. Starts with the node after the
     /// index `after`, so that a broken stream resumes at another one.
-    pub(super) async fn open(&self, call: &Call, after: Option<usize>) -> Result<Opened, CallError> {
+    pub(super) async fn open(&self, call: &HttpRequest, after: Option<usize>) -> Result<Opened, CallError> {
         let started = Instant::now();
         let mut attempts = Attempts::default();
         let mut pause = PAUSE_MIN;
@@ -118,9 +120,9 @@ impl Client {
 }
 
 /// Reads a refusal. The body is empty if it does not arrive in time.
-async fn refusal(response: reqwest::Response, address: String, patience: Duration) -> Answer {
+async fn refusal(response: reqwest::Response, address: String, patience: Duration) -> HttpResponse {
     let (status, headers) = (response.status(), response.headers().clone());
     let body = tokio::time::timeout(patience, response.bytes()).await;
     let body = body.ok().and_then(Result::ok).unwrap_or_default();
-    Answer { status, headers, body, address }
+    HttpResponse { status, headers, body, address }
 }

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, header};
 
-use super::{Client, ReadOptions, call::Call, error::CallError};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError};
 use crate::{
     cluster::{ApprovalList, EventPage, NodeView},
     spin_cycle::UtcTime,
@@ -49,7 +49,7 @@ impl Client {
         query: &EventQuery,
         options: ReadOptions,
     ) -> Result<EventPage, CallError> {
-        let mut call = Call::read("/cluster/v1/events".to_owned(), options);
+        let mut call = HttpRequest::read("/cluster/v1/events".to_owned(), options);
         // Without this header the node streams events.
         call.headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
         let EventQuery { kinds, request, process, node, since, before, after, at, limit } = query;

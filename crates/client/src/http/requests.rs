@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::{
     Client, ReadOptions,
-    call::{Call, Repeat},
+    call::{HttpRequest, Repeat},
     error::CallError,
     segment,
 };
@@ -53,7 +53,7 @@ impl Client {
         filter: &RequestFilter,
         options: ReadOptions,
     ) -> Result<RequestPage, CallError> {
-        let mut call = Call::read("/api/v1/requests".to_owned(), options);
+        let mut call = HttpRequest::read("/api/v1/requests".to_owned(), options);
         call.query.extend(filter.to_query());
         let answer = self.call(&call).await?;
         let found: Option<Vec<Request>> = answer.json()?;
@@ -68,7 +68,7 @@ impl Client {
     /// Stops a request. Returns when it has ended, or after about 3 s while its jobs still stop. A finished
     /// request stays as it is.
     pub async fn stop_request(&self, id: &str) -> Result<(), CallError> {
-        let call = Call::new(Method::PUT, format!("{}/stop", path(id)?), Repeat::Harmless);
+        let call = HttpRequest::new(Method::PUT, format!("{}/stop", path(id)?), Repeat::Harmless);
         self.call(&call).await.map(drop)
     }
 
@@ -118,7 +118,7 @@ impl Client {
 
     /// Plans a request without storing it. The `create` of the job types runs.
     pub async fn dry_run(&self, create: &CreateRequest) -> Result<RequestPlan, CallError> {
-        let mut call = Call::new(Method::POST, "/cluster/v1/requests".to_owned(), Repeat::Harmless);
+        let mut call = HttpRequest::new(Method::POST, "/cluster/v1/requests".to_owned(), Repeat::Harmless);
         call.query.push(("dry_run", "true".to_owned()));
         self.call(&call.with_json(create)).await?.json()
     }
@@ -136,7 +136,7 @@ impl Client {
 
     /// Plans a retry without storing it.
     pub async fn preview_retry(&self, id: &str, args: Map<String, Value>) -> Result<RequestPlan, CallError> {
-        let call = Call::new(Method::POST, format!("{}/retry", cluster_path(id)?), Repeat::Harmless);
+        let call = HttpRequest::new(Method::POST, format!("{}/retry", cluster_path(id)?), Repeat::Harmless);
         self.call(&call.with_json(&RetryRequest { args, preview: true })).await?.json()
     }
 

@@ -4,7 +4,7 @@ use http::{HeaderValue, Method, header};
 
 use super::{
     Client, ReadOptions,
-    call::{Call, Repeat},
+    call::{HttpRequest, Repeat},
     error::CallError,
     segment,
 };
@@ -20,7 +20,7 @@ impl Client {
     /// the valid ones.
     pub async fn put_setting(&self, name: &str, value: &str) -> Result<SettingEntry, CallError> {
         let path = format!("/cluster/v1/settings/{}", segment(name)?);
-        let mut call = Call::new(Method::PUT, path, Repeat::Harmless);
+        let mut call = HttpRequest::new(Method::PUT, path, Repeat::Harmless);
         call.body = value.to_owned().into();
         call.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
         self.call(&call).await?.json()

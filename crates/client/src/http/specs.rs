@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Method, header};
 
-use super::{Client, ReadOptions, call::Call, error::CallError, segment};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, segment};
 use crate::cluster::{SpecsContent, SpecsList, SpecsPush, SpecsPushed};
 
 const PATH: &str = "/cluster/v1/specs";
@@ -42,7 +42,12 @@ impl Client {
 
     /// A write that requires `expected` to be the current version. Its `Idempotency-Key` makes it safe to
     /// repeat: without the key, a repetition would fail because the first attempt changed the version.
-    fn conditional(&self, method: Method, path: String, expected: Option<&str>) -> Result<Call, CallError> {
+    fn conditional(
+        &self,
+        method: Method,
+        path: String,
+        expected: Option<&str>,
+    ) -> Result<HttpRequest, CallError> {
         let mut call = self.keyed(method, path);
         match expected {
             None => call.headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*")),

@@ -5,7 +5,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 
 use super::{
     Client, ReadOptions,
-    call::{Answer, Call, Repeat},
+    call::{HttpRequest, HttpResponse, Repeat},
     error::CallError,
 };
 use crate::cluster::{VariableList, VariablePut};
@@ -59,7 +59,7 @@ pub struct VariableQuery {
 impl Client {
     /// Reads a variable. The status is 404 if there is none.
     pub async fn get_variable(&self, name: &str, options: ReadOptions) -> Result<Variable, CallError> {
-        let answer = self.call(&Call::read(path(name)?, options)).await?;
+        let answer = self.call(&HttpRequest::read(path(name)?, options)).await?;
         Ok(Variable { revision: revision(&answer).unwrap_or(0), index: answer.index(), value: answer.body })
     }
 
@@ -106,7 +106,7 @@ impl Client {
         query: &VariableQuery,
         options: ReadOptions,
     ) -> Result<VariableList, CallError> {
-        let mut call = Call::read("/cluster/v1/variables".to_owned(), options);
+        let mut call = HttpRequest::read("/cluster/v1/variables".to_owned(), options);
         if !query.prefix.is_empty() {
             call.query.push(("prefix", query.prefix.clone()));
         }
@@ -116,9 +116,9 @@ impl Client {
     }
 }
 
-fn conditional(method: Method, path: String, precondition: Precondition) -> Call {
+fn conditional(method: Method, path: String, precondition: Precondition) -> HttpRequest {
     let repeat = if precondition == Precondition::None { Repeat::Harmless } else { Repeat::Harmful };
-    let mut call = Call::new(method, path, repeat);
+    let mut call = HttpRequest::new(method, path, repeat);
     match precondition {
         Precondition::None => {}
         Precondition::Revision(revision) => call = call.only_if(Some(revision)),
@@ -129,7 +129,7 @@ fn conditional(method: Method, path: String, precondition: Precondition) -> Call
     call
 }
 
-fn revision(answer: &Answer) -> Option<u64> {
+fn revision(answer: &HttpResponse) -> Option<u64> {
     answer.header(&header::ETAG)?.trim_matches('"').parse().ok()
 }
 

@@ -5,7 +5,7 @@ use std::{io, path::Path, time::Duration};
 use capstan_model::lrp::isolation::Unlimited;
 use tokio::sync::oneshot;
 
-use super::{Answer, Client, GuardianGone, StartRefused};
+use super::{Client, GuardianGone, GuardianReply, StartRefused};
 use crate::protocol::{
     StartAnswer, ToGuardian,
     instance::{
@@ -62,7 +62,7 @@ impl InstanceClient {
     /// The guardian is gone.
     pub async fn kept(&self) -> Result<Vec<KeptInstance>, GuardianGone> {
         match self.0.ask(|id| ToGuardian::ListInstances { id }).await? {
-            Answer::Kept(instances) => Ok(instances),
+            GuardianReply::Kept(instances) => Ok(instances),
             other => unreachable!("asked for instances, answered {other:?}"),
         }
     }
@@ -73,7 +73,7 @@ impl InstanceClient {
     /// The guardian is gone.
     pub async fn since(&self, instance: InstanceId, step: StepId) -> Result<Duration, GuardianGone> {
         match self.0.ask(|id| ToGuardian::TimeStep { id, instance, step }).await? {
-            Answer::Since(since) => Ok(since),
+            GuardianReply::Since(since) => Ok(since),
             other => unreachable!("asked for a time, answered {other:?}"),
         }
     }
@@ -109,7 +109,7 @@ impl InstanceClient {
     /// The guardian is gone, and with it every instance.
     pub async fn end(&self, instance: InstanceId) -> Result<(), GuardianGone> {
         match self.0.ask(|id| ToGuardian::EndInstance { id, instance }).await? {
-            Answer::InstanceGone => Ok(()),
+            GuardianReply::InstanceGone => Ok(()),
             other => unreachable!("asked to end an instance, answered {other:?}"),
         }
     }
@@ -121,7 +121,7 @@ impl InstanceClient {
     /// As for [`Self::end`].
     pub async fn stop(&self, instance: InstanceId, grace: Duration) -> Result<(), GuardianGone> {
         match self.0.ask(|id| ToGuardian::StopInstance { id, instance, grace }).await? {
-            Answer::InstanceGone => Ok(()),
+            GuardianReply::InstanceGone => Ok(()),
             other => unreachable!("asked to stop an instance, answered {other:?}"),
         }
     }
@@ -132,7 +132,7 @@ impl InstanceClient {
     /// The guardian is gone.
     pub async fn unlimited(&self) -> Result<Vec<Unlimited>, GuardianGone> {
         match self.0.ask(|id| ToGuardian::Limits { id }).await? {
-            Answer::Unlimited(unlimited) => Ok(unlimited),
+            GuardianReply::Unlimited(unlimited) => Ok(unlimited),
             other => unreachable!("asked about limits, answered {other:?}"),
         }
     }
@@ -147,7 +147,7 @@ impl InstanceClient {
         instances: Vec<InstanceId>,
     ) -> Result<Vec<(InstanceId, Usage)>, GuardianGone> {
         match self.0.ask(|id| ToGuardian::Measure { id, instances }).await? {
-            Answer::Usages(usages) => Ok(usages),
+            GuardianReply::Usages(usages) => Ok(usages),
             other => unreachable!("asked to measure, answered {other:?}"),
         }
     }

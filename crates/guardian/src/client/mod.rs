@@ -67,12 +67,12 @@ struct Shared {
 struct Waiting {
     /// Whether the guardian is gone. Then new calls fail at once.
     gone: bool,
-    answers: BTreeMap<QuestionId, oneshot::Sender<Answer>>,
+    answers: BTreeMap<QuestionId, oneshot::Sender<GuardianReply>>,
     in_instances: BTreeMap<InstanceProcess, Watcher>,
 }
 
 #[derive(Debug)]
-enum Answer {
+enum GuardianReply {
     Begun,
     Start(StartAnswer),
     Register(Vec<(ProcessKey, Stage)>),
@@ -120,7 +120,7 @@ impl Client {
         directory: Option<PathBuf>,
     ) -> Result<Result<PathBuf, NotIsolated>, GuardianGone> {
         match self.ask(|id| ToGuardian::Isolate { id, user, directory }).await? {
-            Answer::Isolated(answer) => Ok(answer),
+            GuardianReply::Isolated(answer) => Ok(answer),
             other => unreachable!("asked to isolate work, answered {other:?}"),
         }
     }
@@ -150,7 +150,7 @@ impl Client {
     /// The guardian is gone.
     pub async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
         match self.ask(|id| ToGuardian::Begin { id, incarnation, keeps }).await? {
-            Answer::Begun => Ok(()),
+            GuardianReply::Begun => Ok(()),
             other => unreachable!("asked to begin, answered {other:?}"),
         }
     }
@@ -188,7 +188,7 @@ impl Client {
     /// The guardian is gone.
     pub async fn register(&self) -> Result<Vec<(ProcessKey, Stage)>, GuardianGone> {
         match self.ask(|id| ToGuardian::List { id }).await? {
-            Answer::Register(entries) => Ok(entries),
+            GuardianReply::Register(entries) => Ok(entries),
             other => unreachable!("asked for the register, answered {other:?}"),
         }
     }
@@ -204,7 +204,7 @@ impl Client {
         after: OutputPlace,
     ) -> Result<Option<Vec<OutputPiece>>, GuardianGone> {
         match self.ask(|id| ToGuardian::ReadOutput { id, key, after }).await? {
-            Answer::Output(pieces) => Ok(pieces),
+            GuardianReply::Output(pieces) => Ok(pieces),
             other => unreachable!("asked for output, answered {other:?}"),
         }
     }
@@ -219,7 +219,7 @@ impl Client {
     /// The guardian is gone, and with it every process.
     pub async fn end_all(&self) -> Result<(), GuardianGone> {
         match self.ask(|id| ToGuardian::EndAll { id }).await? {
-            Answer::AllEnded => Ok(()),
+            GuardianReply::AllEnded => Ok(()),
             other => unreachable!("asked to end everything, answered {other:?}"),
         }
     }
@@ -240,20 +240,23 @@ impl Client {
         let client = self.clone();
         Ok(async move {
             match client.answer_to(id, frame).await? {
-                Answer::Start(answer) => Ok(answer),
+                GuardianReply::Start(answer) => Ok(answer),
                 other => unreachable!("asked to start, answered {other:?}"),
             }
         })
     }
 
-    async fn ask(&self, question: impl FnOnce(QuestionId) -> ToGuardian) -> Result<Answer, GuardianGone> {
+    async fn ask(
+        &self,
+        question: impl FnOnce(QuestionId) -> ToGuardian,
+    ) -> Result<GuardianReply, GuardianGone> {
         let id = self.next_question();
         let frame = encode(&question(id)).expect("only the description of a process can be too large");
         self.answer_to(id, frame).await
     }
 
     /// Sends a question and waits for its answer.
-    async fn answer_to(&self, id: QuestionId, frame: Vec<u8>) -> Result<Answer, GuardianGone> {
+    async fn answer_to(&self, id: QuestionId, frame: Vec<u8>) -> Result<GuardianReply, GuardianGone> {
         let (sender, receiver) = oneshot::channel();
         {
             let mut waiting = self.waiting();

@@ -10,7 +10,7 @@ use std::{
 
 use super::launch::Guardian;
 use crate::{
-    protocol::hello::{Answer, ProgramId},
+    protocol::hello::{HelloReply, ProgramId},
     scratch, socket,
 };
 
@@ -70,11 +70,11 @@ impl Guardian {
         let mut is_known = false;
         while Instant::now() < deadline {
             match greet(&data, program, deadline, &mut is_known) {
-                Ok((socket, Answer::Ready)) => {
+                Ok((socket, HelloReply::Ready)) => {
                     scratch::remove_all(&data).map_err(failed)?;
                     return Ok(Some(Self { socket, process: None, data }));
                 }
-                Ok((_, Answer::Refused(reason))) => return Err(ServiceError::Refused { path, reason }),
+                Ok((_, HelloReply::Refused(reason))) => return Err(ServiceError::Refused { path, reason }),
                 Err(error) => match error.kind() {
                     io::ErrorKind::NotFound if !is_known => return Ok(None),
                     io::ErrorKind::ConnectionRefused if !is_known && began.elapsed() >= return_max => {
@@ -101,14 +101,14 @@ fn greet(
     program: ProgramId,
     deadline: Instant,
     is_connected: &mut bool,
-) -> io::Result<(UnixStream, Answer)> {
+) -> io::Result<(UnixStream, HelloReply)> {
     let mut socket = socket::connect(data)?;
     *is_connected = true;
     // Zero would be no limit.
     let wait = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
     socket.set_read_timeout(Some(wait))?;
     socket.write_all(&program.to_hello())?;
-    let answer = Answer::read(&socket)?;
+    let answer = HelloReply::read(&socket)?;
     socket.set_read_timeout(None)?;
     Ok((socket, answer))
 }

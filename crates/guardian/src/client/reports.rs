@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::{io::AsyncReadExt, net::unix::OwnedReadHalf};
 
-use super::{Answer, Client};
+use super::{Client, GuardianReply};
 use crate::protocol::{
     EndReport, QuestionId, ToNode,
     frame::{FrameError, Inbox},
@@ -58,7 +58,7 @@ impl Reports {
     /// Nothing more can be read.
     pub async fn next(&mut self) -> Result<Option<Report>, ReportsError> {
         if let Some(id) = self.begun.take() {
-            self.answer(id, Answer::Begun);
+            self.answer(id, GuardianReply::Begun);
         }
         loop {
             while let Some(message) = self.inbox.take()? {
@@ -90,16 +90,16 @@ impl Reports {
                 return Some(Report::Begun);
             }
             ToNode::Ended { key, report } => return Some(Report::Ended { key, report }),
-            ToNode::Start { id, answer } => self.answer(id, Answer::Start(answer)),
-            ToNode::Register { id, entries } => self.answer(id, Answer::Register(entries)),
-            ToNode::InstanceGone { id } => self.answer(id, Answer::InstanceGone),
-            ToNode::Unlimited { id, unlimited } => self.answer(id, Answer::Unlimited(unlimited)),
-            ToNode::Output { id, pieces } => self.answer(id, Answer::Output(pieces)),
-            ToNode::Usages { id, usages } => self.answer(id, Answer::Usages(usages)),
-            ToNode::Kept { id, instances } => self.answer(id, Answer::Kept(instances)),
-            ToNode::Since { id, since } => self.answer(id, Answer::Since(since)),
-            ToNode::AllEnded { id } => self.answer(id, Answer::AllEnded),
-            ToNode::Isolated { id, answer } => self.answer(id, Answer::Isolated(answer)),
+            ToNode::Start { id, answer } => self.answer(id, GuardianReply::Start(answer)),
+            ToNode::Register { id, entries } => self.answer(id, GuardianReply::Register(entries)),
+            ToNode::InstanceGone { id } => self.answer(id, GuardianReply::InstanceGone),
+            ToNode::Unlimited { id, unlimited } => self.answer(id, GuardianReply::Unlimited(unlimited)),
+            ToNode::Output { id, pieces } => self.answer(id, GuardianReply::Output(pieces)),
+            ToNode::Usages { id, usages } => self.answer(id, GuardianReply::Usages(usages)),
+            ToNode::Kept { id, instances } => self.answer(id, GuardianReply::Kept(instances)),
+            ToNode::Since { id, since } => self.answer(id, GuardianReply::Since(since)),
+            ToNode::AllEnded { id } => self.answer(id, GuardianReply::AllEnded),
+            ToNode::Isolated { id, answer } => self.answer(id, GuardianReply::Isolated(answer)),
             ToNode::ExecutedInInstance { process } => {
                 if let Some(watcher) = self.client.waiting().in_instances.get_mut(&process) {
                     watcher.note_executed();
@@ -114,7 +114,7 @@ impl Reports {
         None
     }
 
-    fn answer(&self, id: QuestionId, answer: Answer) {
+    fn answer(&self, id: QuestionId, answer: GuardianReply) {
         if let Some(waiting) = self.client.waiting().answers.remove(&id) {
             // The receiver may be gone.
             let _ = waiting.send(answer);

@@ -16,7 +16,7 @@ use crate::{
     link::Link,
     lock::Lock,
     log::log_line,
-    protocol::hello::Answer,
+    protocol::hello::HelloReply,
     service::{
         self, Arrival, Service,
         handover::Handed,
@@ -59,7 +59,7 @@ impl EventLoop {
 
     fn serve(&mut self, node: UnixStream) {
         // If the node is gone by now, the link shows it.
-        let _ = Answer::Ready.write(&node);
+        let _ = HelloReply::Ready.write(&node);
         match Link::new(node) {
             Ok(link) => self.link = Some(link),
             Err(error) => log_line(format_args!("cannot serve a node: {error}")),

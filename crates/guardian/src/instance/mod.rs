@@ -42,13 +42,13 @@ use crate::{
     protocol::{
         End, QuestionId,
         instance::{
-            InstanceEnd, InstanceId, InstanceSignal, InstanceSpec, KeptInstance, Output, Place, Resources,
-            StepId, Usage,
+            InstanceEnd, InstanceId, InstanceSignal, InstanceSpec, KeptInstance, Output, ProcessPlacement,
+            Resources, StepId, Usage,
         },
     },
     recorder::Recorder,
     signals::Order,
-    usage::{self, Seen},
+    usage::{self, ProcessTable},
 };
 
 /// Everything that runs for one instance.
@@ -174,8 +174,8 @@ impl Instance {
     ///
     /// # Errors
     /// There is no network at the first path that the instance names. The guardian opens no later path.
-    pub(crate) fn network_at(&mut self, place: &Place) -> io::Result<Option<File>> {
-        let Place::Inside { network: Some(path) } = place else { return Ok(None) };
+    pub(crate) fn network_at(&mut self, place: &ProcessPlacement) -> io::Result<Option<File>> {
+        let ProcessPlacement::Inside { network: Some(path) } = place else { return Ok(None) };
         if self.network.is_none() {
             self.network = Some(File::open(path)?);
         }
@@ -226,7 +226,7 @@ impl Instance {
             keeper: i32::try_from(keeper.id()).expect("process ids are positive"),
             step: spec.step,
             was_executed: false,
-            is_inside: matches!(spec.place, Place::Inside { .. }),
+            is_inside: matches!(spec.place, ProcessPlacement::Inside { .. }),
             runs: true,
             slots,
             report: self.streams.add(report.into(), Kept::Tail(Tail::default())),
@@ -306,7 +306,7 @@ impl Instance {
 
     /// The resources that the instance uses. `seen` is for numbers that its control group does not have.
     /// `None` if they are not known yet.
-    pub(crate) fn usage(&self, seen: &mut Seen) -> Option<Usage> {
+    pub(crate) fn usage(&self, seen: &mut ProcessTable) -> Option<Usage> {
         let memory_bytes = self.cgroup.as_ref().and_then(Cgroup::memory_bytes);
         let cpu_ms = self.cgroup.as_ref().and_then(Cgroup::cpu_ms);
         if let (Some(memory_bytes), Some(cpu_ms)) = (memory_bytes, cpu_ms) {
@@ -403,8 +403,8 @@ impl Instance {
 
     fn plan(&self, defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &InstanceSpec) -> Plan {
         let cgroup_procs = match &spec.place {
-            Place::Inside { .. } => self.cgroup.as_ref().map(Cgroup::procs).unwrap_or_default(),
-            Place::Beside => Vec::new(),
+            ProcessPlacement::Inside { .. } => self.cgroup.as_ref().map(Cgroup::procs).unwrap_or_default(),
+            ProcessPlacement::Beside => Vec::new(),
         };
         Plan {
             parent: Pid::this().as_raw(),

@@ -29,7 +29,7 @@ pub(crate) struct ProgramId {
 
 /// The answer of a guardian.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum HelloReply {
     Ready,
     Refused(String),
 }
@@ -66,7 +66,7 @@ impl ProgramId {
     }
 }
 
-impl Answer {
+impl HelloReply {
     pub(crate) fn write(&self, mut to: impl Write) -> io::Result<()> {
         let (kind, text) = match self {
             Self::Ready => (READY, ""),
@@ -112,13 +112,14 @@ mod tests {
         assert_eq!(ProgramId::from_hello(&[b'x'; HELLO_BYTES]), None);
         assert_eq!(ProgramId::from_hello(&hello[..39]), None);
 
-        let refused = Answer::Refused("no".to_owned());
-        let cases: [(Answer, &[u8]); 2] = [(Answer::Ready, &[0, 0, 0]), (refused, &[1, 2, 0, b'n', b'o'])];
+        let refused = HelloReply::Refused("no".to_owned());
+        let cases: [(HelloReply, &[u8]); 2] =
+            [(HelloReply::Ready, &[0, 0, 0]), (refused, &[1, 2, 0, b'n', b'o'])];
         for (answer, bytes) in cases {
             let mut written = Vec::new();
             answer.write(&mut written).unwrap();
             assert_eq!(written, bytes);
-            assert_eq!(Answer::read(&*written).unwrap(), answer);
+            assert_eq!(HelloReply::read(&*written).unwrap(), answer);
         }
     }
 

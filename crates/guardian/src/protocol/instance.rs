@@ -81,7 +81,7 @@ pub struct InstanceSpec {
     /// The limits of the whole instance. The first process sets them.
     pub resources: Resources,
     pub output: Output,
-    pub place: Place,
+    pub place: ProcessPlacement,
     /// If this step of the instance has a process already, the guardian starts none. It gives the existing
     /// process the new number, and repeats all its earlier reports about that process. `None` for a process
     /// that no other incarnation continues, such as a health check: it ends with its node.
@@ -99,7 +99,7 @@ pub struct Resources {
 
 /// Whether a process counts as part of its instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Place {
+pub enum ProcessPlacement {
     /// Within the limits of the instance.
     Inside {
         /// The network of the process, as a file of the kernel; `None` is that of the machine. The first path
@@ -174,6 +174,10 @@ impl fmt::Display for InstanceId {
         write!(f, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::ProcessPlacement as Place;
 
 #[cfg(test)]
 mod tests {

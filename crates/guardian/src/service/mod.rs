@@ -42,7 +42,7 @@ use crate::{
     clock::BootTime,
     log::log_line,
     processes,
-    protocol::hello::{Answer, ProgramId},
+    protocol::hello::{HelloReply, ProgramId},
     socket,
 };
 
@@ -207,7 +207,7 @@ impl Drop for Service {
 pub(crate) fn refuse(caller: &UnixStream, reason: String) {
     log_line(format_args!("refusing a node: {reason}"));
     // The caller may be gone. The socket has room for a text, because nothing was sent before.
-    let _ = Answer::Refused(reason).write(caller);
+    let _ = HelloReply::Refused(reason).write(caller);
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ fn a_panic_is_contained_to_its_command() {
 
         let bug = Err(Rejection::Bug { message: message.to_owned() });
         let replies: Vec<_> = applied.replies.into_iter().map(|(_, reply)| reply).collect();
-        let put = |revision| Ok(Answer::VariablePut { revision, created: true });
+        let put = |revision| Ok(CommandOutput::VariablePut { revision, created: true });
         assert_eq!(replies, [put(1), bug.clone(), put(2), bug, put(3)], "{name}");
         let names: Vec<_> = state.variables.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["a", "b", "c"]);

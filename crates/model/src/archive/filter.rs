@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{index_list::IndexList, place::Place, sorted::Sorted};
+use super::{index_list::IndexList, place::ArchiveCursor, sorted::Sorted};
 use crate::{
     rows::RowReader,
     time::Timestamp,
@@ -31,8 +31,8 @@ pub struct Filter {
 
 impl Filter {
     /// The first place that it can match; `None` if it matches nothing.
-    pub(super) fn first(&self) -> Option<Place> {
-        self.until.map_or(Some(Place::FIRST), Place::before)
+    pub(super) fn first(&self) -> Option<ArchiveCursor> {
+        self.until.map_or(Some(ArchiveCursor::FIRST), ArchiveCursor::before)
     }
 
     /// Whether it matches a live request at or after its first place.

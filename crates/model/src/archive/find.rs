@@ -7,7 +7,7 @@ use super::{
     filter::{Filter, Indexes},
     finished_row,
     metered::Metered,
-    place::Place,
+    place::ArchiveCursor,
     sorted::{SeekResult, Sorted},
     summary,
 };
@@ -24,7 +24,7 @@ pub const FIND_ROWS_MAX: usize = 50_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Page {
     /// Only requests after this place.
-    pub after: Option<Place>,
+    pub after: Option<ArchiveCursor>,
     /// Matches to skip.
     pub offset: usize,
     /// `None` for all.
@@ -109,9 +109,9 @@ pub fn requests(
 /// A request of a list, not read yet.
 enum Listed<'a> {
     Live(&'a LiveRequest),
-    Finished(Place),
+    Finished(ArchiveCursor),
     /// The limit of rows is reached, and no further finished request is before this place.
-    Unread(Place),
+    Unread(ArchiveCursor),
 }
 
 /// The finished requests that a filter matches.
@@ -121,7 +121,7 @@ struct Finished<'a> {
     /// `None` if it matches none.
     list: Option<Sorted<'a>>,
     /// Where to continue; `None` after the last.
-    from: Option<Place>,
+    from: Option<ArchiveCursor>,
 }
 
 impl<'a> Finished<'a> {

@@ -3,7 +3,7 @@
 
 use super::{
     metered::ROWS_OF_A_SCAN,
-    place::Place,
+    place::ArchiveCursor,
     sorted::{Candidate, SeekResult},
 };
 use crate::{
@@ -31,12 +31,12 @@ pub(super) struct IndexList<'a> {
     /// The position of the last call in the page.
     at: usize,
     /// The first place after the page; `None` if the index has ended.
-    read_to: Option<Place>,
+    read_to: Option<ArchiveCursor>,
     pace: Pace,
 }
 
 struct Row {
-    place: Place,
+    place: ArchiveCursor,
     /// Whether the list contains it, as far as the row shows.
     is_wanted: bool,
 }
@@ -54,7 +54,7 @@ impl<'a> IndexList<'a> {
             is_sure: true,
             page: Vec::new(),
             at: 0,
-            read_to: Some(Place::FIRST),
+            read_to: Some(ArchiveCursor::FIRST),
             pace: Pace::new(),
         }
     }
@@ -74,7 +74,7 @@ impl<'a> IndexList<'a> {
     }
 
     /// As [`Sorted::seek`](super::sorted::Sorted::seek). Reads one page at most.
-    pub(super) fn seek(&mut self, from: Place) -> Result<SeekResult, LoadError> {
+    pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
         let passed = self.page[self.at..].partition_point(|row| row.place < from);
         self.at += passed;
         if let Some(candidate) = self.next_wanted() {
@@ -104,7 +104,7 @@ impl<'a> IndexList<'a> {
     }
 
     /// Estimates the rows between the end of the page and a place after it, from the density of the page.
-    fn rows_between(&self, read_to: Place, from: Place) -> usize {
+    fn rows_between(&self, read_to: ArchiveCursor, from: ArchiveCursor) -> usize {
         let (Some(first), gap) = (self.page.first(), read_to.nanos_after(from)) else { return 0 };
         let span = first.place.nanos_after(read_to).max(1);
         let rows = (self.page.len() as u128 * u128::from(gap)) / u128::from(span);
@@ -112,7 +112,7 @@ impl<'a> IndexList<'a> {
     }
 
     /// Reads the page that begins at a place.
-    fn read(&mut self, from: Place) -> Result<(), LoadError> {
+    fn read(&mut self, from: ArchiveCursor) -> Result<(), LoadError> {
         let page_rows = self.pace.next_page();
         self.at = 0;
         self.page.clear();
@@ -123,7 +123,7 @@ impl<'a> IndexList<'a> {
         }
         let rows = self.rows.scan(&from, &self.end, page_rows);
         for (key, value) in &rows {
-            self.page.push(Row { place: Place::of_key(key)?, is_wanted: self.wants(key, value)? });
+            self.page.push(Row { place: ArchiveCursor::of_key(key)?, is_wanted: self.wants(key, value)? });
         }
         if rows.len() == page_rows {
             self.read_to = self.page.last().and_then(|last| last.place.next());

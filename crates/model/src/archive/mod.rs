@@ -45,7 +45,7 @@ pub use self::{
     extras::{Extras, extras, finished_for_retry},
     filter::Filter,
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
-    place::{InvalidPlace, Place},
+    place::{ArchiveCursor, InvalidPlace},
     range::Archive,
     tries::{Try, tries},
     trim::{
@@ -243,3 +243,7 @@ impl Iterator for Scan<'_> {
         self.page.next()
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::ArchiveCursor as Place;

@@ -14,7 +14,7 @@ use crate::{
 ///
 /// Clients see it as a cursor, `NANOS-ID`: the time of creation in nanoseconds, and the id of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ArchiveCursor {
     created_at: Reverse<Timestamp>,
     id: RequestId,
 }
@@ -22,7 +22,7 @@ pub struct Place {
 /// The length of a place at the end of an index key.
 const KEY_BYTES: usize = 8 + 12;
 
-impl Place {
+impl ArchiveCursor {
     /// Before every other place.
     pub(super) const FIRST: Self = Self { created_at: Reverse(Timestamp(u64::MAX)), id: RequestId([0; 12]) };
 
@@ -99,7 +99,7 @@ impl Place {
 #[error("a place in a list is a whole number, a hyphen and a request id")]
 pub struct InvalidPlace;
 
-impl FromStr for Place {
+impl FromStr for ArchiveCursor {
     type Err = InvalidPlace;
 
     fn from_str(text: &str) -> Result<Self, InvalidPlace> {
@@ -112,7 +112,7 @@ impl FromStr for Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ArchiveCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.created_at.0.0, self.id)
     }
@@ -125,10 +125,10 @@ mod tests {
     use super::*;
     use crate::rows::Table;
 
-    fn any_place() -> impl Strategy<Value = Place> {
+    fn any_place() -> impl Strategy<Value = ArchiveCursor> {
         let nanos = prop_oneof![0..3_u64, any::<u64>()];
         let id = prop_oneof![Just([0; 12]), Just([0xff; 12]), any::<[u8; 12]>()];
-        (nanos, id).prop_map(|(nanos, id)| Place::of(Timestamp(nanos), RequestId(id)))
+        (nanos, id).prop_map(|(nanos, id)| ArchiveCursor::of(Timestamp(nanos), RequestId(id)))
     }
 
     proptest! {
@@ -136,7 +136,7 @@ mod tests {
         fn places_are_ordered_as_their_keys_and_read_as_they_are_shown(left in any_place(), right in any_place()) {
             let prefix = Key::new(Table::ByUser).text("u");
             prop_assert_eq!(left.key(&prefix).cmp(&right.key(&prefix)), left.cmp(&right));
-            prop_assert_eq!(Place::of_key(&left.key(&prefix)), Ok(left));
+            prop_assert_eq!(ArchiveCursor::of_key(&left.key(&prefix)), Ok(left));
             prop_assert_eq!(left.to_string().parse(), Ok(left));
         }
 
@@ -151,18 +151,18 @@ mod tests {
             }
             match place.previous() {
                 Some(previous) => prop_assert_eq!(previous.next(), Some(place)),
-                None => prop_assert_eq!(place, Place::FIRST),
+                None => prop_assert_eq!(place, ArchiveCursor::FIRST),
             }
         }
     }
 
     #[test]
     fn the_first_place_is_first_and_nothing_is_before_the_epoch() {
-        assert_eq!(Place::before(Timestamp::ZERO), None);
-        assert!(Place::FIRST <= Place::of(Timestamp(u64::MAX), RequestId([0; 12])));
-        let before = Place::before(Timestamp(7)).unwrap();
-        assert!(Place::of(Timestamp(7), RequestId([0xff; 12])) < before);
-        assert!(before <= Place::of(Timestamp(6), RequestId([0; 12])));
+        assert_eq!(ArchiveCursor::before(Timestamp::ZERO), None);
+        assert!(ArchiveCursor::FIRST <= ArchiveCursor::of(Timestamp(u64::MAX), RequestId([0; 12])));
+        let before = ArchiveCursor::before(Timestamp(7)).unwrap();
+        assert!(ArchiveCursor::of(Timestamp(7), RequestId([0xff; 12])) < before);
+        assert!(before <= ArchiveCursor::of(Timestamp(6), RequestId([0; 12])));
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
             "7-9m4e2mr0ui3e8a215n4g-",
             " 7-9m4e2mr0ui3e8a215n4g",
         ] {
-            assert_eq!(text.parse::<Place>(), Err(InvalidPlace), "{text:?}");
+            assert_eq!(text.parse::<ArchiveCursor>(), Err(InvalidPlace), "{text:?}");
         }
     }
 }

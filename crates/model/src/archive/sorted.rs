@@ -5,7 +5,7 @@
 //! returns the end of that page, and the others jump there. So the list with the fewest rows around the
 //! current place sets the pace, and most rows of the others are never read.
 
-use super::{index_list::IndexList, place::Place};
+use super::{index_list::IndexList, place::ArchiveCursor};
 use crate::rows::LoadError;
 
 /// The result of a search for the first request at or after a place.
@@ -13,14 +13,14 @@ use crate::rows::LoadError;
 pub(super) enum SeekResult {
     Candidate(Candidate),
     /// There is none before this place, which is after the given one. Another call continues from there.
-    NotBefore(Place),
+    NotBefore(ArchiveCursor),
     Nothing,
 }
 
 /// A request that may belong to the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Candidate {
-    pub(super) place: Place,
+    pub(super) place: ArchiveCursor,
     /// Whether it does for sure. Otherwise its own row decides.
     pub(super) is_sure: bool,
 }
@@ -38,7 +38,7 @@ pub(super) enum Sorted<'a> {
 impl Sorted<'_> {
     /// The first request at or after a place, as far as one page of rows of each index shows. Places only
     /// move forward from call to call.
-    pub(super) fn seek(&mut self, from: Place) -> Result<SeekResult, LoadError> {
+    pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
         match self {
             Self::Index(list) => list.seek(from),
             Self::Any(lists) => seek_any(lists, from),
@@ -47,8 +47,8 @@ impl Sorted<'_> {
     }
 }
 
-fn seek_any(lists: &mut [Sorted<'_>], from: Place) -> Result<SeekResult, LoadError> {
-    let (mut first, mut not_before): (Option<Candidate>, Option<Place>) = (None, None);
+fn seek_any(lists: &mut [Sorted<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
+    let (mut first, mut not_before): (Option<Candidate>, Option<ArchiveCursor>) = (None, None);
     for list in lists {
         match list.seek(from)? {
             SeekResult::Nothing => {}
@@ -71,7 +71,7 @@ fn seek_any(lists: &mut [Sorted<'_>], from: Place) -> Result<SeekResult, LoadErr
 }
 
 /// Searches each list once, from the place that the lists before it have reached.
-fn seek_all(lists: &mut [Sorted<'_>], from: Place) -> Result<SeekResult, LoadError> {
+fn seek_all(lists: &mut [Sorted<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
     let mut common = Candidate { place: from, is_sure: true };
     // The lists in a row that have it.
     let mut agreed = 0;

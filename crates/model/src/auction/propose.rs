@@ -5,18 +5,19 @@ use crate::{
     command::Command,
     lrp::{
         actual::InstanceKey,
-        command::{LrpCommand, PLACED_MAX, Place, Placement, PlacementFailure},
+        command::{AuctionResults, LrpCommand, PLACED_MAX, Placement, PlacementFailure},
     },
     task::command::{PlaceTasks, TaskCommand, TaskPlacement, TaskPlacementFailure},
 };
 
 /// The commands for a plan, in its order. `draw` returns a random UUID for each new instance.
 pub fn commands(outcomes: Vec<Outcome>, mut draw: impl FnMut() -> u128) -> Vec<Command> {
-    let (mut lrps, mut tasks) = (vec![Place::default()], vec![PlaceTasks::default()]);
+    let (mut lrps, mut tasks) = (vec![AuctionResults::default()], vec![PlaceTasks::default()]);
     for Outcome { item, result } in outcomes {
         match item {
             Item::Instance { key, tag } => {
-                let is_full = |place: &Place| place.placements.len() + place.failures.len() == PLACED_MAX;
+                let is_full =
+                    |place: &AuctionResults| place.placements.len() + place.failures.len() == PLACED_MAX;
                 let place = room_in(&mut lrps, is_full);
                 match result {
                     Ok(cell) => {
@@ -37,7 +38,7 @@ pub fn commands(outcomes: Vec<Outcome>, mut draw: impl FnMut() -> u128) -> Vec<C
             }
         }
     }
-    let lrps = lrps.into_iter().filter(|place| *place != Place::default());
+    let lrps = lrps.into_iter().filter(|place| *place != AuctionResults::default());
     let tasks = tasks.into_iter().filter(|place| *place != PlaceTasks::default());
     let lrps = lrps.map(|place| Command::Lrp(LrpCommand::Place(Box::new(place))));
     lrps.chain(tasks.map(|place| Command::Task(TaskCommand::Place(Box::new(place))))).collect()

@@ -60,7 +60,7 @@ struct RecordRow {
 
 /// Selects records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct AuditFilter {
     pub caller: Option<String>,
     pub operation: Option<Operation>,
     /// Only records before the one with this number.
@@ -116,7 +116,7 @@ impl Auth {
 
 /// Some of the selected records, the newest first. Reads at most ten thousand, so a page may be short or
 /// empty although others follow.
-pub fn page(rows: &dyn RowReader, wanted: &Wanted, limit: usize) -> Result<Page, LoadError> {
+pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<Page, LoadError> {
     let from = Key::new(Table::Audit);
     let to = wanted.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
     let found = rows.scan_back(&from, &to, LOOKED_AT_MAX);
@@ -191,7 +191,7 @@ fn of_entry(trail: Trail, rows: &dyn RowReader, index: u64) -> Result<Vec<Record
     Ok(records)
 }
 
-impl Wanted {
+impl AuditFilter {
     fn matches(&self, record: &Record) -> bool {
         self.caller.as_deref().is_none_or(|caller| *caller == *record.caller)
             && self.operation.is_none_or(|operation| operation == record.operation)
@@ -219,3 +219,7 @@ fn cut(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(WHAT_BYTES_MAX));
     text
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::AuditFilter as Wanted;

@@ -9,7 +9,7 @@ use super::{
     sign_in,
     token::{DROPPED_MAX, LIFETIME_SECS_MAX, TOKENS_MAX, Token, TokenId},
 };
-use crate::{command::Command, rejection::Rejection, reply::Answer, time::Timestamp};
+use crate::{command::Command, rejection::Rejection, reply::CommandOutput, time::Timestamp};
 
 /// Accepts a command if its author still has the permission for it.
 pub(crate) fn admit(
@@ -47,14 +47,14 @@ pub(crate) fn handle(
     auth: &Auth,
     now: Timestamp,
     command: &AuthCommand,
-) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     match command {
         AuthCommand::CreateToken(create) => create_token(auth, now, create),
         AuthCommand::RevokeToken { id } => revoke_token(auth, *id),
         AuthCommand::ChangePolicy(change) => change_policy(auth, change),
         AuthCommand::DropExpired => {
             let dropped = auth.expired(now).take(DROPPED_MAX).map(|id| AuthEvent::TokenRemoved { id });
-            Ok((Answer::Done, dropped.collect()))
+            Ok((CommandOutput::Done, dropped.collect()))
         }
         AuthCommand::CreateCode(create) => sign_in::create_code(auth, now, create),
         AuthCommand::OpenSession(open) => sign_in::open_session(auth, now, open),
@@ -65,7 +65,7 @@ fn create_token(
     auth: &Auth,
     now: Timestamp,
     create: &CreateToken,
-) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     check_role("the caller's name", &create.caller)?;
     let roles = checked_roles("roles of a token", &create.roles)?;
     if create.lifetime_secs.is_some_and(|secs| secs == 0 || secs > LIFETIME_SECS_MAX) {
@@ -89,12 +89,12 @@ fn create_token(
         created_by: Arc::clone(&create.created_by),
         expires_at: create.lifetime_secs.map(|secs| now.after(Duration::from_secs(secs))),
     };
-    Ok((Answer::TokenCreated { id: create.id }, vec![AuthEvent::TokenCreated(Arc::new(token))]))
+    Ok((CommandOutput::TokenCreated { id: create.id }, vec![AuthEvent::TokenCreated(Arc::new(token))]))
 }
 
 /// Removes a token with its sessions. While authentication is required, an admin's token that never expires
 /// must remain.
-fn revoke_token(auth: &Auth, id: TokenId) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+fn revoke_token(auth: &Auth, id: TokenId) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     if auth.token(id).is_none() {
         return Err(Rejection::NoSuchToken { id });
     }
@@ -102,14 +102,14 @@ fn revoke_token(auth: &Auth, id: TokenId) -> Result<(Answer, Vec<AuthEvent>), Re
         return Err(Rejection::NoAdminLeft);
     }
     let removed = auth.children(id).map(|child| child.id).chain([id]);
-    Ok((Answer::Done, removed.map(|id| AuthEvent::TokenRemoved { id }).collect()))
+    Ok((CommandOutput::Done, removed.map(|id| AuthEvent::TokenRemoved { id }).collect()))
 }
 
-fn change_policy(auth: &Auth, change: &PolicyChange) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+fn change_policy(auth: &Auth, change: &PolicyChange) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     let changed = change.of(auth.policy())?;
     if changed.required && !auth.has_lasting_admin(&changed, None) {
         return Err(Rejection::NoAdminLeft);
     }
     let is_change = changed != *auth.policy();
-    Ok((Answer::Done, is_change.then_some(AuthEvent::PolicyChanged(changed)).into_iter().collect()))
+    Ok((CommandOutput::Done, is_change.then_some(AuthEvent::PolicyChanged(changed)).into_iter().collect()))
 }

@@ -13,7 +13,7 @@ use super::{
     live::check_expiry,
     token::{SecretHash, TOKENS_MAX, Token, TokenId},
 };
-use crate::{rejection::Rejection, reply::Answer, time::Timestamp};
+use crate::{rejection::Rejection, reply::CommandOutput, time::Timestamp};
 
 /// The longest time of a session.
 pub const SESSION_MAX: Duration = Duration::from_secs(12 * 3_600);
@@ -61,7 +61,7 @@ pub(super) fn create_code(
     auth: &Auth,
     now: Timestamp,
     create: &CreateCode,
-) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     let by = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(by, now)?;
     let origin = auth.origin(by.id);
@@ -81,14 +81,14 @@ pub(super) fn create_code(
     }
     let origin = Origin { parent, opens_until: Some(ends_at(SESSION_MAX)) };
     let created = child(auth, by, create.id, create.hash, (now, ends_at(CODE_MAX)), origin)?;
-    Ok((Answer::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
+    Ok((CommandOutput::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
 }
 
 pub(super) fn open_session(
     auth: &Auth,
     now: Timestamp,
     open: &OpenSession,
-) -> Result<(Answer, Vec<AuthEvent>), Rejection> {
+) -> Result<(CommandOutput, Vec<AuthEvent>), Rejection> {
     let code = auth.token(open.code).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(code, now)?;
     let origin = auth.origin(code.id).ok_or(NotAuthenticated::NoSuchToken)?;
@@ -97,7 +97,7 @@ pub(super) fn open_session(
     let opened = child(auth, code, open.id, open.hash, (now, ends_at), session)?;
     let used = AuthEvent::TokenRemoved { id: code.id };
     let events = if mutant!("code-works-again") { vec![opened] } else { vec![used, opened] };
-    Ok((Answer::TokenCreated { id: open.id }, events))
+    Ok((CommandOutput::TokenCreated { id: open.id }, events))
 }
 
 /// A new session or code with the rights of `like`.
@@ -154,7 +154,7 @@ mod tests {
             world
         }
 
-        fn apply(&mut self, command: &AuthCommand) -> Result<Answer, Rejection> {
+        fn apply(&mut self, command: &AuthCommand) -> Result<CommandOutput, Rejection> {
             let (answer, events) = handle(&self.auth, self.now, command)?;
             let mut sink = RowSink::new(1);
             events.iter().for_each(|event| self.auth.evolve(event, &mut sink));
@@ -162,12 +162,12 @@ mod tests {
             Ok(answer)
         }
 
-        fn code(&mut self, code: u16, by: u16) -> Result<Answer, Rejection> {
+        fn code(&mut self, code: u16, by: u16) -> Result<CommandOutput, Rejection> {
             let create = CreateCode { id: id(code), by: id(by), hash: SecretHash([2; 32]) };
             self.apply(&AuthCommand::CreateCode(Box::new(create)))
         }
 
-        fn open(&mut self, code: u16, session: u16) -> Result<Answer, Rejection> {
+        fn open(&mut self, code: u16, session: u16) -> Result<CommandOutput, Rejection> {
             let open = OpenSession { code: id(code), id: id(session), hash: SecretHash([3; 32]) };
             self.apply(&AuthCommand::OpenSession(Box::new(open)))
         }
@@ -189,18 +189,18 @@ mod tests {
         TokenId(u64::from(number).to_be_bytes())
     }
 
-    fn unknown() -> Result<Answer, Rejection> {
+    fn unknown() -> Result<CommandOutput, Rejection> {
         Err(NotAuthenticated::NoSuchToken.into())
     }
 
     #[test]
     fn a_code_opens_one_session_within_a_minute() {
         let mut world = World::new(None);
-        assert_eq!(world.code(2, 1), Ok(Answer::TokenCreated { id: id(2) }));
+        assert_eq!(world.code(2, 1), Ok(CommandOutput::TokenCreated { id: id(2) }));
         assert!(!world.is_ann(2), "a code can only be exchanged");
         assert_eq!(world.code(3, 2), unknown(), "not even for another code");
         world.wait(59);
-        assert_eq!(world.open(2, 3), Ok(Answer::TokenCreated { id: id(3) }));
+        assert_eq!(world.open(2, 3), Ok(CommandOutput::TokenCreated { id: id(3) }));
         assert!(world.is_ann(3));
         assert_eq!(world.open(2, 4), unknown(), "it was used");
         assert_eq!(world.open(1, 4), unknown(), "a token is no code");

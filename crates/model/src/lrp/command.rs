@@ -53,7 +53,7 @@ pub enum LrpCommand {
     /// The leader receives heartbeats of a silent cell again. A repeat changes nothing.
     CellHeard { incarnation: Incarnation },
     /// The result of an auction. Indices that have changed since the auction are left out.
-    Place(Box<Place>),
+    Place(Box<AuctionResults>),
     /// An instance is healthy. A repeat changes nothing.
     Running { key: ActualKey, instance: InstanceKey, net: Arc<NetInfo> },
     /// An instance has ended by itself, or could not be started.
@@ -139,7 +139,7 @@ pub struct UpdateDesired {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct AuctionResults {
     /// Together with the failures at most [`PLACED_MAX`].
     pub placements: Vec<Placement>,
     pub failures: Vec<PlacementFailure>,
@@ -214,3 +214,7 @@ impl LrpCommand {
         }
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::AuctionResults as Place;

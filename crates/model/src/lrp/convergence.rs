@@ -29,7 +29,7 @@ use crate::{
 pub const STEPS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum ConvergenceStep {
     /// The cell of a record is silent or gone. The record is removed, and a desired index gets a new one.
     Replace { key: ActualKey, presence: Presence },
     /// The cell of an instance is drained. The index is placed elsewhere, and a running instance stays until
@@ -40,18 +40,18 @@ pub enum Step {
     /// A node that restarts did not return in time, so its instances are lost.
     GiveUp { node: NodeId },
     /// An update continues.
-    Update(rollout::Step),
+    Update(rollout::RolloutStep),
 }
 
 /// The steps that are due, most urgent first.
-pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = Step> {
+pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
     let is_calm = urgent(&state.lrps, at).next().is_none();
-    let updates = is_calm.then(|| rollout::steps::due(state, at).map(Step::Update));
+    let updates = is_calm.then(|| rollout::steps::due(state, at).map(ConvergenceStep::Update));
     urgent(&state.lrps, at).chain(updates.into_iter().flatten())
 }
 
-fn urgent(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = Step> {
-    let given_up = restart::overdue(lrps, at).map(|node| Step::GiveUp { node });
+fn urgent(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    let given_up = restart::overdue(lrps, at).map(|node| ConvergenceStep::GiveUp { node });
     given_up.chain(lost(lrps)).chain(to_evacuate(lrps)).chain(to_restart(lrps, at))
 }
 
@@ -62,10 +62,10 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
     [crashed, restart::next_due(lrps), rollout::steps::next_due(state, at)].into_iter().flatten().min()
 }
 
-fn lost(lrps: &Lrps) -> impl Iterator<Item = Step> {
+fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let gone = lrps.indexes.used.keys().filter(move |cell| is_gone(lrps, **cell));
     let records = gone.flat_map(|cell| lrps.indexes.on_cell(*cell));
-    records.map(|(_, key, presence)| Step::Replace { key: key.clone(), presence: *presence })
+    records.map(|(_, key, presence)| ConvergenceStep::Replace { key: key.clone(), presence: *presence })
 }
 
 fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
@@ -75,7 +75,7 @@ fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
     !lrps.is_present(cell)
 }
 
-fn to_evacuate(lrps: &Lrps) -> impl Iterator<Item = Step> {
+fn to_evacuate(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let drained = lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
     let records = drained.flat_map(|(_, cell)| lrps.on_cell(cell.incarnation));
     records.filter_map(move |record| leave(lrps, &record))
@@ -83,19 +83,19 @@ fn to_evacuate(lrps: &Lrps) -> impl Iterator<Item = Step> {
 
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
 /// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
-fn leave(lrps: &Lrps, record: &Record<'_>) -> Option<Step> {
+fn leave(lrps: &Lrps, record: &Record<'_>) -> Option<ConvergenceStep> {
     let key = record.key;
     let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == Stage::Canaries;
     if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
         return None;
     }
     if moves(record) {
-        return Some(Step::Evacuate { key: key.clone() });
+        return Some(ConvergenceStep::Evacuate { key: key.clone() });
     }
     let is_over = record.presence == Presence::Evacuating
         && rollout::is_replaced(lrps, key)
         && !rollout::wants_old_copy(lrps, key);
-    is_over.then(|| Step::Update(rollout::Step::Retire { key: key.clone() }))
+    is_over.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
 }
 
 /// The instances of a cell that get another place when the cell is drained.
@@ -107,10 +107,10 @@ fn moves(record: &Record<'_>) -> bool {
     record.presence == Presence::Ordinary && record.actual.stopping().is_none()
 }
 
-fn to_restart(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = Step> {
+fn to_restart(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
     let at = if mutant!("restart-before-its-time") { at.after(Duration::from_secs(20)) } else { at };
     let due = lrps.indexes.restarts.iter().take_while(move |(due, _)| *due <= at);
-    due.map(|(_, key)| Step::Restart { key: key.clone() })
+    due.map(|(_, key)| ConvergenceStep::Restart { key: key.clone() })
 }
 
 pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
@@ -119,18 +119,18 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
     let draw = draw ^ u128::from(state.index());
     for step in steps(state, at).take(STEPS_MAX) {
         match step {
-            Step::Replace { key, presence } => {
+            ConvergenceStep::Replace { key, presence } => {
                 sometimes!("a lost cell's instance is replaced", presence == Presence::Ordinary);
                 sometimes!("an evacuating instance is lost with its cell", presence == Presence::Evacuating);
                 draft.replace(&key, presence, draw);
             }
-            Step::Evacuate { key } => evacuate(&mut draft, &key, draw),
-            Step::Restart { key } => {
+            ConvergenceStep::Evacuate { key } => evacuate(&mut draft, &key, draw),
+            ConvergenceStep::Restart { key } => {
                 sometimes!("an instance is started again after its wait");
                 draft.unclaim(&key);
             }
-            Step::GiveUp { node } => draft.record(LrpEvent::Restarted { node, now: None }),
-            Step::Update(step) => rollout::steps::execute(state, &mut draft, &step, draw),
+            ConvergenceStep::GiveUp { node } => draft.record(LrpEvent::Restarted { node, now: None }),
+            ConvergenceStep::Update(step) => rollout::steps::execute(state, &mut draft, &step, draw),
         }
     }
     draft.into_events()
@@ -172,3 +172,7 @@ pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEve
     }
     draft.into_events()
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::ConvergenceStep as Step;

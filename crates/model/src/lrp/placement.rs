@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     actual::{Actual, ActualKey, Phase, Presence},
-    command::{PLACED_MAX, Place},
+    command::{AuctionResults, PLACED_MAX},
     draft::Draft,
     handle::Decision,
     tag::ModificationTag,
@@ -21,7 +21,7 @@ const ERROR_BYTES_MAX: usize = 1_024;
 
 /// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
 /// takes them.
-pub(super) fn place(state: &State, at: Timestamp, place: &Place) -> Decision {
+pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Decision {
     if place.placements.len() + place.failures.len() > PLACED_MAX {
         let what = "placements and failures in one command".to_owned();
         return Err(Rejection::TooMany { what, count_max: PLACED_MAX as u64 });

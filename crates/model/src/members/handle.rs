@@ -13,7 +13,7 @@ use crate::{
     ids::NodeId,
     nodes,
     rejection::{Rejection, check_size},
-    reply::Answer,
+    reply::CommandOutput,
     state::State,
     time::Timestamp,
 };
@@ -26,7 +26,7 @@ const LIFETIME_SECS: RangeInclusive<u64> = 60..=365 * 24 * 3_600;
 /// Longer than any name of a host with its port.
 const ADDRESS_BYTES_MAX: usize = 300;
 
-type Decision = Result<(Answer, Vec<Event>), Rejection>;
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> Decision {
     match command {
@@ -122,14 +122,14 @@ fn invite(state: &State, at: Timestamp, invite: &Invite) -> Decision {
     let invitation = Invitation { id, hash, expires_at, uses_left: uses, learner, replaces };
     let ended = expired.into_iter().map(|id| MembersEvent::InvitationEnded { id });
     let events = ended.chain([MembersEvent::InvitationChanged(Arc::new(invitation))]);
-    Ok((Answer::Invited { id }, events.map(Event::Members).collect()))
+    Ok((CommandOutput::Invited { id }, events.map(Event::Members).collect()))
 }
 
 fn withdraw(members: &Members, id: InvitationId) -> Decision {
     if members.invitation(id).is_none() {
         return Err(Rejection::NoSuchToken { id: TokenId(id.0) });
     }
-    Ok((Answer::Done, vec![Event::Members(MembersEvent::InvitationEnded { id })]))
+    Ok((CommandOutput::Done, vec![Event::Members(MembersEvent::InvitationEnded { id })]))
 }
 
 /// A machine that asks again after a lost answer is a member already, and gets its node id again. That
@@ -138,7 +138,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
     match state.members.with_key(admit.key) {
         Some((node, Member::Present(_))) => {
             sometimes!("a member asks again to join and keeps its node id");
-            return Ok((Answer::Admitted { node }, vec![]));
+            return Ok((CommandOutput::Admitted { node }, vec![]));
         }
         Some((node, Member::Removed(_))) if !mutant!("removed-key-admitted") => {
             sometimes!("a removed node asks to join");
@@ -159,7 +159,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         changed: state.index(),
     };
     let used = MembersEvent::InvitationChanged(Arc::new(invitation.used(at)));
-    Ok((Answer::Admitted { node }, vec![changed(node, Member::Present(member)), Event::Members(used)]))
+    Ok((CommandOutput::Admitted { node }, vec![changed(node, Member::Present(member)), Event::Members(used)]))
 }
 
 /// One more than the highest id that any node ever had: votes of a former node must not count for another.
@@ -186,7 +186,7 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
         // A node that has never started has nothing to drain.
         events.extend(nodes::drain(state, node, true).unwrap_or_default());
     }
-    Ok((Answer::Done, events))
+    Ok((CommandOutput::Done, events))
 }
 
 /// Repeats change nothing. Other nodes take over the work of a lost node. A node that is not lost can be
@@ -194,7 +194,7 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
 fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision {
     let present = match state.members.get(node) {
         Some(Member::Present(present)) => present,
-        Some(Member::Removed(_)) => return Ok((Answer::Done, vec![])),
+        Some(Member::Removed(_)) => return Ok((CommandOutput::Done, vec![])),
         None => return Err(Rejection::NoSuchNode { node }),
     };
     let is_leaving = present.role == Role::Leaving;
@@ -205,7 +205,7 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
     let removed = Removed { key: present.key, at, by: Arc::clone(by), changed: state.index() };
     let mut events = vec![changed(node, Member::Removed(removed))];
     events.extend(record.into_iter().flat_map(|record| nodes::end(state, record)));
-    Ok((Answer::Done, events))
+    Ok((CommandOutput::Done, events))
 }
 
 /// Refuses an authority that does not follow the present one. After two rotations at once, clients that got
@@ -213,14 +213,14 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
 fn replace_authority(members: &Members, authority: &Authority) -> Decision {
     let present = members.authority();
     if present.is_some_and(|present| **present == *authority) {
-        return Ok((Answer::Done, vec![]));
+        return Ok((CommandOutput::Done, vec![]));
     }
     let former = authority.former.as_ref().map(|(certificate, _)| certificate);
     if former != present.map(|present| &present.certificate) {
         return Err(Rejection::AuthorityChanged);
     }
     let replaced = MembersEvent::AuthorityReplaced(Arc::new(authority.clone()));
-    Ok((Answer::Done, vec![Event::Members(replaced)]))
+    Ok((CommandOutput::Done, vec![Event::Members(replaced)]))
 }
 
 /// Refuses a change by a caller that has seen other members. Two operators that remove one node each could

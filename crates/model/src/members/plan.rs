@@ -33,7 +33,7 @@ pub struct RaftMembers {
 
 /// A member, as its reports to the leader show it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct MemberReport {
     /// The age of its last report. For a member that has not reported to this leader, the time since the
     /// leader began to lead.
     pub silence: Duration,
@@ -47,7 +47,7 @@ pub struct Seen {
 
 /// A step towards the wanted membership. Each is safe on its own, whatever follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipChange {
     /// Completes the change of voters that an earlier leader has left unfinished.
     Finish,
     AddLearners(BTreeSet<NodeId>),
@@ -85,7 +85,7 @@ struct Situation<'a> {
     me: NodeId,
     voters: &'a BTreeSet<NodeId>,
     learners: &'a BTreeSet<NodeId>,
-    seen: &'a BTreeMap<NodeId, Seen>,
+    seen: &'a BTreeMap<NodeId, MemberReport>,
 }
 
 /// The next step of the leader `me`; `Ok(None)` if there is nothing to do.
@@ -96,13 +96,13 @@ pub fn plan(
     state: &State,
     me: NodeId,
     raft: &RaftMembers,
-    seen: &BTreeMap<NodeId, Seen>,
-) -> Result<Option<Step>, Blocked> {
+    seen: &BTreeMap<NodeId, MemberReport>,
+) -> Result<Option<MembershipChange>, Blocked> {
     let voters = match &raft.voters[..] {
         [voters] if state.members.are_known() => voters,
         [_, _, ..] if !mutant!("joint-not-finished") => {
             sometimes!("a leader finishes the change of voters that another one began");
-            return Ok(Some(Step::Finish));
+            return Ok(Some(MembershipChange::Finish));
         }
         _ => return Ok(None),
     };
@@ -118,20 +118,20 @@ pub fn plan(
 }
 
 impl Situation<'_> {
-    fn change_learners(&self) -> Option<Step> {
+    fn change_learners(&self) -> Option<MembershipChange> {
         let is_new = |node: &NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let members = self.state.members.present();
         let stay = members.filter(|(_, member)| member.role != Role::Leaving).map(|(node, _)| node);
         let added: BTreeSet<NodeId> = stay.filter(is_new).collect();
         if !added.is_empty() {
-            return Some(Step::AddLearners(added));
+            return Some(MembershipChange::AddLearners(added));
         }
         let is_gone = |node: &NodeId| match self.state.members.get(*node) {
             Some(Member::Removed(removed)) => self.knows_of_removal(*node, removed),
             _ => self.state.is_gone(*node),
         };
         let gone: BTreeSet<NodeId> = self.learners.iter().copied().filter(is_gone).collect();
-        (!gone.is_empty()).then_some(Step::Drop(gone))
+        (!gone.is_empty()).then_some(MembershipChange::Drop(gone))
     }
 
     /// Whether a removed node has had time to learn of its removal. It stops reporting once it knows.
@@ -141,13 +141,13 @@ impl Situation<'_> {
     }
 
     /// The next step towards the removal of a member without a vote.
-    fn let_go(&self) -> Option<Step> {
+    fn let_go(&self) -> Option<MembershipChange> {
         let mut members = self.state.members.present().filter(|(node, _)| !self.voters.contains(node));
         members.find_map(|(node, member)| {
             if member.role != Role::Leaving && self.has_successor(node) {
-                return Some(Step::Dismiss(node));
+                return Some(MembershipChange::Dismiss(node));
             }
-            self.is_over(node, member).then_some(Step::Forget(node))
+            self.is_over(node, member).then_some(MembershipChange::Forget(node))
         })
     }
 
@@ -190,6 +190,14 @@ impl Situation<'_> {
         self.voters.iter().any(|voter| self.replaces(*voter) == Some(node))
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::MemberReport as Seen;
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::MembershipChange as Step;
 
 #[cfg(test)]
 mod tests;

@@ -10,13 +10,13 @@ use super::{
 use crate::{
     event::Event,
     rejection::{Rejection, check_size},
-    reply::Answer,
+    reply::CommandOutput,
     rows::RowSink,
     state::State,
     time::Timestamp,
 };
 
-type Decision = Result<(Answer, Vec<Event>), Rejection>;
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 /// Stores a version, unless the current one has the same content.
 pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
@@ -70,7 +70,7 @@ fn append(
 ) -> Decision {
     let store = &state.specs;
     let parent = store.current_id();
-    let answer = |changed| Answer::SpecsPushed { version: id, changed };
+    let answer = |changed| CommandOutput::SpecsPushed { version: id, changed };
     if parent == Some(id) {
         return Ok((answer(false), vec![]));
     }

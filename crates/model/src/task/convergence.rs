@@ -27,7 +27,7 @@ const NOT_STARTED: &str = "not started within time limit";
 const CELL_LOST: &str = "cell disappeared before completion";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum TaskConvergenceStep {
     /// The cell is gone, so the task has failed. A cell that is only silent may still finish it, and so may
     /// the guardian of a node that restarts.
     Lost(Arc<Task>),
@@ -40,16 +40,17 @@ pub enum Step {
 }
 
 /// The steps that are due, at most one for a task.
-pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = Step> {
+pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergenceStep> {
     let tasks = &state.tasks;
     let gone = tasks.indexes.used.keys().filter(move |cell| is_gone(state, **cell));
-    let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(Step::Lost);
-    let not_started = due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(Step::NotStarted);
-    let forgotten = due(state, &tasks.indexes.done, KEPT_FOR, at).map(Step::Forget);
+    let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
+    let not_started =
+        due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(TaskConvergenceStep::NotStarted);
+    let forgotten = due(state, &tasks.indexes.done, KEPT_FOR, at).map(TaskConvergenceStep::Forget);
     let is_kept =
         move |task: &Arc<Task>| task.completed().is_some_and(|done| !state.has_waited(done.at, KEPT_FOR, at));
     let again = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
-    lost.chain(not_started).chain(forgotten).chain(again.map(Step::CallAgain))
+    lost.chain(not_started).chain(forgotten).chain(again.map(TaskConvergenceStep::CallAgain))
 }
 
 fn is_gone(state: &State, cell: Incarnation) -> bool {
@@ -90,13 +91,13 @@ pub(super) fn converge(state: &State, at: Timestamp) -> Vec<TaskEvent> {
     let mut draft = Draft::new(state, at);
     for step in steps(state, at).take(STEPS_MAX) {
         match step {
-            Step::Lost(task) => {
+            TaskConvergenceStep::Lost(task) => {
                 sometimes!("the cell of a task is lost");
                 draft.fail(&task, &CELL_LOST.into());
             }
-            Step::NotStarted(task) => draft.fail(&task, &NOT_STARTED.into()),
-            Step::Forget(task) => draft.remove(&task),
-            Step::CallAgain(task) => {
+            TaskConvergenceStep::NotStarted(task) => draft.fail(&task, &NOT_STARTED.into()),
+            TaskConvergenceStep::Forget(task) => draft.remove(&task),
+            TaskConvergenceStep::CallAgain(task) => {
                 sometimes!("a callback is due again");
                 let completed = task.completed().expect("it is being resolved").clone();
                 draft.change(&task, Phase::Completed(completed));
@@ -105,3 +106,7 @@ pub(super) fn converge(state: &State, at: Timestamp) -> Vec<TaskEvent> {
     }
     draft.into_events()
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::TaskConvergenceStep as Step;

@@ -40,7 +40,7 @@ pub fn describe(text: &[u8], error: &Error) -> String {
     format!("{place}{member}: {}", reworded(reason))
 }
 
-enum Place<'a> {
+enum PathSegment<'a> {
     /// The name of the member; empty between members.
     Member(&'a [u8]),
     Element(usize),
@@ -57,19 +57,19 @@ fn member_after(read: &[u8]) -> String {
                 string = until_quote(&read[at..]);
                 at += string.len() + 1;
             }
-            b'{' => places.push(Place::Member(&read[..0])),
-            b'[' => places.push(Place::Element(0)),
+            b'{' => places.push(PathSegment::Member(&read[..0])),
+            b'[' => places.push(PathSegment::Element(0)),
             b'}' | b']' => {
                 places.pop();
             }
             b':' => {
-                if let Some(Place::Member(name)) = places.last_mut() {
+                if let Some(PathSegment::Member(name)) = places.last_mut() {
                     *name = string;
                 }
             }
             b',' => match places.last_mut() {
-                Some(Place::Member(name)) => *name = &read[..0],
-                Some(Place::Element(index)) => *index += 1,
+                Some(PathSegment::Member(name)) => *name = &read[..0],
+                Some(PathSegment::Element(index)) => *index += 1,
                 None => {}
             },
             _ => {}
@@ -78,12 +78,12 @@ fn member_after(read: &[u8]) -> String {
     let mut path = String::new();
     for place in places {
         match place {
-            Place::Member([]) => {}
-            Place::Member(name) => {
+            PathSegment::Member([]) => {}
+            PathSegment::Member(name) => {
                 let dot = if path.is_empty() { "" } else { "." };
                 let _ = write!(path, "{dot}{}", String::from_utf8_lossy(name));
             }
-            Place::Element(index) => {
+            PathSegment::Element(index) => {
                 let _ = write!(path, "[{index}]");
             }
         }

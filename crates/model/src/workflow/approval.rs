@@ -22,7 +22,7 @@ use super::{
 use crate::{
     ids::{JobId, RequestId, TryNo},
     rejection::{self, Rejection},
-    reply::Answer,
+    reply::CommandOutput,
     rows::RowSink,
     state::State,
     time::Timestamp,
@@ -112,7 +112,7 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> D
     draft.record(WorkflowEvent::ApprovalDecided { request, job: place, try_no: *try_no, decision });
     draft.end_try(request, place, *try_no, EndOfTry { report, cause });
     draft.settle(request);
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 impl Draft<'_> {

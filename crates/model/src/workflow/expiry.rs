@@ -10,7 +10,7 @@ use super::{
     handle::{self, Decision},
     job::Phase,
 };
-use crate::{ids::TryNo, rejection::Rejection, reply::Answer, state::State, time::Timestamp};
+use crate::{ids::TryNo, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
 
 /// Stops a try or a request whose timeout has passed.
 pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision {
@@ -37,7 +37,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision 
             draft.expire_try(expire, place, try_no);
         }
     }
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 fn is_over(deadline: Option<Timestamp>, at: Timestamp) -> bool {

@@ -18,13 +18,13 @@ use super::{
 use crate::{
     ids::{NodeId, RequestId, TryNo},
     rejection::{self, Rejection},
-    reply::Answer,
+    reply::CommandOutput,
     spec_store,
     state::State,
     time::Timestamp,
 };
 
-pub(super) type Decision = Result<(Answer, Vec<WorkflowEvent>), Rejection>;
+pub(super) type Decision = Result<(CommandOutput, Vec<WorkflowEvent>), Rejection>;
 
 /// Stores a request. It starts at once if a node can own it.
 pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRequest>) -> Decision {
@@ -65,7 +65,7 @@ fn create_with(
     if let Some(owner) = owner {
         draft.own(create.id, owner);
     }
-    let answer = Answer::RequestCreated { id: create.id, created_at: at, running: owner.is_some() };
+    let answer = CommandOutput::RequestCreated { id: create.id, created_at: at, running: owner.is_some() };
     Ok((answer, draft.into_events()))
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
     };
     draft.end_try(id.request, place, id.try_no, EndOfTry { report: report.clone(), cause });
     draft.settle(id.request);
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 fn was_overdue(phase: Phase) -> bool {
@@ -116,7 +116,7 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> D
             let mut draft = Draft::new(state, at);
             draft.make_runnable(start.id.request, place);
             draft.settle(start.id.request);
-            Ok((Answer::Done, draft.into_events()))
+            Ok((CommandOutput::Done, draft.into_events()))
         }
         _ => {
             sometimes!("a retry is woken that is not due");
@@ -132,7 +132,7 @@ pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> 
     let live = find(state, stop.request)?;
     if live.progress.stopped_at.is_some() {
         sometimes!("a request is stopped twice");
-        return Ok((Answer::RequestStopping { ended: false }, vec![]));
+        return Ok((CommandOutput::RequestStopping { ended: false }, vec![]));
     }
     let mut draft = Draft::new(state, at);
     draft.record(WorkflowEvent::RequestStopped { request, at });
@@ -141,7 +141,7 @@ pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> 
     let ended = draft.live.get(&request).is_none();
     sometimes!("a stop ends a request without running jobs", ended);
     sometimes!("a stop finds tries that run", !ended);
-    Ok((Answer::RequestStopping { ended }, draft.into_events()))
+    Ok((CommandOutput::RequestStopping { ended }, draft.into_events()))
 }
 
 /// Gives requests that have no owner, or whose owner may no longer run them, to nodes that can; as many as
@@ -171,7 +171,7 @@ pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) ->
     let mut draft = Draft::new(state, at);
     draft.withdraw_all(request);
     draft.record(event);
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 pub(super) fn check_caller(by: &str) -> Result<(), Rejection> {

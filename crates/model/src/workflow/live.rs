@@ -20,7 +20,7 @@ use super::{
     sequence, tries,
 };
 use crate::{
-    archive::Place,
+    archive::ArchiveCursor,
     ids::{Epoch, Incarnation, JobId, RequestId},
     rows::RowSink,
     time::Timestamp,
@@ -94,7 +94,7 @@ impl LiveRequests {
     }
 
     /// From a place in the order of lists on.
-    pub(crate) fn newest_first_from(&self, first: Place) -> impl Iterator<Item = &LiveRequest> {
+    pub(crate) fn newest_first_from(&self, first: ArchiveCursor) -> impl Iterator<Item = &LiveRequest> {
         let range = (Bound::Included(first.as_pair()), Bound::Unbounded);
         self.indexes.by_creation.range(range).filter_map(|(_, id)| self.get(id))
     }

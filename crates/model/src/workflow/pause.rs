@@ -9,7 +9,7 @@ use super::{
     handle::{self, Decision},
     request::LiveRequest,
 };
-use crate::{ids::RequestId, rejection::Rejection, reply::Answer, state::State, time::Timestamp};
+use crate::{ids::RequestId, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
 
 /// A repeat changes nothing.
 pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decision {
@@ -17,12 +17,12 @@ pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decis
     let (request, by) = (pause.request, pause.by.clone());
     let live = find(state, request)?;
     if live.control.paused.is_some() {
-        return Ok((Answer::Done, vec![]));
+        return Ok((CommandOutput::Done, vec![]));
     }
     sometimes!("a request is paused while its jobs run", live.tally().running > 0);
     let mut draft = Draft::new(state, at);
     draft.record(WorkflowEvent::RequestPaused { request, by, at });
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 /// A request that is not paused stays as it is.
@@ -31,7 +31,7 @@ pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> De
     let (request, by) = (resume.request, resume.by.clone());
     let live = find(state, request)?;
     if live.control.paused.is_none() {
-        return Ok((Answer::Done, vec![]));
+        return Ok((CommandOutput::Done, vec![]));
     }
     let mut draft = Draft::new(state, at);
     draft.record(WorkflowEvent::RequestResumed { request, by });
@@ -42,7 +42,7 @@ pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> De
     sometimes!("a request that is resumed has something to start", !frontier.is_empty());
     frontier.into_iter().for_each(|job| draft.make_runnable(request, job));
     draft.settle(request);
-    Ok((Answer::Done, draft.into_events()))
+    Ok((CommandOutput::Done, draft.into_events()))
 }
 
 /// A request that can be paused. One that is being stopped starts no jobs anyway.

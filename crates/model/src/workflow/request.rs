@@ -15,7 +15,7 @@ use super::{
     terms::Terms,
 };
 use crate::{
-    archive::Place,
+    archive::ArchiveCursor,
     ids::{Epoch, Incarnation, JobId, RequestId},
     time::Timestamp,
 };
@@ -203,8 +203,8 @@ impl LiveRequest {
     }
 
     /// Its place in the order of lists.
-    pub fn place(&self) -> Place {
-        Place::of(self.progress.created_at, self.id())
+    pub fn place(&self) -> ArchiveCursor {
+        ArchiveCursor::of(self.progress.created_at, self.id())
     }
 
     pub fn chain(&self) -> &ValidChain {

@@ -15,7 +15,7 @@ use super::{
     trace::TraceParent,
 };
 use crate::{
-    archive::Place,
+    archive::ArchiveCursor,
     ids::{Incarnation, JobId, RequestId, TryNo},
     state::State,
     time::Timestamp,
@@ -80,8 +80,8 @@ pub struct RetryWait {
 
 impl RequestSummary {
     /// Its place in the order of lists: the next page begins after it.
-    pub fn place(&self) -> Place {
-        Place::of(self.created_at, self.id)
+    pub fn place(&self) -> ArchiveCursor {
+        ArchiveCursor::of(self.created_at, self.id)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
     apply::{self, Applied},
-    archive::{self, Filter, Page, Place, TrimRequests},
+    archive::{self, ArchiveCursor, Filter, Page, TrimRequests},
     command::{Command, Entry},
     ids::{Epoch, Incarnation, RequestId, TryNo},
     reply::Reply,
@@ -307,7 +307,7 @@ impl World {
             self.expected.iter().filter(|expected| is_shown(expected, filter)).collect();
         all.sort_by_key(|expected| (std::cmp::Reverse(expected.created_at), expected.id));
         let behind = |expected: &&&Expected| {
-            page.after.is_none_or(|after| Place::of(expected.created_at, expected.id) > after)
+            page.after.is_none_or(|after| ArchiveCursor::of(expected.created_at, expected.id) > after)
         };
         let behind = all.iter().filter(behind).skip(page.offset).map(|expected| expected.id);
         behind.take(page.limit.unwrap_or(usize::MAX)).collect()

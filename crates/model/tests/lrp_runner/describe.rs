@@ -79,17 +79,17 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
     }
 }
 
-pub(crate) fn describe_step(step: &convergence::Step) -> String {
+pub(crate) fn describe_step(step: &convergence::ConvergenceStep) -> String {
     match step {
-        convergence::Step::Replace { key, presence } => format!("replace {key} {presence:?}"),
-        convergence::Step::Evacuate { key } => format!("evacuate {key}"),
-        convergence::Step::Restart { key } => format!("restart {key}"),
-        convergence::Step::GiveUp { node } => format!("give up node {node}"),
-        convergence::Step::Update(step) => match step {
-            rollout::Step::Renew { key, version } => format!("renew {key} with version {version}"),
-            rollout::Step::Retire { key } => format!("end the old copy of {key}"),
-            rollout::Step::TakeBack { key } => format!("take back the old copy of {key}"),
-            rollout::Step::Turn { guid, turn } => format!("{guid}: {turn:?}"),
+        convergence::ConvergenceStep::Replace { key, presence } => format!("replace {key} {presence:?}"),
+        convergence::ConvergenceStep::Evacuate { key } => format!("evacuate {key}"),
+        convergence::ConvergenceStep::Restart { key } => format!("restart {key}"),
+        convergence::ConvergenceStep::GiveUp { node } => format!("give up node {node}"),
+        convergence::ConvergenceStep::Update(step) => match step {
+            rollout::RolloutStep::Renew { key, version } => format!("renew {key} with version {version}"),
+            rollout::RolloutStep::Retire { key } => format!("end the old copy of {key}"),
+            rollout::RolloutStep::TakeBack { key } => format!("take back the old copy of {key}"),
+            rollout::RolloutStep::Turn { guid, turn } => format!("{guid}: {turn:?}"),
         },
     }
 }

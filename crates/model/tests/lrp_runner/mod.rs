@@ -15,7 +15,7 @@ use capstan_model::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity, RootfsProviders},
-        command::{Desire, LrpCommand, Place, Placement, PlacementFailure, UpdateDesired},
+        command::{AuctionResults, Desire, LrpCommand, Placement, PlacementFailure, UpdateDesired},
         definition::{Changeable, Definition, Update},
         guid::Guid,
         isolation::Isolation,
@@ -336,12 +336,15 @@ impl Runner {
     fn unplaced(&mut self, key: &ActualKey, error: &str, tag: Option<u64>) -> String {
         let (key, tag) = (key.clone(), self.tag(key, tag));
         let failures = vec![PlacementFailure { key, tag, error: error.into() }];
-        self.lrp(LrpCommand::Place(Box::new(Place { failures, ..Place::default() })))
+        self.lrp(LrpCommand::Place(Box::new(AuctionResults { failures, ..AuctionResults::default() })))
     }
 
     fn place(&mut self, key: &ActualKey, instance: InstanceKey, tag: Option<u64>) -> String {
         let placement = Placement { key: key.clone(), tag: self.tag(key, tag), instance };
-        self.lrp(LrpCommand::Place(Box::new(Place { placements: vec![placement], ..Place::default() })))
+        self.lrp(LrpCommand::Place(Box::new(AuctionResults {
+            placements: vec![placement],
+            ..AuctionResults::default()
+        })))
     }
 
     fn running(&mut self, key: &ActualKey, instance: InstanceKey, host_port: u16) -> String {

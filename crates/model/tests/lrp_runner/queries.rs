@@ -6,7 +6,7 @@ use capstan_model::{
     auction::{self, Auction, Item, Outcome, Verdict},
     ids::Incarnation,
     lrp::{Summary, actual::ActualKey, convergence},
-    task::{self, convergence::Step},
+    task::{self, convergence::TaskConvergenceStep},
     time::Timestamp,
 };
 
@@ -48,10 +48,10 @@ impl Runner {
         }
         for step in task::convergence::steps(state, state.log_time()) {
             let (step, task) = match step {
-                Step::Lost(task) => ("lost", task),
-                Step::NotStarted(task) => ("not started", task),
-                Step::Forget(task) => ("forget", task),
-                Step::CallAgain(task) => ("call again", task),
+                TaskConvergenceStep::Lost(task) => ("lost", task),
+                TaskConvergenceStep::NotStarted(task) => ("not started", task),
+                TaskConvergenceStep::Forget(task) => ("forget", task),
+                TaskConvergenceStep::CallAgain(task) => ("call again", task),
             };
             writeln!(text, "{step} {}", task.guid).unwrap();
         }

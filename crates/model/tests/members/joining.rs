@@ -6,7 +6,7 @@ use capstan_model::{
     ids::NodeId,
     members::{Admit, Invite, Member, MembersCommand, Role},
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
 };
 
 use crate::members::{HOUR, World, admit, admitted, invitation, invite, key, remove, removed, set_role};
@@ -14,7 +14,10 @@ use crate::members::{HOUR, World, admit, admitted, invitation, invite, key, remo
 #[test]
 fn a_join_token_admits_as_many_nodes_as_it_has_uses() {
     let mut world = World::new();
-    assert_eq!(world.run(MembersCommand::Invite(invite(1, 2))), Ok(Answer::Invited { id: invitation(1) }));
+    assert_eq!(
+        world.run(MembersCommand::Invite(invite(1, 2))),
+        Ok(CommandOutput::Invited { id: invitation(1) })
+    );
     assert_eq!(world.run(admit(1, 11)), admitted(4));
     assert_eq!(world.run(admit(1, 11)), admitted(4), "its first answer was lost");
     assert_eq!(world.run(admit(1, 12)), admitted(5));
@@ -73,7 +76,7 @@ fn join_tokens_are_bounded_and_make_room_when_they_end() {
     assert_eq!(world.run(more(1_001)), full);
     assert_eq!(world.run(more(1_000)), Err(Rejection::TokenExists { id: TokenId(invitation(1_000).0) }));
 
-    assert_eq!(world.run(MembersCommand::Withdraw { id: invitation(1_000) }), Ok(Answer::Done));
+    assert_eq!(world.run(MembersCommand::Withdraw { id: invitation(1_000) }), Ok(CommandOutput::Done));
     let unknown = Rejection::NoSuchToken { id: TokenId(invitation(1_000).0) };
     assert_eq!(world.run(MembersCommand::Withdraw { id: invitation(1_000) }), Err(unknown));
     assert!(world.run(more(1_001)).is_ok());

@@ -11,10 +11,10 @@ use capstan_model::{
     ids::NodeId,
     members::{
         Invite, Member, MembersCommand, Role,
-        plan::{Blocked, RaftMembers, Seen, Step, plan},
+        plan::{Blocked, MemberReport, MembershipChange, RaftMembers, plan},
     },
     rejection::Rejection,
-    reply::{Answer, Reply},
+    reply::{CommandOutput, Reply},
 };
 
 use crate::{
@@ -27,8 +27,8 @@ fn a_removed_node_never_returns_and_nobody_gets_its_id() {
     let mut world = World::new();
     world.run(MembersCommand::Invite(invite(1, 9))).unwrap();
     assert_eq!(world.run(admit(1, 11)), admitted(4));
-    assert_eq!(world.run(remove(4, None)), Ok(Answer::Done));
-    assert_eq!(world.run(remove(4, None)), Ok(Answer::Done), "a repeat");
+    assert_eq!(world.run(remove(4, None)), Ok(CommandOutput::Done));
+    assert_eq!(world.run(remove(4, None)), Ok(CommandOutput::Done), "a repeat");
     assert_eq!(world.run(admit(1, 11)), removed(4));
     assert_eq!(world.run(admit(1, 12)), admitted(5));
     assert_eq!(world.run(set_role(4, Role::Any, None)), removed(4));
@@ -58,7 +58,7 @@ fn a_lost_node_that_returns_is_not_removed() {
     assert_eq!(world.run(remove(2, None)), active);
     assert_eq!(world.present(), [1, 2, 3]);
     world.propose(1, None, lost(2));
-    assert_eq!(world.run(remove(2, None)), Ok(Answer::Done));
+    assert_eq!(world.run(remove(2, None)), Ok(CommandOutput::Done));
     assert_eq!(world.present(), [1, 3]);
 }
 
@@ -70,7 +70,7 @@ fn a_node_can_be_called_to_remove_itself() {
     let replies: Vec<_> =
         world.propose_all(2, None, both).replies.into_iter().map(|(_, reply)| reply).collect();
     let over = Rejection::SessionOver { incarnation: common::incarnation(2, 1) };
-    assert_eq!(replies, [Ok(Answer::Done), Err(over)]);
+    assert_eq!(replies, [Ok(CommandOutput::Done), Err(over)]);
     assert_eq!(world.present(), [1, 3]);
 }
 
@@ -98,7 +98,7 @@ fn a_leaving_node_is_forgotten_once_it_runs_nothing() {
     let others: BTreeSet<_> = (1..=3).map(NodeId).filter(|other| *other != node).collect();
     let leader = *others.first().unwrap();
     let minute = Duration::from_secs(60);
-    let fit = Seen { silence: Duration::ZERO, steady: minute, caught_up: true, sound: true };
+    let fit = MemberReport { silence: Duration::ZERO, steady: minute, caught_up: true, sound: true };
     let seen: BTreeMap<_, _> = (1..=3).map(|node| (NodeId(node), fit)).collect();
     let raft = RaftMembers { voters: vec![others], learners: BTreeSet::from([node]) };
     assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Err(Blocked::TooFew { voters: 2 }));
@@ -106,9 +106,9 @@ fn a_leaving_node_is_forgotten_once_it_runs_nothing() {
     assert_eq!(early.replies[0].1, Err(Rejection::NodeActive { node }), "others would run its work too");
     let term = world.replica.state.term();
     world.propose(leader.0, None, Command::NodeLost { incarnation: owner, term });
-    assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(Some(Step::Forget(node))));
+    assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(Some(MembershipChange::Forget(node))));
     let removed = world.propose(leader.0, None, Command::Members(remove(node.0, None)));
-    assert_eq!(removed.replies[0].1, Ok(Answer::Done));
+    assert_eq!(removed.replies[0].1, Ok(CommandOutput::Done));
 }
 
 #[test]
@@ -124,10 +124,10 @@ fn a_replaced_node_hands_its_work_over() {
     let voters: BTreeSet<_> = (1..=4).map(NodeId).filter(|other| *other != node).collect();
     let leader = *voters.first().unwrap();
     let minute = Duration::from_secs(60);
-    let fit = Seen { silence: Duration::ZERO, steady: minute, caught_up: true, sound: true };
+    let fit = MemberReport { silence: Duration::ZERO, steady: minute, caught_up: true, sound: true };
     let seen: BTreeMap<_, _> = (1..=4).map(|node| (NodeId(node), fit)).collect();
     let raft = RaftMembers { voters: vec![voters], learners: BTreeSet::from([node]) };
-    assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(Some(Step::Dismiss(node))));
+    assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(Some(MembershipChange::Dismiss(node))));
     world.run(set_role(node.0, Role::Leaving, None)).unwrap();
     assert!(world.replica.state.nodes.get(&node).unwrap().draining);
     assert_eq!(plan(&world.replica.state, leader, &raft, &seen), Ok(None), "it still has work");

@@ -18,7 +18,7 @@ use capstan_model::{
     members::{MembersCommand, Raise, Role, free_id},
     new_cluster::RAISED_BY,
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     settings::Setting,
     task::{
         self,
@@ -182,7 +182,7 @@ fn a_restored_cluster_has_the_content_but_no_node_of_the_old_one() {
     let (name, revision) = ("a".parse().unwrap(), old.variables.revision());
     assert_eq!(state.variables.get(&name), old.variables.get(&name));
     world.add_cell(4);
-    let written = Answer::VariablePut { revision: revision + RAISED_BY + 1, created: true };
+    let written = CommandOutput::VariablePut { revision: revision + RAISED_BY + 1, created: true };
     assert_eq!(world.propose(4, None, put("b")).replies[0].1, Ok(written));
 }
 

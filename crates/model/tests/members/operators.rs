@@ -3,14 +3,14 @@
 use capstan_model::{
     auth::{
         AuthCommand, Author, CreateToken, Credential, DeniedBecause, PolicyChange,
-        audit::{self, Wanted},
+        audit::{self, AuditFilter},
         token::TokenId,
     },
     command::Command,
     ids::NodeId,
     members::{Authority, Invite, MembersCommand, Role},
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
 };
 
 use crate::{
@@ -29,12 +29,12 @@ fn of_two_operators_the_second_sees_the_change_of_the_first() {
     let replies: Vec<_> =
         world.propose_all(1, None, both).replies.into_iter().map(|(_, reply)| reply).collect();
     let revision = world.replica.state.members.revision();
-    assert_eq!(replies, [Ok(Answer::Done), Err(Rejection::MembersChanged { revision })]);
+    assert_eq!(replies, [Ok(CommandOutput::Done), Err(Rejection::MembersChanged { revision })]);
     assert_eq!(
         world.run(set_role(3, Role::Learner, Some(seen))),
         Err(Rejection::MembersChanged { revision })
     );
-    assert_eq!(world.run(set_role(3, Role::Learner, Some(revision))), Ok(Answer::Done));
+    assert_eq!(world.run(set_role(3, Role::Learner, Some(revision))), Ok(CommandOutput::Done));
     assert!(world.replica.state.members.revision() > revision);
 }
 
@@ -46,11 +46,11 @@ fn of_two_rotations_at_once_the_second_is_refused() {
     let other = Authority { certificate: vec![9; 2].into(), hash: key(9), ..authority(2) };
     let replies = world.propose_all(1, None, [authority(2), other].map(rotate)).replies;
     let replies: Vec<_> = replies.into_iter().map(|(_, reply)| reply).collect();
-    assert_eq!(replies, [Ok(Answer::Done), Err(Rejection::AuthorityChanged)]);
+    assert_eq!(replies, [Ok(CommandOutput::Done), Err(Rejection::AuthorityChanged)]);
     assert_eq!(world.replica.state.members.authority().map(|it| &**it), Some(&authority(2)));
     for (next, events) in [(2, 0), (3, 1)] {
         let applied = world.propose(1, None, rotate(authority(next)));
-        assert_eq!((&applied.replies[0].1, applied.events.len()), (&Ok(Answer::Done), events));
+        assert_eq!((&applied.replies[0].1, applied.events.len()), (&Ok(CommandOutput::Done), events));
     }
 }
 
@@ -92,7 +92,7 @@ fn only_administrators_change_members_and_the_audit_names_them() {
     let Err(Rejection::Denied(denied)) = admitted else { panic!("{admitted:?}") };
     assert_eq!(denied.because, DeniedBecause::Internal, "only the cluster admits nodes");
 
-    let page = audit::page(&MemoryRows(&world.replica.rows), &Wanted::default(), 100).unwrap();
+    let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 100).unwrap();
     let records: Vec<_> = page.records.iter().rev().map(|record| &*record.what).collect();
     let authority = format!("replaced the certificate authority by sha256:{}", "02".repeat(32));
     let expected = [

@@ -8,7 +8,7 @@ use capstan_model::{
     ids::NodeId,
     members::{
         Raise,
-        plan::{RaftMembers, Seen, plan},
+        plan::{MemberReport, RaftMembers, plan},
     },
     settings::PlainHttp,
     time::Timestamp,
@@ -58,8 +58,12 @@ fn the_version_never_falls_and_needs_a_cluster() {
 
 #[test]
 fn nobody_loses_a_vote_by_the_raise() {
-    let seen =
-        Seen { silence: Duration::ZERO, steady: Duration::from_secs(60), caught_up: true, sound: true };
+    let seen = MemberReport {
+        silence: Duration::ZERO,
+        steady: Duration::from_secs(60),
+        caught_up: true,
+        sound: true,
+    };
     for (count, limit) in [(3, 5), (4, 5), (5, 5), (6, 7), (7, 7)] {
         let mut world = World::first_version();
         let keys = (1..=count).map(|node| (NodeId(u64::from(node)), key(node))).collect();

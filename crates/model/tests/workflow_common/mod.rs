@@ -9,7 +9,7 @@ use capstan_model::{
     time::Timestamp,
     workflow::{
         command::{TryEnd, TryReport},
-        graph::{Builder, Built, CreateCall, CreateError, CreateOutput, Created, Step},
+        graph::{BuildProgress, Builder, Built, CreateCall, CreateError, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::Output,
     },
@@ -47,9 +47,9 @@ pub(crate) fn finish<D: FnMut() -> JobId>(
     let mut answers = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut answers)) {
-            Step::Done(built) => return Ok(*built),
-            Step::Refused(error) => return Err(error.to_string()),
-            Step::Need(calls) => out.extend(calls),
+            BuildProgress::Done(built) => return Ok(*built),
+            BuildProgress::Refused(error) => return Err(error.to_string()),
+            BuildProgress::Need(calls) => out.extend(calls),
         }
         answers.extend(pick(&mut out).into_iter().map(play_create));
     }

@@ -19,7 +19,7 @@ use maud::{Markup, html};
 pub use self::seen::behind;
 use self::{
     drain::Drain,
-    seen::{CORRECT, NOW, Seen, cannot_drain},
+    seen::{CORRECT, NOW, ObservedNode, cannot_drain},
     votes::Votes,
 };
 use super::{
@@ -136,7 +136,7 @@ fn more_about(problem: Problem) -> Option<(&'static str, String)> {
 }
 
 fn nodes(shown: &Cluster, best: &ClusterStatus) -> Block {
-    let rows = shown.views.iter().map(|view| row(shown, &Seen::of(view, best))).collect();
+    let rows = shown.views.iter().map(|view| row(shown, &ObservedNode::of(view, best))).collect();
     Block::list("nodes", rows, |rows| {
         html! {
             h2 { "Nodes" }
@@ -164,7 +164,7 @@ fn nodes(shown: &Cluster, best: &ClusterStatus) -> Block {
     })
 }
 
-fn row(shown: &Cluster, seen: &Seen<'_>) -> Row {
+fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
     let id = seen.id;
     let cell = shown.cells.iter().find(|cell| cell.node == id);
     let disk = seen.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());

@@ -12,7 +12,7 @@ use maud::{Markup, html};
 
 use super::{
     amounts::{count, memory_mib, size, used},
-    cluster::seen::{Seen, cannot_drain, restarts},
+    cluster::seen::{ObservedNode, cannot_drain, restarts},
     events,
     process::{instances::state, moment},
     requests::{ListedRequest, table},
@@ -47,7 +47,7 @@ pub struct Node {
 }
 
 pub fn page(shown: &Node) -> Page {
-    let seen = Seen::of(&shown.view, &shown.best);
+    let seen = ObservedNode::of(&shown.view, &shown.best);
     let title = format!("Node {}", seen.id);
     let mut blocks = vec![
         Block::new("top", top(shown, &seen, &title)),
@@ -65,7 +65,7 @@ pub fn page(shown: &Node) -> Page {
     Page { title, section: Section::Cluster, blocks }
 }
 
-fn top(shown: &Node, seen: &Seen<'_>, title: &str) -> Markup {
+fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
     let (look, word) = seen.state(shown.cell.as_ref().map(|cell| &cell.status));
     let actions = match &shown.refused {
         None => seen.actions(),
@@ -87,7 +87,7 @@ fn top(shown: &Node, seen: &Seen<'_>, title: &str) -> Markup {
 }
 
 /// The problems that the node reports, or the reason why it does not answer.
-fn problems(shown: &Node, seen: &Seen<'_>) -> Markup {
+fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
     let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
     let alarms = seen.status.into_iter().flat_map(|status| &status.alarms);
     let not_ready = seen.status.map(|status| status.not_ready.join("; ")).unwrap_or_default();
@@ -203,7 +203,7 @@ fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
     Row::new(id, markup)
 }
 
-fn requests(shown: &Node, seen: &Seen<'_>) -> Block {
+fn requests(shown: &Node, seen: &ObservedNode<'_>) -> Block {
     let all = seen.known.map_or(0, |known| known.requests);
     if shown.requests.is_empty() {
         return Block::new("requests", html! { h2 { "Requests" } p.dim { "It runs no request." } });

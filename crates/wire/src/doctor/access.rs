@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Finding, Problem, list, named, seen::Seen};
+use super::{Finding, Problem, list, named, seen::Observations};
 use crate::{cluster::CertificateStatus, words};
 
 /// The time that an operator may need to get a new certificate.
 const EXPIRES_IN: Duration = Duration::from_secs(14 * 24 * 3_600);
 
-pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let certificates = seen.diagnoses().filter_map(|(node, facts)| {
         let certificate = facts.certificate.as_ref()?;
         expires(node, certificate, seen)
@@ -22,7 +22,7 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn auth_off(seen: &Seen<'_>) -> Option<Finding> {
+fn auth_off(seen: &Observations<'_>) -> Option<Finding> {
     let is_off = seen.best.diagnosis.as_ref().is_some_and(|facts| !facts.auth_required);
     (is_off && !seen.is_local()).then(|| {
         Finding::new(
@@ -34,7 +34,7 @@ fn auth_off(seen: &Seen<'_>) -> Option<Finding> {
     })
 }
 
-fn work_is_admin(seen: &Seen<'_>) -> Option<Finding> {
+fn work_is_admin(seen: &Observations<'_>) -> Option<Finding> {
     // In a development cluster every process of the machine is an admin anyway.
     let nodes = seen.nodes_where(|facts| facts.work_is_admin && (facts.auth_required || !seen.is_local()));
     (!nodes.is_empty()).then(|| {
@@ -47,7 +47,7 @@ fn work_is_admin(seen: &Seen<'_>) -> Option<Finding> {
     })
 }
 
-fn unconfined(seen: &Seen<'_>) -> Option<Finding> {
+fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
     let count = seen.best.diagnosis.as_ref()?.unconfined_tokens;
     (count > 0).then(|| {
         Finding::new(
@@ -59,7 +59,7 @@ fn unconfined(seen: &Seen<'_>) -> Option<Finding> {
     })
 }
 
-fn expires(node: u64, certificate: &CertificateStatus, seen: &Seen<'_>) -> Option<Finding> {
+fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) -> Option<Finding> {
     let CertificateStatus { file, expires_at } = certificate;
     let left = words::between(seen.now, *expires_at);
     let problem = match left {
@@ -77,7 +77,7 @@ fn expires(node: u64, certificate: &CertificateStatus, seen: &Seen<'_>) -> Optio
     ))
 }
 
-fn plain_http(seen: &Seen<'_>) -> Option<Finding> {
+fn plain_http(seen: &Observations<'_>) -> Option<Finding> {
     let callers: BTreeSet<&str> =
         seen.diagnoses().flat_map(|(_, facts)| &facts.plain_http).map(String::as_str).collect();
     // Before version 2, the cluster has no certificate authority.

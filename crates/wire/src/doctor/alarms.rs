@@ -1,9 +1,9 @@
 //! Problems that nodes report themselves.
 
-use super::{Finding, Problem, seen::Seen};
+use super::{Finding, Problem, seen::Observations};
 
 /// The alarms that none of the findings explains.
-pub(super) fn unexplained(seen: &Seen<'_>, found: &[Finding]) -> Vec<Finding> {
+pub(super) fn unexplained(seen: &Observations<'_>, found: &[Finding]) -> Vec<Finding> {
     let mut unexplained = Vec::new();
     for status in seen.statuses {
         let texts: Vec<&String> = match &status.diagnosis {

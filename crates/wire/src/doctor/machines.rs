@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Finding, Problem, named, seen::Seen};
+use super::{Finding, Problem, named, seen::Observations};
 use crate::{
     cluster::{DiskSpace, NextVersion, StateBudget},
     input::search::quoted,
@@ -20,7 +20,7 @@ const STATE_PERCENT_MAX: u64 = 80;
 /// A usual disk syncs within a few milliseconds.
 const FSYNC_MS_MAX: u64 = 200;
 
-pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     // A machine for development is busy with other work too, so the speed of its disk says little.
     let is_local = seen.is_local();
     let disks = seen.diagnoses().filter_map(|(node, facts)| disk(node, facts.disk.as_ref()?, is_local));
@@ -30,7 +30,7 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
     clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
 }
 
-fn state_nearly_full(seen: &Seen<'_>) -> Option<Finding> {
+fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     let StateBudget { used_bytes, budget_bytes, node, parts, remedy } =
         seen.best.diagnosis.as_ref()?.state_budget.as_ref()?;
     let problem = match used_bytes.saturating_mul(100).checked_div(*budget_bytes)? {
@@ -49,7 +49,7 @@ fn state_nearly_full(seen: &Seen<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next))
 }
 
-fn clocks(seen: &Seen<'_>) -> impl Iterator<Item = Finding> {
+fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.nodes.iter().filter(|node| !node.lost).filter_map(|node| {
         let (id, skew_ms) = (node.id, node.clock_skew_ms?);
         (skew_ms.unsigned_abs() > SKEW_MS_MAX).then(|| {
@@ -101,7 +101,7 @@ fn slow_disk(node: u64, fsync_ms: u64) -> Option<Finding> {
     })
 }
 
-fn differs(seen: &Seen<'_>) -> Option<Finding> {
+fn differs(seen: &Observations<'_>) -> Option<Finding> {
     let nodes = seen.nodes_where(|facts| facts.diverged);
     let node = nodes.first()?;
     Some(Finding::new(
@@ -115,7 +115,7 @@ fn differs(seen: &Seen<'_>) -> Option<Finding> {
     ))
 }
 
-fn bug(seen: &Seen<'_>) -> Option<Finding> {
+fn bug(seen: &Observations<'_>) -> Option<Finding> {
     let nodes = seen.nodes_where(|facts| facts.bugs > 0);
     (!nodes.is_empty()).then(|| {
         Finding::new(
@@ -127,7 +127,7 @@ fn bug(seen: &Seen<'_>) -> Option<Finding> {
     })
 }
 
-fn version(seen: &Seen<'_>) -> Option<Finding> {
+fn version(seen: &Observations<'_>) -> Option<Finding> {
     let NextVersion { to, at: _, missing, held_by } = seen.best.next_version.as_ref()?;
     // A node that is down has its own finding.
     let missing: Vec<u64> = missing.iter().copied().filter(|node| seen.is_up(*node)).collect();

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Finding, Problem, list, named,
-    seen::{self, Seen},
+    seen::{self, Observations},
 };
 use crate::{
     cluster::{MemberRole, MemberStatus, NodeStatus},
@@ -12,7 +12,7 @@ use crate::{
     words,
 };
 
-pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let voters = &seen.best.voters;
     let (up, down): (Vec<u64>, Vec<u64>) = voters.iter().copied().partition(|voter| seen.is_up(*voter));
     let majority = voters.len() / 2 + 1;
@@ -33,7 +33,7 @@ pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
 }
 
 /// A member that does not get the log, although it runs or has never reported.
-fn stalled(seen: &Seen<'_>, member: &MemberStatus) -> Option<Finding> {
+fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     let MemberStatus { id, address, .. } = member;
     let evidence = member.replication_error.as_ref()?;
     let check = format!(
@@ -58,7 +58,7 @@ fn stalled(seen: &Seen<'_>, member: &MemberStatus) -> Option<Finding> {
 }
 
 /// The nodes that did not answer, and have no other finding.
-fn unchecked(seen: &Seen<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
+fn unchecked(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
     let ids = seen.best.nodes.iter().map(|node| node.id);
     let ids: Vec<u64> = ids.filter(|id| !seen.answered(*id) && !failed.contains_key(id)).collect();
     let first = ids.first()?;
@@ -84,7 +84,7 @@ fn no_majority(up: &[u64], down: &[u64]) -> Finding {
     )
 }
 
-fn no_leader(seen: &Seen<'_>, up: &[u64]) -> Finding {
+fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
     Finding::new(
         Problem::NoLeader,
         "no node leads, so the cluster takes no writes",
@@ -95,7 +95,7 @@ fn no_leader(seen: &Seen<'_>, up: &[u64]) -> Finding {
 }
 
 /// A node that has stopped reporting to the leader.
-fn silent_node(seen: &Seen<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
+fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
     let id = node.id;
     if !seen.is_led() || seen::reports(node) {
         return None;
@@ -150,7 +150,7 @@ fn silent_node(seen: &Seen<'_>, node: &NodeStatus, is_last_loss: bool) -> Option
 /// A single node is no problem if its operator wants no more. If the cluster has had other nodes, it is
 /// weaker than its operator has built it. The findings about tokens and backups do not depend on this: other
 /// machines can call a single node too, and its disk has the only copy of the data.
-fn too_few(seen: &Seen<'_>) -> Option<Finding> {
+fn too_few(seen: &Observations<'_>) -> Option<Finding> {
     let (voters, learners) = (&seen.best.voters, seen.best.learners.len());
     let is_one_enough = seen.best.diagnosis.as_ref().is_some_and(|facts| facts.one_voter_is_enough);
     let (problem, next) = match voters[..] {
@@ -187,7 +187,7 @@ fn even(voters: &[u64]) -> Option<Finding> {
 }
 
 /// All voters are in one zone, although the cluster has others.
-fn one_zone(seen: &Seen<'_>) -> Option<Finding> {
+fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let zone_of = |id: &u64| seen.node(*id).and_then(|node| node.zone.as_deref());
     let zone = zone_of(voters.first()?)?;
@@ -206,7 +206,7 @@ fn one_zone(seen: &Seen<'_>) -> Option<Finding> {
 }
 
 /// Nodes that cannot vote, although the cluster needs their votes.
-fn blocked(seen: &Seen<'_>) -> impl Iterator<Item = Finding> {
+fn blocked(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.members.iter().filter(|member| member.is_blocked).map(|member| {
         let id = member.id;
         let reason = member.no_vote_reason.as_deref().unwrap_or("it is not fit");

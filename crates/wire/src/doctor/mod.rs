@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::seen::Seen;
+use self::seen::Observations;
 pub use self::seen::{best, reports};
 use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};
 
@@ -120,7 +120,7 @@ pub const LASTS_MIN: Duration = Duration::from_secs(2);
 
 /// The problems that the nodes show, the worst ones first. `statuses` has one for each node that answered.
 pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
-    let Some(seen) = Seen::of(statuses, now) else { return Vec::new() };
+    let Some(seen) = Observations::of(statuses, now) else { return Vec::new() };
     let all = [members::find(&seen), machines::find(&seen), access::find(&seen), work::find(&seen)];
     let mut found = all.concat();
     found.extend(alarms::unexplained(&seen, &found));

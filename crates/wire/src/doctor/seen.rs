@@ -8,7 +8,7 @@ use crate::{
 /// Nodes report every second, and a busy machine may miss some reports.
 const SILENT_MS: u64 = 5_000;
 
-pub(super) struct Seen<'a> {
+pub(super) struct Observations<'a> {
     /// One for each node that answered.
     pub(super) statuses: &'a [&'a ClusterStatus],
     /// The status of the leader, which alone gets the reports of all nodes. Without a leader, that of the
@@ -17,7 +17,7 @@ pub(super) struct Seen<'a> {
     pub(super) now: UtcTime,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> Observations<'a> {
     /// `None` if no node answered.
     pub(super) fn of(statuses: &'a [&'a ClusterStatus], now: UtcTime) -> Option<Self> {
         Some(Self { statuses, best: best(statuses)?, now })

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, Problem, seen::Seen};
+use super::{Finding, Problem, seen::Observations};
 use crate::{
     cluster::{BackupStatus, Waiting},
     words,
@@ -13,12 +13,12 @@ const DRAINED_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// The greatest age of the newest backup, in intervals between backups. Beyond it, two attempts have failed.
 const INTERVALS_MAX: u32 = 2;
 
-pub(super) fn find(seen: &Seen<'_>) -> Vec<Finding> {
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let waiting = if is_held(seen) { vec![not_released()] } else { waiting(seen) };
     backups(seen).into_iter().chain(waiting).collect()
 }
 
-fn backups(seen: &Seen<'_>) -> Vec<Finding> {
+fn backups(seen: &Observations<'_>) -> Vec<Finding> {
     let makes_some = seen.diagnoses().any(|(_, facts)| facts.backups.is_some());
     // A node that did not answer may make them.
     let all_answered = seen.best.nodes.iter().all(|node| node.lost || seen.answered(node.id));
@@ -36,7 +36,7 @@ fn backups(seen: &Seen<'_>) -> Vec<Finding> {
     made.filter_map(|(node, backups)| old_backup(node, backups, seen)).collect()
 }
 
-fn old_backup(node: u64, backups: &BackupStatus, seen: &Seen<'_>) -> Option<Finding> {
+fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Option<Finding> {
     let BackupStatus { directory, every_seconds, newest_at, problem } = backups;
     let age_max = Duration::from_secs(*every_seconds) * INTERVALS_MAX;
     let is_old = newest_at.is_some_and(|at| words::between(at, seen.now).is_some_and(|age| age > age_max));
@@ -53,7 +53,7 @@ fn old_backup(node: u64, backups: &BackupStatus, seen: &Seen<'_>) -> Option<Find
     Some(Finding::new(Problem::OldBackup, text, evidence, next))
 }
 
-fn is_held(seen: &Seen<'_>) -> bool {
+fn is_held(seen: &Observations<'_>) -> bool {
     seen.best.diagnosis.as_ref().is_some_and(|facts| facts.held)
 }
 
@@ -67,7 +67,7 @@ fn not_released() -> Finding {
     )
 }
 
-fn waiting(seen: &Seen<'_>) -> Vec<Finding> {
+fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
     let drained = drained(seen);
     let Some(facts) = &seen.best.diagnosis else { return drained.collect() };
     let requests = facts.waiting_requests.as_ref().map(|waiting| {
@@ -89,7 +89,7 @@ fn waiting(seen: &Seen<'_>) -> Vec<Finding> {
     drained.chain(requests).chain(instances).collect()
 }
 
-fn drained(seen: &Seen<'_>) -> impl Iterator<Item = Finding> {
+fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     let all = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
     all.filter_map(move |node| {
         // Each node counts from its own start, so the longest time is right.

@@ -11,7 +11,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::SeenNode;
 
-use super::step::Step;
+use super::step::LivenessChange;
 
 /// Silence counts only after this leader has received reports without a break for this time. Every living
 /// node has reported by then.
@@ -62,13 +62,13 @@ impl Silence<'_> {
 }
 
 /// The steps to propose when log time is `at`.
-pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<Step> {
+pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<LivenessChange> {
     let is_recorded = |node: &SeenNode| {
         let known = state.nodes.get(&node.incarnation.node);
         known.is_some_and(|record| record.incarnation.boot >= node.incarnation.boot)
     };
     let admitted = silence.seen.iter().filter(|node| !is_recorded(node)).map(|node| {
-        Step::Admit(NodeJoined {
+        LivenessChange::Admit(NodeJoined {
             incarnation: node.incarnation,
             disk: node.disk,
             peer_address: node.facts.peer_address.clone(),
@@ -85,7 +85,7 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<S
         .iter()
         .filter(|(_, record)| !record.lost && silence.is_longer(record.incarnation, silence.lost_after))
         .filter(|(node, _)| !is_replaced(node))
-        .map(|(_, record)| Step::Lose(record.incarnation));
+        .map(|(_, record)| LivenessChange::Lose(record.incarnation));
     let is_work = state.requests.to_take_over(&state.nodes).next().is_some();
     let overdue = state.requests.overdue(state.suspended_max(at), at).take(ENDED_MAX);
     let expired = state
@@ -93,15 +93,17 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<S
         .expired(at)
         .filter(|expire| is_owner_reporting(silence, state, expire))
         .take(ENDED_MAX);
-    let ends = overdue.map(Step::End).chain(expired.map(Step::Expire));
-    let owners = admitted.chain(lost).chain(is_work.then_some(Step::TakeOver)).chain(ends);
+    let ends = overdue.map(LivenessChange::End).chain(expired.map(LivenessChange::Expire));
+    let owners = admitted.chain(lost).chain(is_work.then_some(LivenessChange::TakeOver)).chain(ends);
     let cells = state.lrps.cells().filter_map(|(_, cell)| {
         let incarnation = cell.incarnation;
         match cell.silent {
             false if silence.is_longer(incarnation, silence.cell_silent_after) => {
-                Some(Step::Silence(incarnation))
+                Some(LivenessChange::Silence(incarnation))
             }
-            true if silence.has_recent_report_of(incarnation) => Some(Step::EndSilence(incarnation)),
+            true if silence.has_recent_report_of(incarnation) => {
+                Some(LivenessChange::EndSilence(incarnation))
+            }
             _ => None,
         }
     });
@@ -128,7 +130,7 @@ mod tests {
         lrp::{cell::Announcement, command::LrpCommand},
         spec::Specs,
         workflow::{
-            graph::{Builder, Created, Step as BuildStep},
+            graph::{BuildProgress, Builder, Created},
             json::JsonMap,
         },
     };
@@ -171,9 +173,9 @@ mod tests {
         Silence { leading_for: Duration::ZERO, ..old_leader(seen) }
     }
 
-    fn boot(step: &Step) -> u64 {
+    fn boot(step: &LivenessChange) -> u64 {
         match step {
-            Step::Admit(joined) => joined.incarnation.boot,
+            LivenessChange::Admit(joined) => joined.incarnation.boot,
             other => panic!("{other:?}"),
         }
     }
@@ -213,7 +215,7 @@ mod tests {
         let steps = plan(&old_leader(&reports), &state, Timestamp::ZERO);
         assert_eq!(
             steps,
-            [Step::Lose(incarnation(2)), Step::Lose(incarnation(3))],
+            [LivenessChange::Lose(incarnation(2)), LivenessChange::Lose(incarnation(3))],
             "silent, and without a report"
         );
         let young = Silence { leading_for: LOST_AFTER, ..old_leader(&reports) };
@@ -226,10 +228,10 @@ mod tests {
             "silence does not count after missed reports"
         );
 
-        commit(&mut state, 10, Step::Lose(incarnation(2)).into_command(0));
+        commit(&mut state, 10, LivenessChange::Lose(incarnation(2)).into_command(0));
         assert_eq!(
             plan(&old_leader(&reports), &state, Timestamp::ZERO),
-            [Step::Lose(incarnation(3))],
+            [LivenessChange::Lose(incarnation(3))],
             "lost once"
         );
         let back = [seen(1, 1), seen(2, 2), seen(3, 2)];
@@ -279,14 +281,14 @@ mod tests {
         let mut created = Vec::new();
         loop {
             match builder.step(std::mem::take(&mut created)) {
-                BuildStep::Need(calls) => {
+                BuildProgress::Need(calls) => {
                     let made = calls
                         .into_iter()
                         .map(|call| Created { job: call.job, result: Ok(Default::default()) });
                     created.extend(made);
                 }
-                BuildStep::Done(built) => return built.into_command(id, "".into()),
-                BuildStep::Refused(refused) => panic!("{refused}"),
+                BuildProgress::Done(built) => return built.into_command(id, "".into()),
+                BuildProgress::Refused(refused) => panic!("{refused}"),
             }
         }
     }
@@ -314,12 +316,17 @@ mod tests {
         let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3_600));
         let at = |state: &State, after| plan(&old_leader(&reports), state, begun.after(after));
         assert_eq!(at(&state, minute - Duration::from_nanos(1)), []);
-        let [Step::Expire(expire)] = at(&state, minute)[..] else { panic!("{:?}", at(&state, minute)) };
+        let [LivenessChange::Expire(expire)] = at(&state, minute)[..] else {
+            panic!("{:?}", at(&state, minute))
+        };
         assert_eq!((expire.request, expire.try_of.map(|(_, try_no)| try_no)), (id, Some(TryNo(1))));
         let both = at(&state, hour);
-        assert_eq!(both, [Step::Expire(expire), Step::Expire(Expire { request: id, try_of: None })]);
+        assert_eq!(
+            both,
+            [LivenessChange::Expire(expire), LivenessChange::Expire(Expire { request: id, try_of: None })]
+        );
         let late = begun.after(minute);
-        commit_by_1(&mut state, 21, late, Step::Expire(expire).into_command(0));
+        commit_by_1(&mut state, 21, late, LivenessChange::Expire(expire).into_command(0));
         assert_eq!(at(&state, minute), [], "it is being stopped");
     }
 
@@ -331,14 +338,14 @@ mod tests {
         let leap = state.log_time().after(Duration::from_secs(3_600));
         let others: Vec<SeenNode> =
             reports.iter().filter(|node| node.incarnation != owner).cloned().collect();
-        let request = Step::Expire(Expire { request: id, try_of: None });
+        let request = LivenessChange::Expire(Expire { request: id, try_of: None });
         assert_eq!(
             plan(&new_leader(&others), &state, leap),
             std::slice::from_ref(&request),
             "a leader that has just begun"
         );
         let old = plan(&old_leader(&others), &state, leap);
-        assert_eq!(old, [Step::Lose(owner), request], "one that has waited for the owner");
+        assert_eq!(old, [LivenessChange::Lose(owner), request], "one that has waited for the owner");
         assert_eq!(plan(&new_leader(&reports), &state, leap).len(), 2, "the owner is there");
     }
 
@@ -357,7 +364,7 @@ mod tests {
         let after = |silence| [seen(1, 1), SeenNode { silence, ..seen(2, 1) }, seen(3, 1)];
         let (short, long) = (after(CELL_SILENT_AFTER), after(CELL_SILENT_AFTER + Duration::from_millis(1)));
         assert_eq!(plan(&old_leader(&short), &state, Timestamp::ZERO), []);
-        assert_eq!(plan(&old_leader(&long), &state, Timestamp::ZERO), [Step::Silence(incarnation)]);
+        assert_eq!(plan(&old_leader(&long), &state, Timestamp::ZERO), [LivenessChange::Silence(incarnation)]);
         let interrupted = Silence { receiving_for: Duration::ZERO, ..old_leader(&long) };
         assert_eq!(
             plan(&interrupted, &state, Timestamp::ZERO),
@@ -366,9 +373,12 @@ mod tests {
         );
 
         let term = state.term();
-        commit(&mut state, 11, Step::Silence(incarnation).into_command(term));
+        commit(&mut state, 11, LivenessChange::Silence(incarnation).into_command(term));
         assert_eq!(plan(&old_leader(&long), &state, Timestamp::ZERO), [], "silent once");
-        assert_eq!(plan(&old_leader(&short), &state, Timestamp::ZERO), [Step::EndSilence(incarnation)]);
+        assert_eq!(
+            plan(&old_leader(&short), &state, Timestamp::ZERO),
+            [LivenessChange::EndSilence(incarnation)]
+        );
         let next_incarnation = [seen(1, 1), seen(2, 2), seen(3, 1)];
         let steps = plan(&old_leader(&next_incarnation), &state, Timestamp::ZERO);
         assert_eq!(steps.iter().map(boot).collect::<Vec<_>>(), [2], "another incarnation is another cell");

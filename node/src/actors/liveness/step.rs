@@ -11,7 +11,7 @@ use capstan_model::{
 
 /// A change that the leader has to commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum LivenessChange {
     /// This incarnation reports, and is not in the node table.
     Admit(NodeJoined),
     /// This incarnation has been silent for too long.
@@ -59,7 +59,7 @@ impl fmt::Display for StepKey {
     }
 }
 
-impl Step {
+impl LivenessChange {
     pub(super) fn key(&self) -> StepKey {
         match self {
             Self::Admit(joined) => StepKey::Admit(joined.incarnation),

@@ -6,7 +6,7 @@ use crate::executor::TryKey;
 
 /// A step of the plan, safe to repeat.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum SequenceAction {
     Start(TryKey),
     Stop(TryKey),
     Wake(TryKey),
@@ -27,30 +27,30 @@ pub(super) fn plan(
     retries: &BTreeSet<TryKey>,
     held: &BTreeMap<TryKey, HeldView>,
     waking: &BTreeSet<TryKey>,
-) -> Vec<Step> {
+) -> Vec<SequenceAction> {
     let mut steps = Vec::new();
     for (key, stop_requested) in wanted {
         match held.get(key) {
-            None => steps.push(Step::Start(*key)),
+            None => steps.push(SequenceAction::Start(*key)),
             Some(view) if *stop_requested && !view.stopping && !view.reporting => {
-                steps.push(Step::Stop(*key));
+                steps.push(SequenceAction::Stop(*key));
             }
             Some(_) => {}
         }
     }
     if capstan_model::mutant!("stop-not-passed-on") {
-        steps.retain(|step| !matches!(step, Step::Stop(_)));
+        steps.retain(|step| !matches!(step, SequenceAction::Stop(_)));
     }
     for (key, view) in held.iter().filter(|(key, _)| !wanted.contains_key(key)) {
         // The state wants no such try. Stop it if it runs, and forget it if it was reported.
         match view {
-            HeldView { reporting: true, .. } => steps.push(Step::Forget(*key)),
-            HeldView { stopping: false, .. } => steps.push(Step::Stop(*key)),
+            HeldView { reporting: true, .. } => steps.push(SequenceAction::Forget(*key)),
+            HeldView { stopping: false, .. } => steps.push(SequenceAction::Stop(*key)),
             HeldView { stopping: true, .. } => {}
         }
     }
-    steps.extend(waking.difference(retries).map(|key| Step::CancelWake(*key)));
-    steps.extend(retries.difference(waking).map(|key| Step::Wake(*key)));
+    steps.extend(waking.difference(retries).map(|key| SequenceAction::CancelWake(*key)));
+    steps.extend(retries.difference(waking).map(|key| SequenceAction::Wake(*key)));
     steps
 }
 
@@ -74,18 +74,18 @@ mod tests {
         let none = BTreeSet::new();
         let cases = [
             ("nothing wanted, nothing held", vec![], vec![], vec![]),
-            ("wanted, not held", vec![(a, false)], vec![], vec![Step::Start(a)]),
+            ("wanted, not held", vec![(a, false)], vec![], vec![SequenceAction::Start(a)]),
             ("wanted and running", vec![(a, false)], vec![(a, RUNS)], vec![]),
-            ("to be stopped", vec![(a, true)], vec![(a, RUNS)], vec![Step::Stop(a)]),
+            ("to be stopped", vec![(a, true)], vec![(a, RUNS)], vec![SequenceAction::Stop(a)]),
             ("stopping already", vec![(a, true)], vec![(a, STOPS)], vec![]),
             ("ended while it was to be stopped", vec![(a, true)], vec![(a, REPORTS)], vec![]),
             ("reported, not yet committed", vec![(a, false)], vec![(a, REPORTS)], vec![]),
-            ("committed", vec![], vec![(a, REPORTS)], vec![Step::Forget(a)]),
+            ("committed", vec![], vec![(a, REPORTS)], vec![SequenceAction::Forget(a)]),
             (
                 "taken away while it runs",
                 vec![(b, false)],
                 vec![(a, RUNS)],
-                vec![Step::Start(b), Step::Stop(a)],
+                vec![SequenceAction::Start(b), SequenceAction::Stop(a)],
             ),
         ];
         for (name, wanted, held, steps) in cases {
@@ -99,13 +99,13 @@ mod tests {
     fn a_retry_is_woken_once() {
         let (a, b) = (key(b'a', 1), key(b'b', 1));
         let steps = plan(&BTreeMap::new(), &[a, b].into(), &BTreeMap::new(), &[a].into());
-        assert_eq!(steps, [Step::Wake(b)]);
+        assert_eq!(steps, [SequenceAction::Wake(b)]);
     }
 
     #[test]
     fn the_timer_of_a_cancelled_retry_is_cancelled() {
         let (a, b) = (key(b'a', 1), key(b'b', 1));
         let steps = plan(&BTreeMap::new(), &[b].into(), &BTreeMap::new(), &[a, b].into());
-        assert_eq!(steps, [Step::CancelWake(a)]);
+        assert_eq!(steps, [SequenceAction::CancelWake(a)]);
     }
 }

@@ -32,7 +32,7 @@ use capstan_guardian::{
         End, StartFailure, StartStep,
         instance::{
             Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, Output,
-            OwnLines, Place, Resources,
+            OwnLines, ProcessPlacement, Resources,
         },
     },
 };
@@ -224,7 +224,7 @@ impl HostDriver {
             resources: self.resources,
             output: Output::Held,
             // Processes of the cell use the network of the machine.
-            place: Place::Inside { network: None },
+            place: ProcessPlacement::Inside { network: None },
             step,
         }
     }

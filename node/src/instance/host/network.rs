@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, Place};
+use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPlacement};
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
@@ -89,15 +89,16 @@ impl HostDriver {
     async fn relay(&self, order: Vec<String>) -> Result<RelayEnd, String> {
         let args = [relay::ARGUMENT.to_owned()].into_iter().chain(order).collect();
         let step = StepId::ROOT.named("relay");
-        let spec = InstanceSpec { place: Place::Beside, ..self.spec(PROGRAM, args, None, Some(step)) };
+        let spec =
+            InstanceSpec { place: ProcessPlacement::Beside, ..self.spec(PROGRAM, args, None, Some(step)) };
         let end = self.cell.host.start(spec).await.map_err(|refused| refused.to_string())?.end;
         Ok(why_ended(end).boxed().shared())
     }
 
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> ProcessPlacement {
         let path =
             |network: &OwnNetwork| network.namespace.as_ref().map_or_else(|| KEPT.into(), Namespace::path);
-        Place::Inside { network: self.network.get().map(path) }
+        ProcessPlacement::Inside { network: self.network.get().map(path) }
     }
 
     /// Ready when the relay has ended, with a text for the owner. Never ready without a relay.

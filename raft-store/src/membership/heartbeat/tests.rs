@@ -189,13 +189,13 @@ fn a_member_is_steady_while_one_incarnation_reports_without_a_gap() {
     let nodes: BTreeSet<NodeId> = [2, 3].map(NodeId).into();
     let seen = |node| heartbeats.members(&nodes, |node| node == NodeId(2))[&NodeId(node)];
     clock.0.lock().unwrap().1 += 4 * SECOND;
-    let silent = Seen { silence: 4 * SECOND, steady: Duration::ZERO, caught_up: false, sound: true };
+    let silent = MemberReport { silence: 4 * SECOND, steady: Duration::ZERO, caught_up: false, sound: true };
     assert_eq!(seen(3), silent, "silent since the term began");
     for _ in 0..4 {
         heartbeats.receive(report(2, 5_000));
         clock.0.lock().unwrap().1 += SECOND;
     }
-    assert_eq!(seen(2), Seen { silence: SECOND, steady: 4 * SECOND, caught_up: true, sound: true });
+    assert_eq!(seen(2), MemberReport { silence: SECOND, steady: 4 * SECOND, caught_up: true, sound: true });
     clock.0.lock().unwrap().1 += SECOND;
     assert_eq!((seen(2).silence, seen(2).steady), (2 * SECOND, Duration::ZERO), "it has stopped");
     heartbeats.receive(report(2, 5_000));

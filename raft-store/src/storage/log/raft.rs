@@ -16,7 +16,7 @@ use openraft::{
 
 use super::{LogStore, READ_BYTES_MAX, gap};
 #[cfg(feature = "simulation")]
-use crate::witness::{self, Step};
+use crate::witness::{self, StorageChange};
 use crate::{
     storage::{engine::Batch, rows},
     type_config::{LogId, RaftEntry, TypeConfig, Vote},
@@ -113,12 +113,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("vote: not written");
         self.shared.engine.write(batch)?;
         #[cfg(feature = "simulation")]
-        witness::report(&Step::VoteWritten(witness::ballot(vote)));
+        witness::report(&StorageChange::VoteWritten(witness::ballot(vote)));
         failpoint!("vote: not durable");
         if !adds_only_the_quorum {
             self.sync_vote().await?;
             #[cfg(feature = "simulation")]
-            witness::report(&Step::VoteSaved(witness::ballot(vote)));
+            witness::report(&StorageChange::VoteSaved(witness::ballot(vote)));
         }
         self.tail().vote = Some(*vote);
         failpoint!("vote: not answered");
@@ -133,7 +133,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         tail.committed_is_unwritten = committed.is_some();
         #[cfg(feature = "simulation")]
         if let Some(committed) = committed {
-            witness::report(&Step::Committed(witness::position(committed)));
+            witness::report(&StorageChange::Committed(witness::position(committed)));
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("append: not written");
         self.shared.engine.write(batch)?;
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Appended(&shown));
+        witness::report(&StorageChange::Appended(&shown));
         failpoint!("append: not durable");
         {
             let mut tail = self.tail();
@@ -213,7 +213,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.last = last_log_id.max(tail.purged);
         }
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Truncated(self.last().map(witness::position)));
+        witness::report(&StorageChange::Truncated(self.last().map(witness::position)));
         failpoint!("truncation: not durable");
         Ok(())
     }
@@ -236,7 +236,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("purge: not written");
         self.shared.engine.write(batch)?;
         #[cfg(feature = "simulation")]
-        witness::report(&Step::Purged(witness::position(log_id)));
+        witness::report(&StorageChange::Purged(witness::position(log_id)));
         failpoint!("purge: done");
         let mut tail = self.tail();
         capstan_model::sometimes!("log purged to its tip", tail.last == Some(log_id));

@@ -35,7 +35,7 @@ impl Damaged {
         }
         tracing::error!(path, %error, "a snapshot is damaged: it is not used any more");
         #[cfg(feature = "simulation")]
-        crate::witness::report(&crate::witness::Step::DamageFound(&error.to_string()));
+        crate::witness::report(&crate::witness::StorageChange::DamageFound(&error.to_string()));
         self.0.lock().expect("nothing panics while holding it").push((path, number));
         Ok(())
     }

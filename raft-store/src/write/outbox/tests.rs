@@ -4,7 +4,7 @@ use capstan_model::{
     apply::{apply, apply_blank},
     command::{Condition, Entry, NodeJoined},
     ids::{ClusterId, DiskId, NodeId},
-    reply::Answer,
+    reply::CommandOutput,
     time::Timestamp,
 };
 use tokio::task::JoinHandle;
@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::*;
 
 const ME: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 9 };
-const DONE: Reply = Ok(Answer::Done);
+const DONE: Reply = Ok(CommandOutput::Done);
 
 fn outbox() -> Arc<Outbox> {
     Arc::new(Outbox::new(ME))
@@ -70,7 +70,7 @@ async fn a_reply_goes_to_the_command_of_its_number() {
     let second = propose(&outbox, put(1), Lane::Client).await;
     let ids = ids(&taken(&outbox));
     let stranger = CommandId { incarnation: Incarnation { boot: 2, ..ME }, seq: ids[0].seq };
-    let deleted: Reply = Ok(Answer::VariableDeleted);
+    let deleted: Reply = Ok(CommandOutput::VariableDeleted);
     outbox.applied(3, vec![(stranger, DONE), (ids[1], deleted.clone())]);
     outbox.applied(4, vec![(ids[0], DONE)]);
     assert_eq!(first.await.unwrap(), Ok(Committed { reply: DONE, index: 4 }));

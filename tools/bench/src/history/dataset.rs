@@ -21,7 +21,7 @@ use capstan_model::{
     workflow::{
         chain::ValidChain,
         command::{CreateRequest, FinishTry, RequestArg, StopRequest, TryEnd, TryId, TryReport},
-        graph::{Builder, CreateOutput, Created, Step},
+        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
     },
@@ -226,9 +226,9 @@ fn chain() -> anyhow::Result<ValidChain> {
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            Step::Done(built) => return Ok(built.chain),
-            Step::Refused(error) => bail!("{error}"),
-            Step::Need(calls) => {
+            BuildProgress::Done(built) => return Ok(built.chain),
+            BuildProgress::Refused(error) => bail!("{error}"),
+            BuildProgress::Need(calls) => {
                 let made = calls
                     .into_iter()
                     .map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) });

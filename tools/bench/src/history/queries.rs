@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_model::{archive::Place, ids::RequestId, time::Timestamp};
+use capstan_model::{archive::ArchiveCursor, ids::RequestId, time::Timestamp};
 
 use super::dataset::{Dataset, mixed};
 
@@ -69,11 +69,11 @@ pub(super) const QUERIES: &[Query] = &[
     }),
     few("a rare user and a state", 0..=LIMIT, |_, _| list("user=seldom&state=COMPLETE")),
     query("a page behind a cursor", |dataset, round| {
-        let place = Place::of(dataset.at(any(dataset, round).max(1_000)), RequestId([0; 12]));
+        let place = ArchiveCursor::of(dataset.at(any(dataset, round).max(1_000)), RequestId([0; 12]));
         list(&format!("after={place}"))
     }),
     few("a cursor, type and state", 0..=LIMIT, |dataset, round| {
-        let place = Place::of(dataset.at(any(dataset, round)), RequestId([0; 12]));
+        let place = ArchiveCursor::of(dataset.at(any(dataset, round)), RequestId([0; 12]));
         list(&format!("after={place}&type=kind-1&state=FAIL"))
     }),
     slow("offset of nine tenths", LIMIT..=LIMIT, |dataset, _| {

@@ -13,7 +13,7 @@ use capstan_guardian::{
         frame::{self, FrameError, Inbox},
         instance::{
             Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec,
-            KeptInstance, Output, OwnLines, Place, Resources, StepId, Usage,
+            KeptInstance, Output, OwnLines, ProcessPlacement, Resources, StepId, Usage,
         },
     },
 };
@@ -176,7 +176,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
         open_files: Some(100),
         resources: Resources { memory_bytes: 300, cpu_weight: 50 },
         output: Output::Files(destination()),
-        place: Place::Inside { network: Some("/proc/7/fd/9".into()) },
+        place: ProcessPlacement::Inside { network: Some("/proc/7/fd/9".into()) },
         step: Some(StepId(300)),
     }
 }

@@ -3,7 +3,7 @@
 mod node;
 
 use bytes::Bytes;
-use capstan_api::AnswerBody;
+use capstan_api::ResponseBody;
 use futures::StreamExt;
 use http::{Request, Response, StatusCode, Uri, header::RETRY_AFTER};
 
@@ -57,7 +57,7 @@ fn parse(call: &[u8], newest: Option<&str>) -> Option<Request<Bytes>> {
 }
 
 /// Reads the body, except that of a stream, which has no end.
-async fn whole(answer: Response<AnswerBody>) -> Response<Bytes> {
+async fn whole(answer: Response<ResponseBody>) -> Response<Bytes> {
     let (parts, mut body) = answer.into_parts();
     let piece = if body.is_whole() { body.next().await } else { None };
     let bytes = piece.transpose().expect("a whole body has no errors").unwrap_or_default();

@@ -6,7 +6,7 @@ use capstan_model::{
     ids::JobId,
     spec::{ArgKind, Sequence, Specs},
     workflow::{
-        graph::{BuildError, Builder, CreateCall, CreateOutput, Created, Step},
+        graph::{BuildError, BuildProgress, Builder, CreateCall, CreateOutput, Created},
         json::{JsonMap, JsonText},
         outline::Outline,
     },
@@ -82,9 +82,9 @@ fn builder(
     let mut answers = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut answers)) {
-            Step::Done(built) => return Ok(*built),
-            Step::Refused(error) => return Err(error),
-            Step::Need(calls) => answers.extend(order(calls).into_iter().map(created)),
+            BuildProgress::Done(built) => return Ok(*built),
+            BuildProgress::Refused(error) => return Err(error),
+            BuildProgress::Need(calls) => answers.extend(order(calls).into_iter().map(created)),
         }
     }
 }

@@ -28,7 +28,7 @@ use capstan_model::{
     versions,
     workflow::{
         command::{CreateRequest, FinishTry, StartRetry, StopRequest, TryEnd, TryId, TryReport},
-        graph::{Builder, CreateOutput, Created, Step},
+        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
     },
@@ -376,9 +376,9 @@ fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
     let mut answers = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut answers)) {
-            Step::Done(built) => return Arc::new(built.into_request(request(number), "Ann".into())),
-            Step::Refused(error) => panic!("cannot build a request of the scenario: {error}"),
-            Step::Need(calls) => answers.extend(
+            BuildProgress::Done(built) => return Arc::new(built.into_request(request(number), "Ann".into())),
+            BuildProgress::Refused(error) => panic!("cannot build a request of the scenario: {error}"),
+            BuildProgress::Need(calls) => answers.extend(
                 calls.into_iter().map(|call| Created { job: call.job, result: Ok(CreateOutput::default()) }),
             ),
         }

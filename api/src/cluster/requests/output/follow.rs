@@ -5,10 +5,10 @@ use capstan_types::cluster::JobOutputLine;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
-use super::{encode, wanted::Wanted};
+use super::{encode, wanted::JobOutputQuery};
 use crate::{
     context::streams::{HEARTBEAT, LOOK_EVERY, Open},
-    http::answer::{Pieces, StreamError},
+    http::response::{Pieces, StreamError},
     ops::job_output::reader::{Looked, Reader},
 };
 
@@ -17,14 +17,14 @@ use crate::{
 pub(super) struct Follower {
     open: Open,
     reader: Reader,
-    wanted: Wanted,
+    wanted: JobOutputQuery,
     /// The time of the next look.
     look_at: Instant,
     is_over: bool,
 }
 
 impl Follower {
-    pub(super) fn new(open: Open, reader: Reader, wanted: Wanted) -> Self {
+    pub(super) fn new(open: Open, reader: Reader, wanted: JobOutputQuery) -> Self {
         Self { open, reader, wanted, look_at: Instant::now(), is_over: false }
     }
 

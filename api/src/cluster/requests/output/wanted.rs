@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct JobOutputQuery {
     /// `None` is the newest try, and with `follow` also the next ones.
     pub(crate) try_no: Option<TryNo>,
     /// Whether to continue with new lines.
@@ -19,7 +19,7 @@ pub(crate) struct Wanted {
     tail: Option<usize>,
 }
 
-impl Wanted {
+impl JobOutputQuery {
     /// # Errors
     /// [`InputError::Query`].
     pub(crate) fn of(query: &str) -> Result<Self, InputError> {
@@ -62,7 +62,7 @@ mod tests {
     fn the_last_lines_of_a_stream_are_counted_once() {
         use OutputStream::{Stderr, Stdout};
         let all = [line(Stdout, "a"), line(Stderr, "b"), line(Stdout, "c"), line(Stderr, "d")];
-        let mut wanted = Wanted::of("try=2&stream=stderr&tail=1&follow").unwrap();
+        let mut wanted = JobOutputQuery::of("try=2&stream=stderr&tail=1&follow").unwrap();
         assert_eq!((wanted.try_no, wanted.follow), (Some(TryNo(2)), true));
         for expected in [&["d"][..], &["b", "d"]] {
             let mut lines = all.to_vec();
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn a_try_is_a_number_from_1_on() {
-        assert_eq!(Wanted::of("").unwrap().try_no, None);
+        assert_eq!(JobOutputQuery::of("").unwrap().try_no, None);
         for query in ["try=", "try=0", "try=-1", "try=+1", "try=x", "try=4294967296", "tail=x", "follow=1"] {
-            assert!(matches!(Wanted::of(query), Err(InputError::Query { .. })), "{query}");
+            assert!(matches!(JobOutputQuery::of(query), Err(InputError::Query { .. })), "{query}");
         }
     }
 }

@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue};
 use super::{
     super::{
         Client, ReadOptions,
-        call::Call,
+        call::HttpRequest,
         error::{CallError, Tried},
         opened::{Opened, SILENCE_MAX},
     },
@@ -88,7 +88,7 @@ impl EventStream {
     }
 
     async fn connect(&mut self) -> Result<(), CallError> {
-        let mut call = Call::read("/v1/events".to_owned(), ReadOptions::default());
+        let mut call = HttpRequest::read("/v1/events".to_owned(), ReadOptions::default());
         // Ids have only digits and a hyphen, so a text that is not legal in a header is not an id.
         if let Ok(id) = HeaderValue::try_from(self.frames.last_id())
             && !id.is_empty()

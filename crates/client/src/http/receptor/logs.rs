@@ -2,7 +2,7 @@
 
 use super::super::{
     Client, ReadOptions,
-    call::Call,
+    call::HttpRequest,
     error::CallError,
     lines::{Lines, OUTPUT_LINE_BYTES_MAX},
     segment,
@@ -54,7 +54,7 @@ impl Client {
     }
 
     async fn logs(&self, path: String, query: LogQuery) -> Result<LogStream, CallError> {
-        let mut call = Call::read(path, ReadOptions::default());
+        let mut call = HttpRequest::read(path, ReadOptions::default());
         if query.follow {
             call.query.push(("follow", "true".to_owned()));
         }

@@ -4,7 +4,7 @@ use http::{HeaderName, HeaderValue, Method, header};
 
 use super::super::{
     Client, ReadOptions,
-    call::{Answer, Call, Repeat},
+    call::{HttpRequest, HttpResponse, Repeat},
     error::CallError,
     segment,
 };
@@ -66,7 +66,7 @@ impl Client {
     /// Makes a domain fresh for some seconds, or for ever.
     pub async fn upsert_domain(&self, domain: &str, ttl_secs: Option<u64>) -> Result<(), CallError> {
         let path = format!("/v1/domains/{}", segment(domain)?);
-        let mut call = Call::new(Method::PUT, path, Repeat::Harmless);
+        let mut call = HttpRequest::new(Method::PUT, path, Repeat::Harmless);
         if let Some(secs) = ttl_secs {
             let value =
                 HeaderValue::try_from(format!("max-age={secs}")).expect("a number is legal in a header");
@@ -88,7 +88,7 @@ impl Client {
 }
 
 /// The members of a manifest that the cells do not enforce.
-pub(in crate::http) fn not_enforced(answer: &Answer) -> Vec<String> {
+pub(in crate::http) fn not_enforced(answer: &HttpResponse) -> Vec<String> {
     let names = answer.header(&NOT_ENFORCED).unwrap_or_default();
     names.split(", ").filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

@@ -9,7 +9,7 @@ use crate::{
     event::Event,
     ids::{CommandId, NodeId},
     members::{Admit, InvitationId, KeyHash, Member, MembersCommand, MembersEvent},
-    reply::Answer,
+    reply::CommandOutput,
 };
 
 #[derive(Default)]
@@ -86,17 +86,17 @@ impl MembersAreUnique {
         index: u64,
         sent: &Sent,
         command: &MembersCommand,
-        answer: &Answer,
+        answer: &CommandOutput,
     ) -> Result<(), &'static str> {
         match (command, answer) {
-            (MembersCommand::Invite(invite), Answer::Invited { id }) => {
+            (MembersCommand::Invite(invite), CommandOutput::Invited { id }) => {
                 if self.is_first(sent) {
                     self.uses_left.insert(*id, invite.uses);
                 } else {
                     self.uses_left.entry(*id).or_insert(invite.uses);
                 }
             }
-            (MembersCommand::Admit(admit), Answer::Admitted { node }) => {
+            (MembersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
                 return self.admitted(index, admit, *node);
             }
             (MembersCommand::SetRole { seen, .. }, _) => return self.compare(sent, *seen),

@@ -6,7 +6,7 @@ use super::{
     Rollout, Stage, obstacle,
     progress::{Motion, Progress, Service},
     records,
-    steps::{Step, Turn},
+    steps::{RolloutStep, Turn},
 };
 use crate::{
     lrp::{Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::Desired, guid::ProcessGuid},
@@ -46,11 +46,11 @@ impl<'a> Active<'a> {
     }
 
     /// The steps that are due now. A change of the whole update comes alone.
-    pub(super) fn steps(&self) -> Vec<Step> {
+    pub(super) fn steps(&self) -> Vec<RolloutStep> {
         if let Some(turn) = self.turn() {
-            return vec![Step::Turn { guid: self.desired.guid.clone(), turn }];
+            return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
         }
-        let mut steps: Vec<Step> =
+        let mut steps: Vec<RolloutStep> =
             self.moving().filter_map(|(motion, index)| self.step_of(motion, index)).take(STEPS_MAX).collect();
         let in_progress = self.moving().count() + self.recent().count();
         let free = (self.rollout.rules.at_once as usize).saturating_sub(in_progress);
@@ -60,7 +60,7 @@ impl<'a> Active<'a> {
             let outdated = self.progress.outdated.iter().take_while(|(service, _)| *service != Service::Up);
             let down = outdated.filter(|(service, _)| *service == Service::Down).count();
             let abandoned = self.abandoned().take(free.saturating_sub(down).min(STEPS_MAX));
-            steps.extend(abandoned.map(|key| Step::Renew { key, version: self.others() }));
+            steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.others() }));
         }
         steps
     }
@@ -217,7 +217,7 @@ impl<'a> Active<'a> {
         good.filter(|_| *stage == Stage::Canaries).unwrap_or(*wanted)
     }
 
-    fn step_of(&self, motion: Motion, index: u32) -> Option<Step> {
+    fn step_of(&self, motion: Motion, index: u32) -> Option<RolloutStep> {
         match motion {
             Motion::Paired { since } => self.retire(self.key(index), since),
             Motion::Torn { since } => self.mend(self.key(index), since),
@@ -226,40 +226,41 @@ impl<'a> Active<'a> {
     }
 
     /// The step that ends the old copy of an index, if the new one has been healthy for long enough.
-    fn retire(&self, key: ActualKey, since: Timestamp) -> Option<Step> {
+    fn retire(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
         let is_over = self.is_settled(since) && records::is_replaced(self.lrps(), &key);
-        is_over.then_some(Step::Retire { key })
+        is_over.then_some(RolloutStep::Retire { key })
     }
 
     /// The step for an index with copies of two versions, of which the newer one is not the wanted one.
-    fn mend(&self, key: ActualKey, since: Timestamp) -> Option<Step> {
+    fn mend(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
         let group = self.lrps().group(&key)?;
         let (actual, copy) = (group.instance.as_ref()?, group.evacuating.as_ref()?);
         if self.suits(copy.version) && !self.suits(actual.version) {
-            Some(Step::TakeBack { key })
+            Some(RolloutStep::TakeBack { key })
         } else if actual.is_running() {
             self.retire(key, since)
         } else {
-            (!self.suits(actual.version)).then(|| Step::Renew { key, version: self.others() })
+            (!self.suits(actual.version)).then(|| RolloutStep::Renew { key, version: self.others() })
         }
     }
 
     /// Adds the renewals of at most `free` indexes that the update has not reached yet.
-    fn renew(&self, free: usize, steps: &mut Vec<Step>) {
+    fn renew(&self, free: usize, steps: &mut Vec<RolloutStep>) {
         if self.rollout.stage != Stage::Canaries {
             let version = self.rollout.wanted;
-            return steps.extend(self.outdated().take(free).map(|(_, key)| Step::Renew { key, version }));
+            return steps
+                .extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));
         }
         let renewing = self.moving().filter(|(motion, _)| *motion == Motion::Renewing).count();
         let canaries = free.min(self.canaries_max().saturating_sub(self.canaries() + renewing));
         let version = self.rollout.wanted;
-        steps.extend(self.outdated().take(canaries).map(|(_, key)| Step::Renew { key, version }));
+        steps.extend(self.outdated().take(canaries).map(|(_, key)| RolloutStep::Renew { key, version }));
         // The other indexes keep their versions, unless they do not run and their version was given up.
         let down = self.outdated().skip(canaries).take_while(|(service, _)| *service != Service::Up);
         let down = down.map(|(_, key)| key);
         let given_up = down.filter(|key| self.version_of(key).is_some_and(|version| !self.suits(version)));
         let version = self.others();
-        steps.extend(given_up.take(free - canaries).map(|key| Step::Renew { key, version }));
+        steps.extend(given_up.take(free - canaries).map(|key| RolloutStep::Renew { key, version }));
     }
 
     /// The indexes of other versions in the order of the update.

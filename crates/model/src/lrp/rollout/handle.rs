@@ -16,7 +16,7 @@ use crate::{
         version::{self, LrpVersion, Program},
     },
     rejection::Rejection,
-    reply::Answer,
+    reply::CommandOutput,
     state::State,
     time::Timestamp,
     versions,
@@ -136,25 +136,25 @@ fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
 }
 
 /// The answer to a command that was accepted. `state` does not include its events yet.
-pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -> Answer {
+pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -> CommandOutput {
     let guid = match command {
         LrpCommand::Apply(apply) => &apply.guid,
         LrpCommand::RestartAll(of) | LrpCommand::Promote(of) | LrpCommand::Revert { of, .. } => &of.guid,
-        _ => return Answer::Done,
+        _ => return CommandOutput::Done,
     };
     let before = state.lrps.rollout(guid.as_str());
     let after = events.iter().rev().find_map(|event| match event {
         LrpEvent::RolloutChanged { now, .. } => now.as_ref(),
         _ => None,
     });
-    let Some(version) = after.or(before).map(|rollout| rollout.wanted) else { return Answer::Done };
+    let Some(version) = after.or(before).map(|rollout| rollout.wanted) else { return CommandOutput::Done };
     // The present definition of an LRP without versions counts as the first one.
     let newest = match before {
         Some(before) => before.newest,
         None if state.lrps.desired(guid.as_str()).is_some() => version::FIRST,
         None => 0,
     };
-    Answer::LrpVersion { version, created: version > newest }
+    CommandOutput::LrpVersion { version, created: version > newest }
 }
 
 fn find<'a>(state: &'a State, of: &OfVersion) -> Result<&'a Arc<Desired>, Rejection> {

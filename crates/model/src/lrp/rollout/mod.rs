@@ -45,7 +45,7 @@ pub use self::{
     manifest::{manifest, manifest_after},
     plan::{Plan, plan},
     status::{Status, status},
-    steps::Step,
+    steps::RolloutStep,
 };
 
 /// The last update of an LRP, and the rules for the next one. The stored form: a released field is never
@@ -216,3 +216,7 @@ impl Default for Rules {
         }
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::RolloutStep as Step;

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::{
     active::Active,
     handle::apply as apply_to,
-    steps::{self, Step, Turn},
+    steps::{self, RolloutStep, Turn},
 };
 use crate::{
     auction::{self, Auction, Work},
@@ -152,7 +152,7 @@ impl<'a> Trial<'a> {
             let due = active.as_ref().map(Active::steps).unwrap_or_default();
             // An instance that crashed earlier causes this failure, not the update.
             let has_failed =
-                due.iter().any(|step| matches!(step, Step::Turn { turn: Turn::Failed { .. }, .. }));
+                due.iter().any(|step| matches!(step, RolloutStep::Turn { turn: Turn::Failed { .. }, .. }));
             if !due.is_empty() && !has_failed {
                 self.execute(&due);
             } else if !self.stopping.is_empty() {
@@ -173,7 +173,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    fn execute(&mut self, due: &[Step]) {
+    fn execute(&mut self, due: &[RolloutStep]) {
         let mut draft = Draft::new(&self.state, self.at);
         let draw = self.draw();
         due.iter().take(STEPS_MAX).for_each(|step| steps::execute(&self.state, &mut draft, step, draw));

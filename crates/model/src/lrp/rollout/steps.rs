@@ -17,7 +17,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum RolloutStep {
     /// An index gets another version.
     Renew { key: ActualKey, version: u32 },
     /// The old copy of an index ends, because the new one has been healthy for long enough, or because its
@@ -46,7 +46,7 @@ pub enum Turn {
     },
 }
 
-pub(in crate::lrp) fn due(state: &State, at: Timestamp) -> impl Iterator<Item = Step> {
+pub(in crate::lrp) fn due(state: &State, at: Timestamp) -> impl Iterator<Item = RolloutStep> {
     Active::all(state, at).flat_map(|active| active.steps())
 }
 
@@ -56,14 +56,16 @@ pub(in crate::lrp) fn next_due(state: &State, at: Timestamp) -> Option<Timestamp
 }
 
 /// `draw` is the random number of the command.
-pub(in crate::lrp) fn execute(state: &State, draft: &mut Draft, step: &Step, draw: u128) {
+pub(in crate::lrp) fn execute(state: &State, draft: &mut Draft, step: &RolloutStep, draw: u128) {
     match step {
-        Step::Renew { key, version } => renew(draft, key, *version, draw),
+        RolloutStep::Renew { key, version } => renew(draft, key, *version, draw),
         // An earlier step may have moved the new copy.
-        Step::Retire { key } if is_replaced(&draft.lrps, key) => draft.remove(key, Presence::Evacuating),
-        Step::Retire { .. } => {}
-        Step::TakeBack { key } => take_back(draft, key, draw),
-        Step::Turn { guid, turn } => {
+        RolloutStep::Retire { key } if is_replaced(&draft.lrps, key) => {
+            draft.remove(key, Presence::Evacuating);
+        }
+        RolloutStep::Retire { .. } => {}
+        RolloutStep::TakeBack { key } => take_back(draft, key, draw),
+        RolloutStep::Turn { guid, turn } => {
             let Some(rollout) = draft.lrps.rollout(guid.as_str()).map(|known| (**known).clone()) else {
                 return;
             };

@@ -25,14 +25,15 @@ type Nodes = BTreeSet<NodeId>;
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 /// A node without any fault.
-const FIT: Seen = Seen { silence: Duration::ZERO, steady: MINUTE, caught_up: true, sound: true };
-const DOWN: Seen = Seen { silence: MINUTE, ..FIT };
+const FIT: MemberReport =
+    MemberReport { silence: Duration::ZERO, steady: MINUTE, caught_up: true, sound: true };
+const DOWN: MemberReport = MemberReport { silence: MINUTE, ..FIT };
 
 struct World {
     state: State,
     me: NodeId,
     raft: RaftMembers,
-    seen: BTreeMap<NodeId, Seen>,
+    seen: BTreeMap<NodeId, MemberReport>,
 }
 
 fn nodes(ids: impl IntoIterator<Item = u64>) -> Nodes {
@@ -136,16 +137,16 @@ impl World {
     /// It has joined, and has never reported.
     fn unstarted(mut self, node: u64) -> Self {
         self.state.nodes.remove(&NodeId(node));
-        self.seen(node, Seen { steady: Duration::ZERO, caught_up: false, ..DOWN })
+        self.seen(node, MemberReport { steady: Duration::ZERO, caught_up: false, ..DOWN })
     }
 
-    fn seen(mut self, node: u64, seen: Seen) -> Self {
+    fn seen(mut self, node: u64, seen: MemberReport) -> Self {
         self.seen.insert(NodeId(node), seen);
         self
     }
 
     fn silent(self, node: u64, silence: Duration) -> Self {
-        self.seen(node, Seen { silence, ..FIT })
+        self.seen(node, MemberReport { silence, ..FIT })
     }
 
     fn set(mut self, setting: Setting) -> Self {
@@ -180,28 +181,28 @@ impl World {
         self
     }
 
-    fn plan(&self) -> Result<Option<Step>, Blocked> {
+    fn plan(&self) -> Result<Option<MembershipChange>, Blocked> {
         plan(&self.state, self.me, &self.raft, &self.seen)
     }
 }
 
-fn set_voters<const N: usize>(ids: [u64; N]) -> Result<Option<Step>, Blocked> {
-    Ok(Some(Step::SetVoters(nodes(ids))))
+fn set_voters<const N: usize>(ids: [u64; N]) -> Result<Option<MembershipChange>, Blocked> {
+    Ok(Some(MembershipChange::SetVoters(nodes(ids))))
 }
 
-fn forget(node: u64) -> Result<Option<Step>, Blocked> {
-    Ok(Some(Step::Forget(NodeId(node))))
+fn forget(node: u64) -> Result<Option<MembershipChange>, Blocked> {
+    Ok(Some(MembershipChange::Forget(NodeId(node))))
 }
 
-fn dismiss(node: u64) -> Result<Option<Step>, Blocked> {
-    Ok(Some(Step::Dismiss(NodeId(node))))
+fn dismiss(node: u64) -> Result<Option<MembershipChange>, Blocked> {
+    Ok(Some(MembershipChange::Dismiss(NodeId(node))))
 }
 
-fn not_fit(node: u64, reason: &'static str) -> Result<Option<Step>, Blocked> {
+fn not_fit(node: u64, reason: &'static str) -> Result<Option<MembershipChange>, Blocked> {
     Err(Blocked::NotFit { node: NodeId(node), reason })
 }
 
-fn check(cases: impl IntoIterator<Item = (&'static str, World, Result<Option<Step>, Blocked>)>) {
+fn check(cases: impl IntoIterator<Item = (&'static str, World, Result<Option<MembershipChange>, Blocked>)>) {
     for (case, world, expected) in cases {
         assert_eq!(world.plan(), expected, "{case}");
     }
@@ -253,16 +254,20 @@ fn configured_voters_keep_their_votes_until_a_member_changes() {
 fn only_a_fit_learner_gets_a_vote() {
     let with = |seen| World::new([1], [2, 3]).seen(3, seen);
     check([
-        ("behind", with(Seen { caught_up: false, ..FIT }), not_fit(3, "it does not have the whole log yet")),
+        (
+            "behind",
+            with(MemberReport { caught_up: false, ..FIT }),
+            not_fit(3, "it does not have the whole log yet"),
+        ),
         ("down", with(DOWN), not_fit(3, "it does not answer")),
         (
             "started just now",
-            with(Seen { steady: Duration::from_secs(9), ..FIT }),
+            with(MemberReport { steady: Duration::from_secs(9), ..FIT }),
             not_fit(3, "it has been up for less than ten seconds"),
         ),
         (
             "a wrong clock",
-            with(Seen { sound: false, ..FIT }),
+            with(MemberReport { sound: false, ..FIT }),
             not_fit(3, "its clock or its disk is not in order"),
         ),
         ("drained", World::new([1], [2, 3]).drained(3), not_fit(3, "it is drained or shutting down")),
@@ -313,7 +318,7 @@ fn a_leaving_node_gives_its_vote_up_and_goes() {
         (
             "the leader",
             World::new([1, 2, 3], []).role(1, Role::Leaving).seen(2, DOWN),
-            Ok(Some(Step::HandLeadershipTo(NodeId(3)))),
+            Ok(Some(MembershipChange::HandLeadershipTo(NodeId(3)))),
         ),
         (
             "the leader, and nobody can lead",
@@ -336,7 +341,7 @@ fn a_node_that_the_raise_left_out_loses_its_vote() {
             lost(World::new([1, 2, 3], [])).seen(2, DOWN),
             Err(Blocked::NoMajority { up: 1, voters: 3 }),
         ),
-        ("it gets no more data", lost(World::new([1, 2], [3])), Ok(Some(Step::Drop(nodes([3]))))),
+        ("it gets no more data", lost(World::new([1, 2], [3])), Ok(Some(MembershipChange::Drop(nodes([3]))))),
         (
             "this State is too old to know a member",
             World::new([1, 2, 3], [4]).left_out(4).unstarted(4),
@@ -359,7 +364,7 @@ fn a_new_node_replaces_a_dead_one() {
         (
             "and then it no longer leads",
             World::new([1, 2], []).replaces(2, 1),
-            Ok(Some(Step::HandLeadershipTo(NodeId(2)))),
+            Ok(Some(MembershipChange::HandLeadershipTo(NodeId(2)))),
         ),
     ]);
 }
@@ -367,10 +372,10 @@ fn a_new_node_replaces_a_dead_one() {
 #[test]
 fn learners_come_and_go_with_the_members() {
     let missing = || World::new([1, 2, 3], [4, 5]).without(4).without(5);
-    let dropped = Ok(Some(Step::Drop(nodes([4]))));
+    let dropped = Ok(Some(MembershipChange::Drop(nodes([4]))));
     let forgets = |world: World| world.set(Setting::ForgetAfterHours(2));
     check([
-        ("new members", missing(), Ok(Some(Step::AddLearners(nodes([4, 5]))))),
+        ("new members", missing(), Ok(Some(MembershipChange::AddLearners(nodes([4, 5]))))),
         ("a removed one may not know yet", World::new([1, 2, 3], [4]).removed(4), Ok(None)),
         ("it has stopped", World::new([1, 2, 3], [4]).removed(4).silent(4, MINUTE), dropped.clone()),
         ("it had its time", World::new([1, 2, 3], [4]).removed(4).at(MINUTE), dropped),
@@ -386,7 +391,7 @@ fn learners_come_and_go_with_the_members() {
 fn a_change_of_voters_is_completed_first() {
     let mut world = World::new([1, 2, 3], [4, 5]).role(3, Role::Leaving);
     world.raft.voters.push(nodes([1, 2, 4]));
-    assert_eq!(world.plan(), Ok(Some(Step::Finish)));
+    assert_eq!(world.plan(), Ok(Some(MembershipChange::Finish)));
 }
 
 #[test]

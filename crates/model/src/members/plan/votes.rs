@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ANSWERS_WITHIN, Blocked, STEADY_MIN, Situation, Step};
+use super::{ANSWERS_WITHIN, Blocked, MembershipChange, STEADY_MIN, Situation};
 use crate::{
     ids::NodeId,
     members::{Member, Role},
@@ -20,7 +20,7 @@ use crate::{
 type Nodes = BTreeSet<NodeId>;
 
 impl Situation<'_> {
-    pub(super) fn change_votes(&self) -> Result<Option<Step>, Blocked> {
+    pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, Blocked> {
         let mut free = self.fit_learners();
         let mut wanted = self.voters.clone();
         self.move_votes(&mut wanted, &mut free);
@@ -31,7 +31,7 @@ impl Situation<'_> {
         if !wanted.contains(&self.me) {
             let mut stay = self.voters.intersection(&wanted).copied();
             if let Some(successor) = stay.find(|node| self.check_able(*node).is_ok()) {
-                return Ok(Some(Step::HandLeadershipTo(successor)));
+                return Ok(Some(MembershipChange::HandLeadershipTo(successor)));
             }
             if wanted.is_subset(self.voters) {
                 return Err(Blocked::NoSuccessor);
@@ -41,7 +41,7 @@ impl Situation<'_> {
         }
         self.check_majority(self.voters)?;
         self.check_majority(&wanted)?;
-        Ok(Some(Step::SetVoters(wanted)))
+        Ok(Some(MembershipChange::SetVoters(wanted)))
     }
 
     fn fit_learners(&self) -> Nodes {

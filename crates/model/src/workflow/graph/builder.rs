@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{
-    BuildError, Built, CreateCall, Created, Step,
+    BuildError, BuildProgress, Built, CreateCall, Created,
     args::{fill_in, record_args},
-    calls::{Around, Call, Calls, ExpansionAt, NodeAt, NodeProgress, work_name},
+    calls::{Around, Calls, ExpansionAt, NodeAt, NodeProgress, SequenceCall, work_name},
     plan::{Plan, Span, unordered},
 };
 use crate::{
@@ -84,13 +84,15 @@ impl<D: FnMut() -> JobId> Builder<D> {
     }
 
     /// Takes the created jobs, and continues as far as it can. Jobs that it does not wait for are ignored.
-    pub fn step(&mut self, created: Vec<Created>) -> Step {
+    pub fn step(&mut self, created: Vec<Created>) -> BuildProgress {
         match self.advance(created) {
-            Ok(calls) if calls.is_empty() && self.creating.is_empty() => Step::Done(Box::new(self.finish())),
-            Ok(calls) => Step::Need(calls),
+            Ok(calls) if calls.is_empty() && self.creating.is_empty() => {
+                BuildProgress::Done(Box::new(self.finish()))
+            }
+            Ok(calls) => BuildProgress::Need(calls),
             Err(error) => {
                 self.refused = Some(error.clone());
-                Step::Refused(error)
+                BuildProgress::Refused(error)
             }
         }
     }
@@ -178,7 +180,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let free = nodes.iter().enumerate().filter(|(_, progress)| progress.deps_left == 0);
         self.ready.extend(free.map(|(node, _)| NodeAt { call, node }));
         let nodes_left = nodes.len();
-        self.calls.list.push(Call {
+        self.calls.list.push(SequenceCall {
             name: name.clone(),
             caller,
             sequence,

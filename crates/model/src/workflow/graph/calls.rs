@@ -14,11 +14,11 @@ use crate::{
 /// All sequences so far, in the order in which they began; the first is the request's own.
 pub(super) struct Calls {
     pub(super) specs: Arc<Specs>,
-    pub(super) list: Vec<Call>,
+    pub(super) list: Vec<SequenceCall>,
 }
 
 /// A sequence that is being built.
-pub(super) struct Call {
+pub(super) struct SequenceCall {
     pub(super) name: Arc<str>,
     /// The expansion that calls it; `None` for the request's own.
     pub(super) caller: Option<ExpansionAt>,

@@ -48,7 +48,7 @@ pub use self::{
 
 /// The result of a step.
 #[derive(Debug)]
-pub enum Step {
+pub enum BuildProgress {
     /// These jobs have to be created first. Empty while others are still missing.
     Need(Vec<CreateCall>),
     /// The chain is complete.
@@ -132,3 +132,7 @@ impl Built {
         CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None }
     }
 }
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::BuildProgress as Step;

@@ -3,13 +3,14 @@
 
 use std::{collections::BTreeMap, iter};
 
-use super::calls::{Around, Call, Calls, NodeProgress};
+use super::calls::{Around, Calls, NodeProgress, SequenceCall};
 
 impl Calls {
     /// All jobs of a complete request, in the order of its specs. Those of a called sequence are together, at
     /// the place of the node that calls it.
     pub(super) fn in_spec_order(&self) -> Vec<usize> {
-        let calls: BTreeMap<usize, &Call> = self.list.iter().map(|call| (call.outer.first, call)).collect();
+        let calls: BTreeMap<usize, &SequenceCall> =
+            self.list.iter().map(|call| (call.outer.first, call)).collect();
         let (mut order, mut left) = (Vec::new(), vec![self.list[0].outer.first]);
         while let Some(job) = left.pop() {
             order.push(job);

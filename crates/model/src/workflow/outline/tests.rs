@@ -7,7 +7,7 @@ use crate::{
     ids::JobId,
     spec::Specs,
     workflow::{
-        graph::{Builder, Created, Step as Building},
+        graph::{BuildProgress as Building, Builder, Created},
         json::JsonText,
     },
 };

@@ -20,7 +20,7 @@ pub fn behind(committed: u64, applied: u64) -> u64 {
     if behind < BEHIND_MIN { 0 } else { behind }
 }
 
-pub(crate) struct Seen<'a> {
+pub(crate) struct ObservedNode<'a> {
     pub(crate) id: u64,
     /// The status that the node reports; `None` if it did not answer.
     pub(crate) status: Option<&'a ClusterStatus>,
@@ -39,7 +39,7 @@ pub(crate) struct Seen<'a> {
     is_asked: bool,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ObservedNode<'a> {
     /// `best` is the status of the node that knows most about the others.
     pub(crate) fn of(view: &'a NodeView, best: &'a ClusterStatus) -> Self {
         let (id, status) = (view.id, view.status.as_ref());

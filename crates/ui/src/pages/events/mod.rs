@@ -4,6 +4,11 @@
 //! page. The page counts them, and a link shows them.
 
 pub(super) mod list;
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::PagePosition as Place;
+
 #[cfg(test)]
 mod tests;
 
@@ -53,7 +58,7 @@ pub struct Events {
 
 #[derive(Debug, Clone)]
 pub struct Found {
-    pub place: Place,
+    pub place: PagePosition,
     /// The names of its jobs include their elements, as in `start-agent for web-03`.
     pub page: EventPage,
     pub types: Types,
@@ -62,7 +67,7 @@ pub struct Found {
 
 /// The place of the page among all events that the filters select.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum PagePosition {
     /// It begins with the event that was the newest when the page was opened. `newer` counts those since
     /// then, up to one more than [`ROWS_MAX`].
     Newest {
@@ -95,7 +100,7 @@ pub fn page(shown: &Events) -> Page {
         Err(message) => vec![Block::new("top", html! { (top(filters, &[])) (failure(message)) })],
         Ok(found) => {
             let mark = match found.place {
-                Place::Around(moment) => Some(moment),
+                PagePosition::Around(moment) => Some(moment),
                 _ => None,
             };
             let events = &found.page.events;
@@ -147,7 +152,7 @@ fn order(filters: &Filters, found: &Found) -> Markup {
     let newest = filters.address(&[]);
     // The script of the page puts this address into the address bar.
     let (kept, order) = match &found.place {
-        Place::Newest { newer } => {
+        PagePosition::Newest { newer } => {
             let first = found.page.events.first().map(|first| filters.address(&[("first", &first.id)]));
             let order = match *newer {
                 0 => html! { "newest first" },
@@ -156,7 +161,7 @@ fn order(filters: &Filters, found: &Found) -> Markup {
             };
             (first, order)
         }
-        Place::Around(moment) => {
+        PagePosition::Around(moment) => {
             let moment_text = moment.to_string();
             let kept = (filters.at != moment_text).then(|| filters.address(&[("at", &moment_text)]));
             let order = html! {
@@ -165,7 +170,9 @@ fn order(filters: &Filters, found: &Found) -> Markup {
             };
             (kept, order)
         }
-        Place::Before(_) | Place::After(_) => (None, html! { a href=(newest) { "show the newest" } }),
+        PagePosition::Before(_) | PagePosition::After(_) => {
+            (None, html! { a href=(newest) { "show the newest" } })
+        }
     };
     html! { span data-address=[kept] { (order) } }
 }
@@ -185,7 +192,7 @@ fn nothing(filters: &Filters, found: &Found) -> Markup {
 
 /// Links to the other events, and the command that shows the same.
 fn others(filters: &Filters, found: &Found) -> Markup {
-    let newer = found.page.newer.as_ref().filter(|_| !matches!(found.place, Place::Newest { .. }));
+    let newer = found.page.newer.as_ref().filter(|_| !matches!(found.place, PagePosition::Newest { .. }));
     html! {
         div.actions {
             @if let Some(newer) = newer { a.go href=(filters.address(&[("after", newer)])) { "Newer" } }
@@ -199,13 +206,13 @@ fn others(filters: &Filters, found: &Found) -> Markup {
     }
 }
 
-fn same(filters: &Filters, place: &Place) -> String {
+fn same(filters: &Filters, place: &PagePosition) -> String {
     let Filters { kinds, request, process, node, at: _ } = filters;
     let (around, before) = match place {
-        Place::Around(moment) => (moment.to_string(), ""),
-        Place::Before(id) => (String::new(), &**id),
+        PagePosition::Around(moment) => (moment.to_string(), ""),
+        PagePosition::Before(id) => (String::new(), &**id),
         // The command line has no page after an event.
-        Place::Newest { .. } | Place::After(_) => (String::new(), ""),
+        PagePosition::Newest { .. } | PagePosition::After(_) => (String::new(), ""),
     };
     let options: [(&str, &str); 6] = [
         ("kind", kinds),

@@ -42,7 +42,7 @@ fn events() -> Vec<PastEvent> {
     ]
 }
 
-fn found(place: Place, events: Vec<PastEvent>) -> Found {
+fn found(place: PagePosition, events: Vec<PastEvent>) -> Found {
     let page = EventPage { events, next: Some("1-0".to_owned()), newer: Some("9-0".to_owned()) };
     let of_request = |text: &str| [(REQUEST.to_owned(), text.to_owned())];
     let (types, args) = (of_request("upgrade-fleet").into(), of_request("hosts=[\"web-01\"]").into());
@@ -55,7 +55,7 @@ fn shown(filters: Filters, found: Found) -> Page {
 
 #[test]
 fn each_event_is_a_sentence_with_links() {
-    let page = shown(Filters::default(), found(Place::Newest { newer: 3 }, events()));
+    let page = shown(Filters::default(), found(PagePosition::Newest { newer: 3 }, events()));
     compare(&page, "events.html");
     let args = " · hosts=[&quot;web-01&quot;]</span>";
     assert_eq!(page.content().into_string().matches(args).count(), 1, "events of jobs have no args");
@@ -64,7 +64,7 @@ fn each_event_is_a_sentence_with_links() {
 #[test]
 fn a_moment_is_marked_between_the_events_around_it() {
     let filters = Filters { at: "yesterday".to_owned(), kinds: "node".to_owned(), ..Filters::default() };
-    let page = shown(filters, found(Place::Around(at(85)), events()));
+    let page = shown(filters, found(PagePosition::Around(at(85)), events()));
     compare(&page, "events-around.html");
     let rows = page.content().into_string();
     let place = |id: &str| rows.find(&format!("id=\"{id}\"")).unwrap();
@@ -73,7 +73,7 @@ fn a_moment_is_marked_between_the_events_around_it() {
 
 #[test]
 fn a_moment_before_all_events_is_marked_too() {
-    let page = shown(Filters::default(), found(Place::Around(at(0)), events()));
+    let page = shown(Filters::default(), found(PagePosition::Around(at(0)), events()));
     let rows = page.content().into_string();
     assert!(rows.find("id=\"events-1-0\"").unwrap() < rows.find("id=\"at\"").unwrap());
 }
@@ -82,7 +82,7 @@ fn a_moment_before_all_events_is_marked_too() {
 fn an_empty_list_says_what_belongs_there() {
     let nothing = |next: Option<&str>| {
         let page = EventPage { next: next.map(str::to_owned), ..EventPage::default() };
-        Found { place: Place::Newest { newer: 0 }, page, types: Types::new(), args: Args::new() }
+        Found { place: PagePosition::Newest { newer: 0 }, page, types: Types::new(), args: Args::new() }
     };
     compare(&shown(Filters::default(), nothing(None)), "events-none.html");
     let filters = Filters { process: ODD.to_owned(), ..Filters::default() };
@@ -110,7 +110,10 @@ fn all_kinds_can_be_chosen() {
 fn the_command_has_the_same_filters() {
     let filters = Filters { kinds: "node,job".to_owned(), process: "a b".to_owned(), ..Filters::default() };
     let options = "capstan event ls --kind=node,job --process='a b'";
-    assert_eq!(same(&filters, &Place::Newest { newer: 0 }), options);
-    assert_eq!(same(&filters, &Place::Around(at(7))), format!("{options} --around=2026-11-21T02:00:07Z"));
-    assert_eq!(same(&filters, &Place::Before("7-0".to_owned())), format!("{options} --before=7-0"));
+    assert_eq!(same(&filters, &PagePosition::Newest { newer: 0 }), options);
+    assert_eq!(
+        same(&filters, &PagePosition::Around(at(7))),
+        format!("{options} --around=2026-11-21T02:00:07Z")
+    );
+    assert_eq!(same(&filters, &PagePosition::Before("7-0".to_owned())), format!("{options} --before=7-0"));
 }

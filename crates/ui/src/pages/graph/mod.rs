@@ -26,7 +26,7 @@ use maud::html;
 use self::{
     boxes::Boxes,
     nodes::{Graph, Node},
-    places::{Area, BOX_HEIGHT, Frame, PADDING, Place},
+    places::{Area, BOX_HEIGHT, Frame, NodeLayout, PADDING},
     squares::Elements,
     tally::{Tally, WORDS, word},
     text::SMALL,
@@ -117,7 +117,7 @@ impl Picture<'_> {
         for line in &area.lines {
             self.lines.push_str(&path(line, left, top));
         }
-        let mut nodes: Vec<(&Node<'_>, &Place)> = graph.nodes.iter().zip(&area.places).collect();
+        let mut nodes: Vec<(&Node<'_>, &NodeLayout)> = graph.nodes.iter().zip(&area.places).collect();
         nodes.sort_by_key(|(_, place)| (place.frame.x, place.frame.y));
         for (node, place) in nodes {
             // A group may have the id of a step inside.

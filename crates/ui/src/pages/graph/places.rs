@@ -44,13 +44,13 @@ pub(super) struct Area {
     pub(super) width: i64,
     pub(super) height: i64,
     /// By node.
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<NodeLayout>,
     pub(super) lines: Vec<Line>,
     is_column: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct NodeLayout {
     pub(super) frame: Frame,
     /// The nodes inside a group, below its head.
     pub(super) inside: Area,
@@ -72,7 +72,7 @@ impl Area {
     }
 
     fn new(graph: &Graph<'_>, columns: &[Vec<usize>], each: usize) -> Self {
-        let mut places: Vec<Place> = graph.nodes.iter().map(|node| Place::of(node, each)).collect();
+        let mut places: Vec<NodeLayout> = graph.nodes.iter().map(|node| NodeLayout::of(node, each)).collect();
         let mut column_of = vec![0; places.len()];
         let mut shapes = Vec::new();
         for (at, column) in columns.iter().enumerate() {
@@ -112,7 +112,7 @@ impl Area {
     }
 }
 
-impl Place {
+impl NodeLayout {
     fn of(node: &Node<'_>, each: usize) -> Self {
         if node.is_box() {
             let remark = text::width(node.called, SMALL) + text::width(" · 59m 59s", SMALL);

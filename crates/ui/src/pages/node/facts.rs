@@ -12,7 +12,7 @@ use maud::{Markup, html};
 use crate::{
     pages::{
         amounts::{count, free, number, size},
-        cluster::seen::Seen,
+        cluster::seen::ObservedNode,
     },
     parts::{at, until},
 };
@@ -20,7 +20,7 @@ use crate::{
 /// A fact with its name.
 type Fact = (&'static str, Markup);
 
-pub(super) fn facts(seen: &Seen<'_>, now: UtcTime) -> Markup {
+pub(super) fn facts(seen: &ObservedNode<'_>, now: UtcTime) -> Markup {
     let mut facts = known(seen);
     if let Some(status) = seen.status {
         facts.extend(log(status, seen));
@@ -32,7 +32,7 @@ pub(super) fn facts(seen: &Seen<'_>, now: UtcTime) -> Markup {
 }
 
 /// The facts that other nodes know about the node.
-fn known(seen: &Seen<'_>) -> Vec<Fact> {
+fn known(seen: &ObservedNode<'_>) -> Vec<Fact> {
     let mut facts = Vec::new();
     let mut add = |name, text: String| {
         if !text.is_empty() {
@@ -49,7 +49,7 @@ fn known(seen: &Seen<'_>) -> Vec<Fact> {
     facts
 }
 
-fn log(status: &ClusterStatus, seen: &Seen<'_>) -> Vec<Fact> {
+fn log(status: &ClusterStatus, seen: &ObservedNode<'_>) -> Vec<Fact> {
     let mut facts = vec![
         ("Role", html! { (status.state) ", term " (status.term) }),
         ("Last log entry", html! { (number(status.last_log)) }),

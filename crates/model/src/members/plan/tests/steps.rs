@@ -9,29 +9,29 @@ use crate::{
     ids::NodeId,
     members::{
         Member, Role,
-        plan::{Seen, Step},
+        plan::{MemberReport, MembershipChange},
     },
     settings::Setting,
 };
 
 impl World {
     /// Carries a step out, as the steward and Raft do. Checks each change of voters.
-    fn take(&mut self, step: Step) {
+    fn take(&mut self, step: MembershipChange) {
         let before = self.raft.voters.clone();
         match step {
-            Step::Finish => drop(self.raft.voters.remove(0)),
-            Step::AddLearners(added) => self.raft.learners.extend(added),
-            Step::SetVoters(voters) => {
+            MembershipChange::Finish => drop(self.raft.voters.remove(0)),
+            MembershipChange::AddLearners(added) => self.raft.learners.extend(added),
+            MembershipChange::SetVoters(voters) => {
                 self.check_voters(&voters);
                 self.raft.voters.push(voters);
             }
-            Step::Drop(dropped) => self.raft.learners.retain(|node| !dropped.contains(node)),
-            Step::HandLeadershipTo(node) => {
+            MembershipChange::Drop(dropped) => self.raft.learners.retain(|node| !dropped.contains(node)),
+            MembershipChange::HandLeadershipTo(node) => {
                 assert!(self.raft.voters[0].contains(&node), "only a voter leads");
                 self.me = node;
             }
-            Step::Dismiss(node) => self.edit(node, |member| member.role = Role::Leaving),
-            Step::Forget(node) => self.remove(node),
+            MembershipChange::Dismiss(node) => self.edit(node, |member| member.role = Role::Leaving),
+            MembershipChange::Forget(node) => self.remove(node),
         }
         let after = &self.raft.voters;
         let voters = |configuration: &[Nodes]| configuration.iter().flatten().copied().collect::<Nodes>();
@@ -45,7 +45,7 @@ impl World {
         let before = &self.raft.voters[0];
         assert!(voters.contains(&self.me), "the leader stays a voter");
         for node in voters.difference(before) {
-            let Seen { silence, steady, caught_up, sound } = self.seen[node];
+            let MemberReport { silence, steady, caught_up, sound } = self.seen[node];
             assert!(silence < MINUTE && steady >= MINUTE && caught_up && sound, "node {node} is not fit");
         }
         let member = |node: &NodeId| match self.state.members.get(*node) {
@@ -85,7 +85,7 @@ struct Drawn {
     learns: bool,
     role: Role,
     is_removed: bool,
-    seen: Seen,
+    seen: MemberReport,
     replaces: Option<u64>,
 }
 
@@ -93,10 +93,10 @@ fn any_node() -> impl Strategy<Value = Drawn> {
     let seen = prop_oneof![
         4 => Just(FIT),
         1 => Just(DOWN),
-        2 => Just(Seen { silence: HOUR, ..FIT }),
-        1 => Just(Seen { caught_up: false, ..FIT }),
-        1 => Just(Seen { steady: Duration::ZERO, ..FIT }),
-        1 => Just(Seen { sound: false, ..FIT }),
+        2 => Just(MemberReport { silence: HOUR, ..FIT }),
+        1 => Just(MemberReport { caught_up: false, ..FIT }),
+        1 => Just(MemberReport { steady: Duration::ZERO, ..FIT }),
+        1 => Just(MemberReport { sound: false, ..FIT }),
     ];
     let role = prop_oneof![5 => Just(Role::Any), 1 => Just(Role::Learner), 1 => Just(Role::Leaving)];
     let replaces = prop_oneof![4 => Just(None), 1 => option::of(1..9_u64)];

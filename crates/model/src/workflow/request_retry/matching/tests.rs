@@ -3,7 +3,7 @@ use crate::{
     ids::JobId,
     spec::Specs,
     workflow::{
-        graph::{Builder, Created, Step},
+        graph::{BuildProgress, Builder, Created},
         json::JsonText,
     },
 };
@@ -35,9 +35,9 @@ fn chain(text: &str, args: &[(&str, &str)], ids: Ids) -> ValidChain {
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            Step::Done(built) => return built.chain,
-            Step::Refused(refused) => panic!("{refused}"),
-            Step::Need(calls) => {
+            BuildProgress::Done(built) => return built.chain,
+            BuildProgress::Refused(refused) => panic!("{refused}"),
+            BuildProgress::Need(calls) => {
                 let answer = |job| Created { job, result: Ok(Default::default()) };
                 created.extend(calls.into_iter().map(|call| answer(call.job)));
             }

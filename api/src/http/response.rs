@@ -13,7 +13,7 @@ use futures::{
     Stream,
     stream::{self, BoxStream, StreamExt},
 };
-use http::{HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderName, HeaderValue, StatusCode, header::CONTENT_TYPE};
 use serde::Serialize;
 
 use crate::http::{
@@ -21,7 +21,7 @@ use crate::http::{
     headers,
 };
 
-pub(crate) type Answer = Response<Body>;
+pub(crate) type Response = http::Response<Body>;
 
 pub(crate) enum Body {
     Whole(Bytes),
@@ -100,36 +100,36 @@ pub(crate) const LINES: HeaderValue = HeaderValue::from_static("application/x-nd
 /// Controls whether nginx buffers an answer.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-pub(crate) fn with_body(status: StatusCode, content_type: HeaderValue, body: impl Into<Bytes>) -> Answer {
-    let mut answer = Response::new(Body::Whole(body.into()));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, content_type);
-    answer
+pub(crate) fn with_body(status: StatusCode, content_type: HeaderValue, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Body::Whole(body.into()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
 }
 
 /// A streamed answer. Proxies must not buffer it, because a client may wait for each piece.
-pub(crate) fn in_pieces(content_type: HeaderValue, pieces: Pieces) -> Answer {
-    let mut answer = Response::new(Body::Pieces(pieces));
-    answer.headers_mut().insert(CONTENT_TYPE, content_type);
-    answer.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
-    answer
+pub(crate) fn in_pieces(content_type: HeaderValue, pieces: Pieces) -> Response {
+    let mut response = Response::new(Body::Pieces(pieces));
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    response
 }
 
 /// An answer without body or content type.
-pub(crate) fn empty(status: StatusCode) -> Answer {
-    let mut answer = Response::new(Body::Whole(Bytes::new()));
-    *answer.status_mut() = status;
-    answer
+pub(crate) fn empty(status: StatusCode) -> Response {
+    let mut response = Response::new(Body::Whole(Bytes::new()));
+    *response.status_mut() = status;
+    response
 }
 
 /// Adds the log index of the state that the answer shows.
-pub(crate) fn at_index(mut answer: Answer, index: u64) -> Answer {
-    answer.headers_mut().insert(headers::INDEX, HeaderValue::from(index));
-    answer
+pub(crate) fn at_index(mut response: Response, index: u64) -> Response {
+    response.headers_mut().insert(headers::INDEX, HeaderValue::from(index));
+    response
 }
 
 /// An answer in compact JSON that ends in a newline.
-pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Answer {
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let mut text = serde_json::to_vec(body).expect("wire types are plain data with text keys");
     text.push(b'\n');
     with_body(status, JSON, text)

@@ -11,21 +11,21 @@ use http_body_util::{BodyExt, combinators::UnsyncBoxBody};
 use hyper::body::Body as _;
 use warp::Reply;
 
-use crate::http::answer::{Answer, Body};
+use crate::http::response::{Body, Response};
 
 /// The pieces of a body. A body that is not streamed has at most one.
-pub struct AnswerBody(UnsyncBoxBody<Bytes, AnswerBroken>);
+pub struct ResponseBody(UnsyncBoxBody<Bytes, ResponseBroken>);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the answer ended early")]
-pub struct AnswerBroken(#[source] warp::Error);
+pub struct ResponseBroken(#[source] warp::Error);
 
-impl AnswerBody {
+impl ResponseBody {
     pub(crate) fn new<B>(body: B) -> Self
     where
         B: hyper::body::Body<Data = Bytes, Error = warp::Error> + Send + 'static,
     {
-        Self(body.map_err(AnswerBroken).boxed_unsync())
+        Self(body.map_err(ResponseBroken).boxed_unsync())
     }
 
     /// Whether the body is complete. A stream may have no end.
@@ -34,8 +34,8 @@ impl AnswerBody {
     }
 }
 
-impl Stream for AnswerBody {
-    type Item = Result<Bytes, AnswerBroken>;
+impl Stream for ResponseBody {
+    type Item = Result<Bytes, ResponseBroken>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let frame = ready!(Pin::new(&mut self.0).poll_frame(cx));
@@ -44,8 +44,8 @@ impl Stream for AnswerBody {
     }
 }
 
-pub(crate) fn for_warp(answer: Answer) -> warp::reply::Response {
-    answer.map(|body| match body {
+pub(crate) fn for_warp(response: Response) -> warp::reply::Response {
+    response.map(|body| match body {
         Body::Whole(bytes) => bytes.into(),
         Body::Pieces(pieces) => warp::reply::stream(pieces).into_response().into_body(),
     })

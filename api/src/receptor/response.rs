@@ -8,37 +8,37 @@ use http::{
 use serde::Serialize;
 
 use crate::http::{
-    answer::{Answer, with_body},
     go_escape::escape,
+    response::{Response, with_body},
 };
 
 /// The Go client decodes every body with this content type, so an empty body must not have it.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Answer {
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let text = serde_json::to_vec(body).expect("wire types are plain data with text keys");
     with_body(status, JSON, escape(text))
 }
 
-pub(crate) fn error(status: StatusCode, name: &str, message: String) -> Answer {
+pub(crate) fn error(status: StatusCode, name: &str, message: String) -> Response {
     json(status, &ErrorBody { name: name.to_owned(), message })
 }
 
-pub(crate) fn no_route() -> Answer {
+pub(crate) fn no_route() -> Response {
     text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
-pub(crate) fn method_not_allowed(allow: &HeaderValue) -> Answer {
-    let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-    answer.headers_mut().insert(ALLOW, allow.clone());
-    answer
+pub(crate) fn method_not_allowed(allow: &HeaderValue) -> Response {
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    response.headers_mut().insert(ALLOW, allow.clone());
+    response
 }
 
-fn text(status: StatusCode, body: &'static str) -> Answer {
-    let mut answer = with_body(status, TEXT, body);
-    answer.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    answer
+fn text(status: StatusCode, body: &'static str) -> Response {
+    let mut response = with_body(status, TEXT, body);
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
 }
 
 #[cfg(test)]
@@ -47,9 +47,9 @@ mod tests {
 
     #[test]
     fn json_is_compact_and_escaped() {
-        let answer = error(StatusCode::BAD_REQUEST, "InvalidJSON", "a <b> & \"c\"".to_owned());
+        let response = error(StatusCode::BAD_REQUEST, "InvalidJSON", "a <b> & \"c\"".to_owned());
         let expected = r#"{"name":"InvalidJSON","message":"a \u003cb\u003e \u0026 \"c\""}"#;
-        assert_eq!(answer.headers()["content-type"], "application/json");
-        assert_eq!(answer.into_body().into_whole(), expected);
+        assert_eq!(response.headers()["content-type"], "application/json");
+        assert_eq!(response.into_body().into_whole(), expected);
     }
 }

@@ -37,7 +37,7 @@ impl<'a> Head<'a> {
 }
 
 /// A call as its handler gets it.
-pub(crate) struct Call<'a> {
+pub(crate) struct HttpRequest<'a> {
     pub(crate) head: &'a Head<'a>,
     pub(crate) params: Params<'a>,
     /// Empty where its route takes none.
