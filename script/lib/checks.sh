@@ -6,9 +6,8 @@ source "$ROOT/script/lib/deploy.sh"
 # shellcheck source=script/lib/openapi.sh
 source "$ROOT/script/lib/openapi.sh"
 
-# How long `sim` runs random seeds every day, and how long `sweep` does.
-SIM_SWEEP=1m
-SIM_LONG_SWEEP=1h
+# How long `sweep` runs random seeds.
+SIM_SWEEP=1h
 # How many seeds `sweep` runs twice to compare their events.
 SIM_TWICE=100
 # In how many seeds `bugs` looks for each planted bug.
@@ -71,37 +70,28 @@ fetch_advisories() {
   (cd "$ROOT" && timeout 60 cargo-deny --log-level off --config "$ROOT/deny.toml" fetch db) >/dev/null 2>&1
 }
 
-# `sim` and `fuzz` check the workspaces of the simulator and the fuzzer, because other compiler flags mean
-# another build of all crates.
+# `fuzz` lints the workspace of the fuzzer, because its compiler flags mean another build of all crates.
 check_clippy() {
   cargo_here clippy --workspace --all-targets -- -D warnings
-}
-
-# Makes cargo lint our own crates whenever it compiles them. A warning is an error.
-lint_while_compiling() {
-  RUSTC_WORKSPACE_WRAPPER=$(cd "$ROOT" && rustc --print sysroot)/bin/clippy-driver
-  export RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
+  cargo_sim clippy --release --all-targets -- -D warnings
 }
 
 # These pages are for people who work on the crates, so they have private items, and links to them.
-#
-# Documentation needs the same metadata of our crates as lints. Cargo uses the files of `clippy` only with the
-# same compiler, arguments and features, and `--examples` selects those features.
+# `--examples` selects the features of the tests, whose dependencies `clippy` has checked.
 check_docs() {
-  lint_while_compiling
   export RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links"
   cargo_here doc --workspace --no-deps --document-private-items --lib --bins --examples
 }
 
 check_tests() {
-  run_tests daily
+  run_tests "${TEST_PROFILE:-quick}"
 }
 
 check_slow() {
   run_tests slow
 }
 
-# Runs the tests of a profile in .config/nextest.toml. Without nextest, `daily` runs all tests. Only
+# Runs the tests of a profile in .config/nextest.toml. Without nextest, it runs all tests. Only
 # `--ci` builds the binary of the first release, because that takes minutes.
 run_tests() {
   ensure_chromium
@@ -121,7 +111,7 @@ run_tests() {
   fi
   if have cargo-nextest; then
     cargo_here nextest run --workspace --profile "$1"
-  elif [[ $1 == daily ]]; then
+  elif [[ $1 != slow ]]; then
     cargo_here test --workspace --all-targets --no-fail-fast
   else
     die "only cargo-nextest can select the slow tests: install it, or run script/test tests, which runs them all"
@@ -142,17 +132,14 @@ check_doctests() {
   cargo_here test --workspace --doc --no-fail-fast
 }
 
-# Checking the simulator with `cargo clippy` would compile all its dependencies a second time.
+# Unit tests compile the simulator's library a second time. They are too short to pay for the optimiser.
 check_sim() {
-  lint_while_compiling
-  cargo_sim test --release --no-fail-fast
-  run_sim sweep --count 1000000 --budget "$SIM_SWEEP"
+  cargo_sim test --release --no-fail-fast --test suite --bins
+  cargo_sim test --release --no-fail-fast --lib --config profile.release.package.capstan-sim-tests.opt-level=0
 }
 
-# With the same compiler as `sim`, this check uses the simulator that `sim` has built.
 check_counts() {
   have valgrind || install_packages "to count instructions" valgrind
-  lint_while_compiling
   build_sim release
   local program
   program=$(sim_program release)
@@ -163,7 +150,7 @@ check_counts() {
 
 # Each day has seeds of its own.
 check_sweep() {
-  run_sim sweep --from "$(date +%Y%m%d000000)" --count 1000000 --budget "$SIM_LONG_SWEEP"
+  run_sim sweep --from "$(date +%Y%m%d000000)" --count 1000000 --budget "$SIM_SWEEP"
   run_sim determinism --count "$SIM_TWICE"
 }
 

@@ -56,9 +56,11 @@ build_capstan() {
   # Tests need more features of some dependencies. These options select the same features, so that a debug
   # build and the tests compile each crate once.
   [[ $1 == dev ]] && packages=(--workspace --examples)
-  [[ $1 != release ]] || reuse_build
-  cargo_here build --profile "$1" "${packages[@]}" --bin capstan "${@:2}"
-  [[ $1 != release ]] || keep_build
+  if [[ $* == release && $(target_dir) == "$ROOT/target" ]]; then
+    build_with_kept
+  else
+    cargo_here build --profile "$1" "${packages[@]}" --bin capstan "${@:2}"
+  fi
 }
 
 # Prints the path of `capstan` as profile $1 builds it.
