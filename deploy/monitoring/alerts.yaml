@@ -33,7 +33,7 @@ groups:
           severity: warning
           problem: silent_node
         annotations:
-          summary: "{{ $labels.instance }} does not answer. Run capstan cluster doctor."
+          summary: "{{ $labels.instance }} does not respond. Run capstan cluster doctor."
 
       - alert: CapstanNodeStalled
         # A node that is down has its own alert.
@@ -135,7 +135,7 @@ groups:
           severity: info
           problem: version_blocked
         annotations:
-          summary: Some nodes of Capstan still run the old program. Run capstan cluster doctor.
+          summary: Some nodes of Capstan still run the old binary. Run capstan cluster doctor.
 
       - alert: CapstanVersionHeld
         expr: max(capstan_version_blockers{reason="held"}) > 0

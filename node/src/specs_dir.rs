@@ -112,7 +112,7 @@ fn collect(folder: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), Un
             collect(&path, &named, found)?;
         } else if path.is_dir() {
             if !is_hidden(&named) {
-                found.passed_over.push(format!("{shown} (a link to a folder)"));
+                found.passed_over.push(format!("{shown} (a link to a directory)"));
             }
         } else if is_spec(&name) {
             found.files.push((shown, read_text(&path)));
@@ -182,7 +182,7 @@ mod tests {
         let names: Vec<_> = loaded.specs.sequences().map(|sequence| &*sequence.name).collect();
         assert_eq!(names, ["first", "hidden", "linked", "second", "third"]);
         let passed_over =
-            ["README.md", "circle (a link to a folder)", "folder.yaml (a link to a folder)", "text"];
+            ["README.md", "circle (a link to a directory)", "folder.yaml (a link to a directory)", "text"];
         assert_eq!(loaded.passed_over, passed_over);
     }
 

@@ -243,7 +243,10 @@ async fn a_cluster_is_founded_with_one_flag_and_requires_tokens() {
     assert!(node.ended().await.success());
     let mut said = String::new();
     node.process.stdout.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.starts_with("founded cluster ") && said.contains("next: run capstan node invite"), "{said}");
+    assert!(
+        said.starts_with("bootstrapped cluster ") && said.contains("next: run capstan node invite"),
+        "{said}"
+    );
     assert!(!said.contains("cap1-"), "only a terminal gets a secret: {said}");
 
     // The flag has no effect any more.

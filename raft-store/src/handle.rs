@@ -94,7 +94,7 @@ pub enum ProposeError {
     #[error("the node is shutting down")]
     ShuttingDown,
     /// The command belongs to a newer cluster version. Nodes of an older program could not apply it.
-    #[error("the cluster stays at version {version} so that nodes can go back to the old program")]
+    #[error("the cluster stays at version {version} so that nodes can go back to the old binary")]
     NotYet {
         /// The first version that has the command.
         since: u32,

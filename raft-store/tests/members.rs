@@ -134,7 +134,7 @@ async fn a_machine_learns_whether_it_can_join_later() {
     let refused = join(NEWEST).await;
     assert!(matches!(refused, Err(JoinRefusal::Passing(_))), "{refused:?}");
     let refused = join(FIRST).await;
-    assert!(matches!(refused, Err(JoinRefusal::Lasting(_))), "its program is too old: {refused:?}");
+    assert!(matches!(refused, Err(JoinRefusal::Lasting(_))), "its binary is too old: {refused:?}");
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ async fn a_follower_that_gets_only_small_messages_is_not_ready_not_fresh_and_not
     assert!(following.silence() > Some(Timing::default().lag_max()));
     until("the leader takes it for unreachable", || is_unreachable(&leading, follower)).await;
     let stalled = leading.stalled_peers();
-    assert!(stalled.len() == 1 && stalled[&NodeId(follower)].contains("no answer"), "{stalled:?}");
+    assert!(stalled.len() == 1 && stalled[&NodeId(follower)].contains("no response"), "{stalled:?}");
 
     drop(following);
     cluster.stop(follower).await;

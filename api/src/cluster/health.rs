@@ -10,7 +10,7 @@ use crate::{
     ops::status::not_ready,
 };
 
-/// The answer of a process that runs.
+/// The response of a process that runs.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Alive {
     /// `alive`.
@@ -21,9 +21,9 @@ pub(crate) struct Alive {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Ready {
     ready: bool,
-    /// All reasons in one text, or `ready`.
+    /// All reasons in one string, or `ready`.
     message: String,
-    /// Why the node should get no calls, one sentence each.
+    /// Why the node should get no API calls, one sentence each.
     reasons: Vec<String>,
 }
 

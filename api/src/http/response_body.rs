@@ -17,7 +17,7 @@ use crate::http::response::{Body, Response};
 pub struct ResponseBody(UnsyncBoxBody<Bytes, ResponseBroken>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the answer ended early")]
+#[error("the response ended early")]
 pub struct ResponseBroken(#[source] warp::Error);
 
 impl ResponseBody {

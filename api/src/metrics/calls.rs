@@ -10,12 +10,12 @@ use crate::{context::metric::Metric, routes};
 const CALLS: Metric = Metric::counter(
     "capstan_http_calls_total",
     &["operation", "outcome"],
-    "Answered calls: succeeded, refused (4xx), failed (5xx)",
+    "HTTP requests served: succeeded, refused (4xx), failed (5xx)",
 );
 const SECONDS: Metric = Metric::histogram(
     "capstan_http_call_seconds",
     &["operation"],
-    "Time from the arrival of a call to the head of its answer",
+    "Time from the arrival of an HTTP request to its response headers",
 );
 pub(super) const METRICS: &[Metric] = &[CALLS, SECONDS];
 

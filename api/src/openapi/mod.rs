@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-const ABOUT: &str = "Any node serves any call. A read shows every write that was answered before it, \
+const ABOUT: &str = "Any node serves any API call. A read shows every write that was acknowledged before it, \
     unless the call has `consistency=stale`. A write that is repeated with its `Idempotency-Key` takes effect \
     once. If the cluster does not require auth, calls need no token.";
 
@@ -203,8 +203,8 @@ fn meaning(status: u16) -> &'static str {
         200 => "Done",
         201 => "Created",
         202 => "Accepted; the work continues",
-        204 => "Done; the answer has no body",
-        400 => "The call is malformed or invalid: correct it",
+        204 => "Done; the response has no body",
+        400 => "The HTTP request is malformed or invalid: correct it",
         401 => "The token is missing or wrong, or does not allow this",
         403 => "The token does not allow this, or a browser sent the call for another site",
         404 => "The object does not exist: list the objects",

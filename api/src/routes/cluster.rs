@@ -55,7 +55,7 @@ const MEMBERS_BYTES_MAX: usize = 4 * 1024;
 const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
 
 pub(super) const ROUTES: &[Route] = &[
-    get("health", "/health", Open, "Check that the process answers")
+    get("health", "/health", Open, "Check that the process responds")
         .local()
         .responses(&[(200, json::<health::Alive>())])
         .by(serve!(|_, _| Ok(health::alive()))),
@@ -68,7 +68,7 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(200, Text)])
         .by(serve!(|api, _| Ok(health::metrics(api)))),
     // Open, because generators of clients have no token, and the document has no data of the cluster.
-    get("openapi", "/cluster/v1/openapi.json", Open, "Describe all calls as OpenAPI 3.1")
+    get("openapi", "/cluster/v1/openapi.json", Open, "Describe all API calls as OpenAPI 3.1")
         .local()
         .responses(&[(200, Json(openapi::any_document))])
         .by(serve!(|_, _| Ok(openapi::response()))),
@@ -456,7 +456,7 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(204, Empty)])
         .refuses(&[404, 409, 504, 507])
         .by(serve!(|api, call| sessions::end(api, call.head).await)),
-    get("list_audit", "/cluster/v1/audit", Granted(Administer), "List the audit, newest record first")
+    get("list_audit", "/cluster/v1/audit", Granted(Administer), "List the audit log, newest record first")
         .counted_as("manage_auth")
         .reads()
         .with(&[CALLER, OPERATION, AFTER_RECORD, LIMIT])

@@ -77,7 +77,7 @@ pub(crate) const OF_READS: &[Parameter] = &[
     query(
         "consistency",
         Form::OneOf(&["linearizable", "stale"]),
-        "How fresh the answer must be. The default is the setting read_consistency",
+        "How fresh the response must be. The default is the setting read_consistency",
     ),
     header(INDEX_HEADER, Form::From(0), "Wait until the node has applied this log index"),
 ];
@@ -115,7 +115,7 @@ pub(super) const IF_MEMBERS: Parameter = header(
 pub(super) const IF_VERSION: Parameter = header(
     "If-Match",
     Form::Matching("^\"[0-9]+\"$"),
-    "Change only if the LRP leads to this version, in quotes",
+    "Change only if the target version of the LRP is this one, in quotes",
 );
 pub(super) const IF_TAG: Parameter =
     header("If-Match", Form::Text, "Write only if the LRP has this ETag; * is any");
@@ -147,10 +147,10 @@ pub(super) const STALE: Parameter = query(
 );
 
 pub(super) const OF_ENDPOINTS: &[Parameter] = &[
-    query("after", Form::From(0), "Wait for a newer version than this one: `index` of an earlier answer"),
+    query("after", Form::From(0), "Wait for a newer version than this one: `index` of an earlier response"),
     query("wait", Form::Text, "The longest wait, such as `60s`, which is the default; at most `10m`"),
     query("max_stale", Form::Text, "Refuse if the node has not heard from a leader for longer, such as `5s`"),
-    query("format", Form::OneOf(&["traefik", "prometheus"]), "Answer in the form that this program reads"),
+    query("format", Form::OneOf(&["traefik", "prometheus"]), "Respond in the format that this tool reads"),
 ];
 
 pub(super) const LAST_EVENT_ID: Parameter = header(
@@ -198,7 +198,7 @@ const AFTER_REQUEST: Parameter = query(
     "Begin after this position: X-Capstan-Next of the page before, or `cursor` of a line",
 );
 const PRETTY_PARAMETER: Parameter =
-    query("pretty", Form::Text, "Indent the answer. The value does not matter");
+    query("pretty", Form::Text, "Indent the response. The value does not matter");
 const LOGS: Parameter = query("logs", Form::Flag, "Add the logs of all tries");
 
 pub(super) const OF_REQUESTS: &[Parameter] =

@@ -9,10 +9,10 @@ use super::{APIS, Route, ui};
 const HEAD: &str = "\
 # Routes
 
-This page lists every call that a node serves. [Calling the HTTP API](../api.md) has the rules that all calls
-share. `GET /cluster/v1/openapi.json` describes parameters, bodies and answers for programs.
+This page lists every API call that a node serves. [Calling the HTTP API](../api.md) has the rules that all calls
+share. `GET /cluster/v1/openapi.json` describes parameters, bodies and responses for programs.
 
-The last column is the value of the label `operation` in the [metrics](metrics.md) of calls.
+The last column is the value of the label `operation` in the [metrics](metrics.md) of API calls.
 ";
 
 const TITLES: [&str; 6] = [

@@ -64,7 +64,7 @@ pub(super) const ROUTES: &[Route] = &[
         "restart_lrp",
         "/cluster/v1/lrps/{process_guid}/restart",
         Granted(WriteLrps),
-        "Replace all instances of an LRP by equal ones",
+        "Do a rolling restart of an LRP",
     ))
     .by(serve!(|api, call| changes::restart(api, call.head, call.params[0]).await)),
 ];

@@ -178,7 +178,7 @@ impl<S: ResetOnClose> WatchedStream<S> {
         if wanted != self.closes_with_reset {
             self.closes_with_reset = wanted;
             if let Err(error) = self.stream.close_with_reset(wanted) {
-                tracing::debug!(%error, "a client left before its answer was sent");
+                tracing::debug!(%error, "a client left before its response was sent");
             }
         }
     }

@@ -111,7 +111,7 @@ async fn connection(
     let called = match called {
         Ok(called) => called,
         Err(error) => {
-            tracing::debug!(%error, "a client left before its call was served");
+            tracing::debug!(%error, "a client left before its HTTP request was served");
             return;
         }
     };

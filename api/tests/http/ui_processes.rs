@@ -126,7 +126,7 @@ async fn an_update_shows_its_progress_and_waits_for_a_promotion() {
 async fn the_cluster_shows_what_a_drain_would_move() {
     let node = with_problems().await;
     let cluster = page(&node, "/ui/cluster").await;
-    check(&cluster, &["1 of 1 voters answer: no further node may fail", "id=\"n-1\"", "?drain=1#drains"]);
+    check(&cluster, &["1 of 1 voters respond: no further node may fail", "id=\"n-1\"", "?drain=1#drains"]);
     assert!(!cluster.contains("If node 1 is drained"), "{cluster}");
 
     let plan = page(&node, "/ui/cluster?drain=1").await;

@@ -81,13 +81,13 @@ pub struct Summary {
 pub enum BackupError {
     #[error("it is not a backup of Capstan")]
     NotABackup,
-    #[error("it has format {found}, and this program reads format 1: use a newer program")]
+    #[error("it has format {found}, and this binary reads format 1: use a newer binary")]
     NewerFormat { found: String },
     #[error("it is incomplete: it ends after {rows} rows")]
     Incomplete { rows: u64 },
     #[error("it is damaged: {reason}")]
     Damaged { reason: String },
-    #[error("its cluster had version {found}; this program knows versions up to {known}: use a newer one")]
+    #[error("its cluster had version {found}; this binary knows versions up to {known}: use a newer one")]
     NewerVersion { found: u32, known: u32 },
     /// The rows are intact, but are no state that this program can load.
     #[error("its rows are not a valid state: {reason}")]

@@ -180,7 +180,7 @@ fn the_error_says_what_is_wrong_with_a_file() {
         (b"PK\x03\x04 a zip file\n".to_vec(), "it is not a backup of Capstan"),
         (
             b"CAPSTAN BACKUP 2\n".to_vec(),
-            "it has format 2, and this program reads format 1: use a newer program",
+            "it has format 2, and this binary reads format 1: use a newer binary",
         ),
         ([&other[..start], &whole[start..]].concat(), "it is damaged: frame 1 has a wrong checksum"),
         ([&whole[..], b"\n"].concat(), "it is damaged: there are bytes after its last frame"),

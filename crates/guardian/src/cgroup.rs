@@ -247,8 +247,8 @@ fn own_group(own: &str, controller: &str) -> io::Result<PathBuf> {
             controllers.split(',').any(|name| name == controller).then(|| path.trim_start_matches('/').into())
         })
         .ok_or_else(|| match controller {
-            "" => io::Error::other("this node has no control group of version 2"),
-            controller => io::Error::other(format!("this node has no control group for {controller}")),
+            "" => io::Error::other("this node has no cgroup v2"),
+            controller => io::Error::other(format!("this node has no cgroup for {controller}")),
         })
 }
 
@@ -274,7 +274,7 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
         let ours = [Pid::this(), Pid::parent()].map(|pid| pid.to_string());
         if !members.lines().all(|pid| ours.iter().any(|our| our == pid)) {
             return Err(io::Error::other(
-                "other processes are in the control group of this node: run it as a service with Delegate=yes",
+                "other processes are in the cgroup of this node: run it as a service with Delegate=yes",
             ));
         }
         let node_group = group.join(node_group(name));

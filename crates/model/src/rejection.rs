@@ -37,7 +37,7 @@ pub enum Rejection {
         /// The bound.
         unsettled_max: u64,
     },
-    #[error("the cluster is founded already")]
+    #[error("the cluster is already bootstrapped")]
     AlreadyFounded,
     /// A newer incarnation of the node is known.
     #[error("node {} has a newer incarnation than {incarnation}", incarnation.node)]

@@ -174,7 +174,7 @@ settings! {
     /// Consistency of reads that do not name one
     read_consistency: ReadConsistency(ReadConsistency) =
         ReadConsistency::Linearizable, Bounds::Words(&["linearizable", "stale"]);
-    /// Hours for which answers to idempotency keys are kept
+    /// Hours for which responses to idempotency keys are kept
     idempotency_hours: IdempotencyHours(u32) = 24, Bounds::Numbers(1..=168);
     /// Variables that may exist
     variables_max: VariablesMax(u64) = 1_000_000, Bounds::Numbers(1..=10_000_000);
@@ -182,9 +182,9 @@ settings! {
     suspended_hours: SuspendedHours(u32) = 0, Bounds::Numbers(0..=8_760);
     /// Highest number of nodes that vote; the others have all data, but no vote
     voters: Voters(u32) = 5, Bounds::Numbers(1..=VOTERS_MAX as u64);
-    /// Minutes after which the vote of a silent node moves to another one
+    /// Minutes after which the vote of an unreachable node moves to another one
     voter_silent_minutes: VoterSilentMinutes(u32) = 10, Bounds::Numbers(1..=10_080);
-    /// Hours after which a silent node without a vote is removed; 0 for never
+    /// Hours after which an unreachable node without a vote is removed; 0 for never
     forget_after_hours: ForgetAfterHours(u32) = 0, Bounds::Numbers(0..=8_760);
     /// Callers that may use plain HTTP
     plain_http: PlainHttp(PlainHttp) = PlainHttp::Anywhere, Bounds::Words(&["loopback", "anywhere"]);

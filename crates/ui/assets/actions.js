@@ -18,7 +18,7 @@ async function act(action, typed = {}) {
   const headers = { "Content-Type": "application/json", "Idempotency-Key": action.callId };
   if (action.seen) headers[action.seen === "*" ? "If-None-Match" : "If-Match"] = action.seen;
   const answer = await call(action.path, { method: action.method, body, headers }).catch(() => {
-    throw new Error("No answer came, so the effect is unknown. Look at the page before you try again.");
+    throw new Error("No response arrived, so the outcome is unknown. Check the page before you try again.");
   });
   if (!answer.ok) throw new Error(await messageOf(answer));
   const text = await answer.text();

@@ -34,7 +34,7 @@ async function messageOf(answer) {
   try {
     return JSON.parse(text).message ?? text;
   } catch {
-    return text || `The node answered with status ${answer.status}.`;
+    return text || `The node responded with status ${answer.status}.`;
   }
 }
 
@@ -57,7 +57,7 @@ async function visit(path, headers) {
     const isPage = Boolean(page.getElementById("main"));
     const isRefused = answer.status === 401 || (isPage && isFrame(page));
     if (isRefused) askToSignIn(ownToken() && SESSION_ENDED, address);
-    else if (!isPage) showLost(`The node answered with status ${answer.status}.`, address);
+    else if (!isPage) showLost(`The node responded with status ${answer.status}.`, address);
     else showPage(page, answer.redirected ? new URL(answer.url) : address);
   } catch (error) {
     if (!own.signal.aborted) showLost(error, address);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::null_is_empty;
 
-/// One action. The member that is set names its kind. If several members are set, the first counts.
+/// One action. The field that is set names its kind. If several fields are set, the first counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -48,7 +48,7 @@ pub struct Download {
     pub artifact: String,
     /// The URL of a tgz or zip archive.
     pub from: String,
-    /// A folder in the instance.
+    /// A directory in the instance.
     pub to: String,
     /// The key under which the cell keeps the archive for later downloads. If it is empty, the cell keeps
     /// nothing.
@@ -84,12 +84,12 @@ pub struct Upload {
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Run {
-    /// The path of the program.
+    /// The path of the executable.
     pub path: String,
     /// The program's arguments.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub args: Vec<String>,
-    /// The working directory. If it is empty, the process starts in the instance's own folder.
+    /// The working directory. If it is empty, the process starts in the instance's own directory.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub dir: String,
     /// Environment variables, in addition to those of the instance.
@@ -110,7 +110,7 @@ pub struct Run {
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ResourceLimits {
-    /// The most open files. Without this member, the cell's own limit applies.
+    /// The most open files. Without this field, the cell's own limit applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nofile: Option<u64>,
 }
@@ -183,6 +183,6 @@ pub struct List {
 pub struct EnvironmentVariable {
     /// The name: not empty, and without `=`.
     pub name: String,
-    /// The value: any text without a NUL.
+    /// The value: any string without a NUL.
     pub value: String,
 }

@@ -39,7 +39,7 @@ pub struct PortRange {
     pub end: u32,
 }
 
-/// A kind of ICMP message. In both members -1 stands for all.
+/// A kind of ICMP message. In both fields -1 stands for all.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -42,7 +42,7 @@ pub struct DesiredLrpCreate {
     pub disk_mb: i64,
     /// In MiB; 0 is unlimited.
     pub memory_mb: i64,
-    /// The instance's share of the processors when instances compete for them, from 0 to 100.
+    /// The instance's CPU share when instances compete for CPU, from 0 to 100.
     pub cpu_weight: u64,
     /// Whether instances run without a user namespace.
     pub privileged: bool,
@@ -58,7 +58,7 @@ pub struct DesiredLrpCreate {
     pub log_source: String,
     /// The name under which the use of resources is reported. If it is empty, the use is not reported.
     pub metrics_guid: String,
-    /// Any text of the caller, at most 10,240 bytes.
+    /// Any string of the caller, at most 10,240 bytes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub annotation: String,
     /// The connections that an instance may open.
@@ -66,7 +66,7 @@ pub struct DesiredLrpCreate {
     pub egress_rules: Vec<EgressRule>,
 }
 
-/// A desired LRP in an answer.
+/// A desired LRP in a response.
 #[derive(Debug, Clone, Default, Serialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct DesiredLrp {
@@ -100,7 +100,7 @@ impl DesiredLrp {
     }
 }
 
-/// The body of `PUT /v1/desired_lrps/{process_guid}`. Members that are left out keep their values.
+/// The body of `PUT /v1/desired_lrps/{process_guid}`. Fields that are left out keep their values.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -7,19 +7,19 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::DesiredLrpCreate;
 
-/// The manifest of an LRP with versions: the members of Diego's API, and Capstan's beside them.
+/// The manifest of an LRP with versions: the fields of Diego's API, and Capstan's beside them.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpManifest {
-    /// Diego's members. `instances` has no effect here.
+    /// Diego's fields. `instances` has no effect here.
     #[cfg_attr(feature = "schemas", schemars(flatten))]
     pub lrp: DesiredLrpCreate,
-    /// Capstan's members.
+    /// Capstan's fields.
     #[cfg_attr(feature = "schemas", schemars(flatten))]
     pub own: OwnMembers,
 }
 
-/// The members of a manifest that Diego does not have, or that may be left out here.
+/// The fields of a manifest that Diego does not have, or that may be left out here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -43,7 +43,7 @@ pub struct OwnMembers {
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Health {
-    /// The path of a page that answers with a status from 200 to 399 while the instance is healthy.
+    /// The path of a page that responds with a status from 200 to 399 while the instance is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
     /// The port of the page, one of `ports`; without it the first.
@@ -54,7 +54,7 @@ pub struct Health {
     pub tcp: Option<u16>,
 }
 
-/// How instances stop. Durations are texts such as `30s`.
+/// How instances stop. Durations are strings such as `30s`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -68,7 +68,7 @@ pub struct StopRules {
     pub within: Option<String>,
 }
 
-/// How a new version replaces the old one. Durations are texts such as `10s`.
+/// How a new version replaces the old one. Durations are strings such as `10s`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -13,12 +13,12 @@ use crate::{Action, EgressRule, EnvironmentVariable, null_is_empty};
 pub struct TaskCreate {
     /// The action that the task runs.
     pub action: Option<Action>,
-    /// Any text of the caller, at most 10,240 bytes.
+    /// Any string of the caller, at most 10,240 bytes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub annotation: String,
     /// The URL that the cluster calls when the task has ended; empty for none.
     pub completion_callback_url: String,
-    /// The task's share of the processors when tasks and instances compete for them, from 0 to 100.
+    /// The task's CPU share when tasks and instances compete for CPU, from 0 to 100.
     pub cpu_weight: u64,
     /// In MiB; 0 is unlimited.
     pub disk_mb: i64,
@@ -48,11 +48,11 @@ pub struct TaskCreate {
     pub egress_rules: Vec<EgressRule>,
 }
 
-/// A task in an answer.
+/// A task in a response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct Task {
-    /// The manifest without its egress rules, which come last in an answer.
+    /// The manifest without its egress rules, which come last in a response.
     #[serde(flatten)]
     pub manifest: TaskCreate,
     /// The cell that runs the task; empty unless the task runs.
@@ -85,7 +85,7 @@ pub enum TaskState {
     Completed,
     /// The cluster calls the task's callback.
     Resolving,
-    /// A state that this version of the program does not know.
+    /// A state that this version of the binary does not know.
     #[serde(other)]
     Invalid,
 }

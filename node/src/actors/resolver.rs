@@ -84,12 +84,12 @@ async fn call_back(callbacks: &dyn Callbacks, task: &Arc<Task>) -> bool {
                 return true;
             }
             Err(_) => {
-                tracing::info!(task = %task.guid, "no answer from the callback URL of a task");
+                tracing::info!(task = %task.guid, "no response from the callback URL of a task");
                 return false;
             }
         }
     }
-    tracing::info!(task = %task.guid, "the callback URL of a task answers that it is busy");
+    tracing::info!(task = %task.guid, "the callback URL of a task responds that it is busy");
     false
 }
 

@@ -71,7 +71,7 @@ impl Steward {
         actix::spawn(async move {
             let _alarm = alarm;
             if let Err(error) = work.execute(term, &tools).await {
-                tracing::debug!(%error, "a change of the members failed: looking again");
+                tracing::debug!(%error, "a membership change failed: retrying");
             }
             // The actor may have stopped.
             let _ = actor.send(StewardMessage::Stepped).await;
@@ -152,7 +152,7 @@ impl Work {
             Self::Raise(raise) => {
                 let version = raise.to;
                 cluster.raise(term, raise).await.map_err(|error| error.to_string())?;
-                tracing::info!(version, "raised the cluster version: older programs can no longer join");
+                tracing::info!(version, "raised the cluster version: older binaries can no longer join");
                 Ok(())
             }
             Self::Change(raft, step) => {

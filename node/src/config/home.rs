@@ -36,7 +36,7 @@ pub fn expand(path: PathBuf) -> Result<PathBuf, String> {
         }
         Some(_) => Err(format!(
             "{}: `~` stands for the home directory only before a `/`: write the whole path, or ./{} for a \
-             folder of that name",
+             directory of that name",
             path.display(),
             path.display()
         )),

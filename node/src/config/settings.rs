@@ -283,7 +283,7 @@ pub struct TimingSettings {
     #[arg(default_value_t = Timing::default().node_heartbeat.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]
     pub node_heartbeat: Duration,
-    /// Time within which a quorum must have answered a leader that acknowledges reports
+    /// Time within which a quorum must have responded to a leader that acknowledges reports
     #[arg(id = "timing.ack_age_max", long, value_name = "DURATION")]
     #[arg(default_value_t = Timing::default().ack_age_max.into())]
     #[serde(deserialize_with = "text", serialize_with = "as_text")]

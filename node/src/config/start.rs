@@ -13,10 +13,10 @@ const FOUNDER: NodeId = NodeId(1);
 /// The ways for a node without a cluster.
 const WAYS: &str = "\
 next: choose how this node begins:
-  --found                  founds a new cluster with this node
+  --bootstrap              bootstraps a new cluster with this node
   --join TOKEN             joins a cluster; capstan node invite prints the token
-  --restore PATH           founds a new cluster with the content of a backup
-  [[voter]] and node.id    found a cluster together with the other voters";
+  --restore PATH           bootstraps a new cluster with the content of a backup
+  [[voter]] and node.id    bootstrap a cluster together with the other voters";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
@@ -65,8 +65,8 @@ impl Wishes {
                  the node and empty the directory; otherwise leave the flag out",
             ),
             Start::Node(_) if self.found => Some(
-                "--found: the data directory is in use, so no new cluster is bootstrapped: to get one, stop \
-                 the node and empty the directory; otherwise leave the flag out",
+                "--bootstrap: the data directory is in use, so no new cluster is bootstrapped: to get one, \
+                 stop the node and empty the directory; otherwise leave the flag out",
             ),
             Start::Found if self.join.is_some() => Some(
                 "--join: this node has begun to bootstrap its own cluster: to join another cluster, stop the \
@@ -131,11 +131,11 @@ impl Start {
 fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, String> {
     match id {
         _ if !voters.is_empty() => {
-            Err("--found founds a cluster of this node alone: leave out either --found or every [[voter]]"
+            Err("--bootstrap starts a single-node cluster: leave out either --bootstrap or every [[voter]]"
                 .to_owned())
         }
         Some(id) if id != FOUNDER => {
-            Err(format!("node.id = {id}: a node that founds a cluster gets id {FOUNDER}: leave it out"))
+            Err(format!("node.id = {id}: a node that bootstraps a cluster gets id {FOUNDER}: leave it out"))
         }
         _ => Ok(Start::Found),
     }
@@ -147,7 +147,7 @@ fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &Restoration) -> R
             Err(format!("node.id = {id}: a restored cluster gets a new id for its node: leave it out"))
         }
         None if !voters.is_empty() => {
-            Err("--restore founds a cluster of this node alone: leave out every [[voter]]".to_owned())
+            Err("--restore bootstraps a single-node cluster: leave out every [[voter]]".to_owned())
         }
         None => Ok(Start::Restore(restoration.clone())),
     }
@@ -208,7 +208,7 @@ mod tests {
             (None, &[], Directory::default(), found(), Ok(Start::Found)),
             (Some(1), &[], Directory::default(), found(), Ok(Start::Found)),
             (Some(2), &[], Directory::default(), found(), Err("gets id 1")),
-            (Some(1), &[1], Directory::default(), found(), Err("leave out either --found")),
+            (Some(1), &[1], Directory::default(), found(), Err("leave out either --bootstrap")),
             (None, &[], wanted(), nothing(), Ok(Start::Found)),
             (None, &[], Directory::default(), join(), Ok(Start::Join(token()))),
             (None, &[1, 2], Directory::default(), join(), Ok(Start::Join(token()))),

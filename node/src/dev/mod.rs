@@ -127,7 +127,7 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         say(&format!("{name} has no effect: capstan dev sets it for each node"));
     }
     let system = |attempt| move |source| DevError::System { attempt, source };
-    let program = std::env::current_exe().map_err(system("find this program's own file"))?;
+    let program = std::env::current_exe().map_err(system("find the path of this binary"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(system("start a runtime"))?.block_on(async {
         let signals = Signals::new().map_err(system("listen to signals"))?;

@@ -449,6 +449,6 @@ impl Known {
 
 fn remove_folder(client: &Client, folder: &Path) {
     if let Err(error) = client.remove(folder) {
-        tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch folder");
+        tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
     }
 }

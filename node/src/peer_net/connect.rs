@@ -21,7 +21,7 @@ pub(super) enum ConnectError {
     Timeout { address: String },
     /// Programs of the first release close these connections, because they take a TLS handshake for a damaged
     /// frame.
-    #[error("{address} closes encrypted connections: it may run an older program, or be no node")]
+    #[error("{address} closes encrypted connections: it may run an older binary, or be no node")]
     Closed { address: String },
     #[error("cannot encrypt the connection to {address}: {source}")]
     Encrypt { address: String, source: io::Error },

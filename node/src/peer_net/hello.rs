@@ -154,9 +154,9 @@ impl ThisNode {
         if peer.key.is_none() && !self.allows_plain() {
             let (me, peer) = (self.service.identity().node, peer.identity.node);
             let remedy = if self.service.allows_plain() {
-                format!("leave out its peer.secret until every node has the program of node {me}")
+                format!("leave out its peer.secret until every node has the binary of node {me}")
             } else {
-                format!("install the program of node {me} on node {peer}")
+                format!("install the binary of node {me} on node {peer}")
             };
             return Err(format!("node {me} accepts only encrypted connections: {remedy}"));
         }

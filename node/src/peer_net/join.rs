@@ -52,7 +52,7 @@ pub enum JoinError {
     #[error("{address} cannot admit this machine yet: {reason}")]
     NotNow { address: String, reason: String },
     /// A later attempt may succeed.
-    #[error("no member of the cluster answered: {}", .tried.join("; "))]
+    #[error("no member of the cluster responded: {}", .tried.join("; "))]
     NoAnswer {
         /// One reason for each address.
         tried: Vec<String>,

@@ -235,7 +235,7 @@ impl Ticket {
             Ok(Ok(answer)) => answer,
             Ok(Err(_dropped)) => Err(self.link.no_answer("the connection was dropped".to_owned())),
             Err(_late) => {
-                let reason = format!("no answer within {:.1} s", deadline.as_secs_f64());
+                let reason = format!("no response within {:.1} s", deadline.as_secs_f64());
                 if self.link.forget(self.id) {
                     Err(self.link.no_answer(reason))
                 } else {

@@ -59,7 +59,7 @@ pub enum ServerError {
     #[error("cannot restore {}: {source}", backup.display())]
     Restore { backup: PathBuf, source: Box<RestoreError> },
     /// The new cluster refuses a command of its founder.
-    #[error("cannot found the cluster: {0}")]
+    #[error("cannot bootstrap the cluster: {0}")]
     Found(#[from] Rejection),
     #[error("{}\nnext: empty {} and join again", removal(.node, .cluster, .removed), data.display())]
     Removed { node: NodeId, cluster: Option<ClusterId>, removed: Box<Removed>, data: PathBuf },

@@ -134,11 +134,11 @@ impl Founded<'_> {
                 .to_owned(),
         };
         format!(
-            "founded cluster {} as node 1 at {host}\n\
+            "bootstrapped cluster {} as node 1 at {host}\n\
              API          https://{http_address}; on this machine also http://127.0.0.1:{port}\n\
              ADMIN TOKEN  {}\n\
              CA           {authority}\n\
-             next: if you used --found, leave it out from now on\n\
+             next: if you used --bootstrap, leave it out from now on\n\
              {next}",
             cluster.short(),
             token.display()
@@ -166,11 +166,11 @@ mod tests {
             invitation,
         };
         let head = format!(
-            "founded cluster 4c532f13 as node 1 at 10.0.0.11
+            "bootstrapped cluster 4c532f13 as node 1 at 10.0.0.11
 API          https://10.0.0.11:8641; on this machine also http://127.0.0.1:8641
 ADMIN TOKEN  /var/lib/capstan/admin-token
 CA           sha256:{}
-next: if you used --found, leave it out from now on
+next: if you used --bootstrap, leave it out from now on
 ",
             "9f".repeat(32)
         );

@@ -80,7 +80,7 @@ const OF_STORE: &[Metric] = &[
     Metric::counter(STATE.fsyncs, &[], "Fsyncs of the state"),
     Metric::counter(STATE.writes, &[], "Writes to the state that fsyncs made durable"),
     Metric::histogram(STATE.seconds, &[], "Time of an fsync of the state"),
-    Metric::histogram(COMMIT_SECONDS, &[], "Time from a command of this node to its answer"),
+    Metric::histogram(COMMIT_SECONDS, &[], "Time from a command of this node to its response"),
     Metric::histogram(APPLY_SECONDS, &[], "Time to apply some committed entries together"),
 ];
 

@@ -114,9 +114,12 @@ async fn all_answered(
 async fn answered(part: &str, patience: Duration, answer: impl Future<Output = ()>) {
     let mut answer = pin!(answer);
     if timeout(patience, &mut answer).await.is_err() {
-        error!("no answer from {part} within {} s: systemd will restart this node soon", patience.as_secs());
+        error!(
+            "no response from {part} within {} s: systemd will restart this node soon",
+            patience.as_secs()
+        );
         answer.await;
-        warn!("{part} answers again");
+        warn!("{part} responds again");
     }
 }
 

@@ -69,7 +69,7 @@ async fn a_support_bundle_has_none_of_twelve_secrets() {
         "download": { "from": from, "to": "there", "cache_key": "", "user": prints["run"]["user"] },
     });
     assert_eq!(user.run(&["task", "create", &task("fetches", &fetches), "--wait"]).await.code, 1);
-    for logged in ["a download failed", "no answer from the callback URL"] {
+    for logged in ["a download failed", "no response from the callback URL"] {
         let is_logged = async || cluster.nodes.iter().any(|node| node.logged(logged) > 0).then_some(());
         until(logged, is_logged).await;
     }

@@ -110,7 +110,7 @@ fn errors_name_the_place_and_the_remedy() {
             &["--http-key", "/proc/self/exe"],
             "http.certificate is missing: set it together with http.key",
         ),
-        (NODE, &["--found"], "leave out either --found or every [[voter]]"),
+        (NODE, &["--found"], "leave out either --bootstrap or every [[voter]]"),
         (NODE, &["--join", TOKEN], "node.id = 1: the cluster chooses the id of a node that joins"),
         (NODE, &["--join", "cap1-0"], "a join token, as capstan node invite prints it"),
         (NODE, &["--found", "--join", TOKEN], "cannot be used with"),

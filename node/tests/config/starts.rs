@@ -21,7 +21,7 @@ fn an_empty_directory_needs_a_way_to_start() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().to_str().unwrap();
     let error = load_flags(&["--data", data]).unwrap_err();
-    for way in ["--found ", "--join TOKEN ", "[[voter]] and node.id "] {
+    for way in ["--bootstrap ", "--join TOKEN ", "[[voter]] and node.id "] {
         assert!(error.contains(way), "{error}");
     }
 
@@ -110,7 +110,7 @@ fn every_way_to_start_can_be_checked() {
         (output.status.code(), said)
     };
     let fine = |what: &str| (Some(0), format!("the configuration is fine: the node {what} a cluster\n"));
-    assert_eq!(check(&["--found"]), fine("founds"));
+    assert_eq!(check(&["--found"]), fine("bootstraps"));
     assert_eq!(check(&["--join", TOKEN]), fine("joins"));
     let (code, said) = check(&[]);
     assert_eq!(code, Some(78), "{said}");

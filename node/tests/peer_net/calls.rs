@@ -91,7 +91,7 @@ async fn a_silent_peer_is_unreachable_at_the_deadline() {
     let a = End::start(A, "127.0.0.1:0", &[(B, mute.local_addr().unwrap())]).await;
     let request = PeerRequest::ReadIndex;
     let answer = a.net.call(B, Channel::Forward, request, Duration::from_millis(50)).await;
-    assert!(is_unreachable(&answer, "no answer within"), "{answer:?}");
+    assert!(is_unreachable(&answer, "no response within"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,7 +34,7 @@ async fn another_node_than_the_dialled_one_is_refused() {
     let b = End::start(B, "127.0.0.1:0", &[]).await;
     let a = End::start(A, "127.0.0.1:0", &[(NodeId(3), b.address)]).await;
     let answer = a.append(NodeId(3), "x").await;
-    assert!(is_unreachable(&answer, "node 2 answered where node 3 was dialled"), "{answer:?}");
+    assert!(is_unreachable(&answer, "node 2 responded where node 3 was dialled"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -102,6 +102,6 @@ async fn a_machine_that_cannot_join_gets_the_reason() {
 
     let (_silent, nobody) = silent();
     let error = join(&key, &token(&[nobody]), None, 1).await.unwrap_err().to_string();
-    assert!(error.contains("no member of the cluster answered: cannot connect to 127.0.0.1"), "{error}");
+    assert!(error.contains("no member of the cluster responded: cannot connect to 127.0.0.1"), "{error}");
     assert!(b.service.joined.lock().unwrap().is_empty());
 }

@@ -63,7 +63,7 @@ async fn an_older_program_is_called_without_encryption_while_that_is_allowed() {
     a.net.close();
     for end in [later, with_secret] {
         let answer = end.append(B, "x").await;
-        assert!(is_unreachable(&answer, "it may run an older program"), "{answer:?}");
+        assert!(is_unreachable(&answer, "it may run an older binary"), "{answer:?}");
         assert!(end.service.met.lock().unwrap().is_empty());
     }
 }

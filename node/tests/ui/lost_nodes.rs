@@ -15,7 +15,7 @@ async fn a_page_survives_the_loss_of_its_node() {
         world.cluster.node(1).kill();
         // The browser itself logs calls that fail, or that come before the node is ready.
         reader.expect(&["net::ERR_", "status of 503"]);
-        reader.sees("#lost", "Node 1 does not answer.").await;
+        reader.sees("#lost", "Node 1 does not respond.").await;
         reader.sees("#problems", "Release it?").await;
         reader.looks_right("node-lost").await;
 

@@ -100,7 +100,7 @@ impl ClusterHandle {
             return self.shared.lead(node).await;
         }
         if !self.shared.peers.understands_members(self.view().state(), leader) {
-            return Err(format!("node {leader} leads, and its program is too old for this call"));
+            return Err(format!("node {leader} leads, and its binary is too old for this call"));
         }
         let transport = self.shared.transport.upgrade().ok_or("the node is shutting down")?;
         let request = PeerRequest::Lead(node);

@@ -78,8 +78,8 @@ impl Shared {
         // On a connection without encryption, a newer program cannot show which versions it supports.
         if peer.newest < mine && !(peer.key.is_none() && self.allows_plain()) {
             return Err(format!(
-                "the cluster runs at version {mine}, and the program of node {node} supports versions up to {}: \
-                 install a newer one there",
+                "the cluster runs at version {mine}, and the binary of node {node} supports versions up to \
+                 {}: install a newer one there",
                 peer.newest
             ));
         }
@@ -131,7 +131,7 @@ impl Shared {
             }
             None if self.allows_plain() => Ok(()),
             None => {
-                Err(format!("node {node} has connected without encryption: install a newer program there"))
+                Err(format!("node {node} has connected without encryption: install a newer binary there"))
             }
         }
     }
@@ -290,7 +290,7 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
     let version = handle.view().state().version();
     if newest < version {
         return Err(JoinRefusal::Lasting(format!(
-            "the cluster runs at version {version}, and this program supports versions up to {newest}: \
+            "the cluster runs at version {version}, and this binary supports versions up to {newest}: \
              install a newer one"
         )));
     }
@@ -301,7 +301,7 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
         Ok(_) => return Err(JoinRefusal::Lasting("the cluster has answered another command".to_owned())),
         Err(rejection) => return Err(JoinRefusal::Lasting(rejection.to_string())),
     };
-    let unfounded = || JoinRefusal::Passing("the cluster is not founded yet".to_owned());
+    let unfounded = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
     let cluster = handle.cluster_id().ok_or_else(unfounded)?;
     let view = handle.view();
     let member = view.state().members.get(node);

@@ -57,7 +57,7 @@ impl Founding {
     pub(crate) async fn run(self) {
         let initialized = match self.raft.is_initialized().await {
             Ok(initialized) => initialized,
-            Err(error) => return tracing::error!(%error, "raft stopped before the cluster was founded"),
+            Err(error) => return tracing::error!(%error, "raft stopped before the cluster was bootstrapped"),
         };
         if self.voters.iter().min() != Some(&self.node) {
             return;
@@ -91,8 +91,9 @@ impl Founding {
                     Ok(PeerReply::IsEmpty(false)) => {
                         tracing::error!(
                             voter = voter.0,
-                            "not founding a cluster: voter {voter} holds the data of one. If this node lost its disk, \
-                             give it a new node id; if not, empty the data directory of voter {voter}"
+                            "not bootstrapping a cluster: voter {voter} holds the data of one. If this \
+                             node lost its disk, give it a new node id; if not, empty the data \
+                             directory of voter {voter}"
                         );
                         return false;
                     }
@@ -105,7 +106,7 @@ impl Founding {
                             tracing::info!(
                                 voter = voter.0,
                                 reason,
-                                "waiting for a configured voter before founding the cluster"
+                                "waiting for a configured voter before bootstrapping the cluster"
                             );
                         }
                         tokio::time::sleep(RETRY_PAUSE).await;

@@ -191,7 +191,7 @@ impl Heartbeats {
         if inner.has_given_up(heartbeat.incarnation) {
             sometimes!("an incarnation reports while it is being declared lost");
             let reason =
-                format!("{} was silent for too long and is being declared lost", heartbeat.incarnation);
+                format!("{} was unreachable for too long and is being declared lost", heartbeat.incarnation);
             return HeartbeatReply::Refused { reason };
         }
         let is_steady = |known: &&Received| {

@@ -112,7 +112,7 @@ impl Shared {
         let seen = self.heartbeats.seen().into_iter().find(|seen| seen.incarnation.node == node);
         let flaw = match seen {
             _ if !is_voter => Some("it does not vote"),
-            None => Some("it does not answer"),
+            None => Some("it does not respond"),
             Some(_) if lag > CAUGHT_UP_WITHIN => Some("it has not caught up"),
             Some(seen) => flaw_of(&seen),
         };
@@ -136,7 +136,7 @@ impl Shared {
 /// leader.
 fn flaw_of(node: &SeenNode) -> Option<&'static str> {
     if node.silence > SILENCE_MAX {
-        Some("it does not answer")
+        Some("it does not respond")
     } else if !log_time::is_sane(node.clock_skew_ms) {
         Some("its clock is wrong")
     } else if node.disk_nearly_full {

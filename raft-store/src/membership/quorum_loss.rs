@@ -67,7 +67,7 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
         };
         if silence > silence_max {
             let silence_ms = silence.as_millis() as u64;
-            tracing::warn!(term, silence_ms, "no quorum answers this leader: giving up leadership");
+            tracing::warn!(term, silence_ms, "no quorum responds to this leader: giving up leadership");
         } else if is_stuck {
             tracing::warn!(
                 term,

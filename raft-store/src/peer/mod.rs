@@ -276,7 +276,7 @@ impl PeerIdentity {
         }
         let answers = self.node;
         Err(format!(
-            "node {answers} answered where node {dialled} was dialled: check the configured addresses"
+            "node {answers} responded where node {dialled} was dialled: check the configured addresses"
         ))
     }
 }
@@ -345,7 +345,7 @@ pub enum PeerError {
     #[error("node {node} cannot be reached: {reason}")]
     Unreachable { node: NodeId, reason: String },
     /// The call may have been served.
-    #[error("the call to node {node} had no answer: {reason}")]
+    #[error("the call to node {node} got no response: {reason}")]
     NoAnswer { node: NodeId, reason: String },
 }
 

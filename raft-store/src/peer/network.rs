@@ -164,7 +164,7 @@ impl PeerNetwork {
         let answer = self.snapshot_step(SnapshotStep::End { transfer, vote_and_meta }).await?;
         let bytes = answer.ok_or_else(|| {
             StreamingError::Network(NetworkError::from_string(
-                "the follower did not answer the last step of the snapshot",
+                "the follower did not respond to the last step of the snapshot",
             ))
         })?;
         raft_wire::decode(&bytes).map_err(|e| StreamingError::Network(NetworkError::new(&e)))
@@ -316,6 +316,6 @@ fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
 pub(crate) fn unexpected(reply: &PeerReply) -> String {
     match reply {
         PeerReply::Failed(reason) => reason.clone(),
-        _ => "the answer belongs to another kind of call".to_owned(),
+        _ => "the response belongs to another kind of call".to_owned(),
     }
 }

@@ -204,7 +204,7 @@ impl Shared {
             _ => versions::FIRST,
         };
         if self.newest < since {
-            return Err(format!("programs before cluster version {since} do not know this call"));
+            return Err(format!("binaries before cluster version {since} do not know this call"));
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ pub enum BackupFailure {
     /// Trying again is safe.
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     #[error("cannot read the state from the disk: {0}")]
     Disk(#[from] io::Error),

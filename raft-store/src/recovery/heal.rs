@@ -241,7 +241,7 @@ impl PeerService for Guest {
     fn admit(&self, peer: &Introduction) -> Result<(), String> {
         let PeerIdentity { node, cluster, .. } = peer.identity;
         if peer.newest < versions::MEMBERS {
-            return Err(format!("the program of node {node} is too old to send a snapshot on request"));
+            return Err(format!("the binary of node {node} is too old to send a snapshot on request"));
         }
         if cluster != self.identity.cluster {
             return Err(format!("node {node} belongs to another cluster"));

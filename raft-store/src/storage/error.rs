@@ -57,7 +57,7 @@ pub enum OpenError {
     },
     /// A newer program has raised the cluster to a version that this one does not know.
     #[error(
-        "the cluster runs at version {found} since entry {}; this program supports versions up to {known}",
+        "the cluster runs at version {found} since entry {}; this binary supports versions up to {known}",
         grouped(.entry)
     )]
     NewerVersion {

@@ -35,7 +35,7 @@ impl EndpointsQuery {
     /// [`InputError::Query`].
     pub(super) fn of(query: &str) -> Result<Self, InputError> {
         let after = query::first(query, "after");
-        let after = after.map(|text| number("after", &text, "the `index` of an answer")).transpose()?;
+        let after = after.map(|text| number("after", &text, "the `index` of a response")).transpose()?;
         let format = match query::first(query, "format").as_deref() {
             None => Format::Own,
             Some("traefik") => Format::Traefik,
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_wrong_parameter_is_named_with_the_right_form() {
         let cases = [
-            ("after=-1", "parameter after: \"-1\" is not the `index` of an answer"),
+            ("after=-1", "parameter after: \"-1\" is not the `index` of a response"),
             ("wait=60", "parameter wait: \"60\" is not a duration such as 60s or 500ms"),
             ("max_stale=", "parameter max_stale: \"\" is not a duration such as 60s or 500ms"),
             ("format=nginx", "parameter format: \"nginx\" is neither traefik nor prometheus"),

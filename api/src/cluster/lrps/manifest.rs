@@ -58,7 +58,7 @@ fn check(of: &str, members: &Members, known: &[&str]) -> Result<(), InputError> 
     let Some(unknown) = members.keys().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
     let near = did_you_mean(unknown, known.iter().copied());
     let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
-    Err(InputError::Body { reason: format!("{of} has no member {}{near}", quoted(&excerpt(unknown))) })
+    Err(InputError::Body { reason: format!("{of} has no field {}{near}", quoted(&excerpt(unknown))) })
 }
 
 #[cfg(test)]
@@ -81,9 +81,9 @@ mod tests {
     #[test]
     fn a_misspelled_member_is_refused() {
         let cases = [
-            (r#"{"instance":2}"#, "the manifest has no member \"instance\"; did you mean instances?"),
-            (r#"{"update":{"canary":1}}"#, "update has no member \"canary\"; did you mean canaries?"),
-            (r#"{"health":{"xyzzy":1}}"#, "health has no member \"xyzzy\"; it can have http, port, tcp"),
+            (r#"{"instance":2}"#, "the manifest has no field \"instance\"; did you mean instances?"),
+            (r#"{"update":{"canary":1}}"#, "update has no field \"canary\"; did you mean canaries?"),
+            (r#"{"health":{"xyzzy":1}}"#, "health has no field \"xyzzy\"; it can have http, port, tcp"),
             (
                 r#"{"process_guid":"api"}"#,
                 "the manifest has the process_guid \"api\", but the path names \"web\"",

@@ -148,7 +148,8 @@ pub(crate) enum InputError {
     Denied(#[from] Denied),
     /// A repeat with the same idempotency key cannot be answered as the first call was.
     #[error(
-        "the first answer to this call had the secret of token {id}, which cannot be shown again: revoke the token and create another"
+        "the first response to this call had the secret of token {id}, which cannot be shown again: \
+         revoke the token and create another"
     )]
     SecretShown { id: TokenId },
     /// A browser needs a session only where calls need a token.
@@ -159,7 +160,7 @@ pub(crate) enum InputError {
         "this code was used or has expired, because it works once and for a minute: run capstan ui again"
     )]
     NoSuchCode,
-    #[error("the call has no token of a session: capstan token revoke ends other tokens")]
+    #[error("the call has no session token: capstan token revoke ends other tokens")]
     NoSession,
     #[error(transparent)]
     Workflow(#[from] requests::Refusal),

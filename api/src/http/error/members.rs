@@ -15,7 +15,8 @@ pub(crate) enum Refusal {
     },
     /// A repeat with the same idempotency key cannot be answered as the first call was.
     #[error(
-        "the first answer to this call had the join token of invitation {id}, which cannot be shown again: withdraw the invitation and create another"
+        "the first response to this call had the join token of invitation {id}, which cannot be shown \
+         again: withdraw the invitation and create another"
     )]
     TokenShown { id: InvitationId },
     #[error("node {node} is active: stop it first, or leave out lost=true so that it hands over its work")]
@@ -35,7 +36,7 @@ pub(crate) enum Refusal {
     /// The missing nodes have an older program or do not run, or the leader is new and has not received their
     /// reports.
     #[error(
-        "{} not reported support for version {to} yet: run the new program there first",
+        "{} not reported support for version {to} yet: run the new binary there first",
         named(.missing, "has", "have")
     )]
     VersionUnsupported { to: u32, missing: Vec<NodeId> },
@@ -43,7 +44,7 @@ pub(crate) enum Refusal {
     NotLost { nodes: Vec<NodeId> },
     /// The node started a moment ago, or the leader runs an older program.
     #[error(
-        "the leader has not confirmed that it supports version {to}: install the new program on all nodes"
+        "the leader has not confirmed that it supports version {to}: install the new binary on all nodes"
     )]
     VersionUnconfirmed { to: u32 },
     #[error("this node cannot store the choice of the next version")]
@@ -62,7 +63,7 @@ fn too_few(remaining: usize, silent: &[NodeId]) -> String {
         1 => "1 voter".to_owned(),
         _ => format!("{remaining} voters"),
     };
-    format!("{voters} would remain, and {} not answer", named(silent, "does", "do"))
+    format!("{voters} would remain, and {} not respond", named(silent, "does", "do"))
 }
 
 /// Nodes with a verb, as in `node 2 does` and `nodes 2, 3 and 4 do`.
@@ -85,7 +86,7 @@ mod tests {
             let missing = missing.iter().copied().map(NodeId).collect();
             Refusal::VersionUnsupported { to: 2, missing }.to_string()
         };
-        let rest = "not reported support for version 2 yet: run the new program there first";
+        let rest = "not reported support for version 2 yet: run the new binary there first";
         assert_eq!(unsupported(&[3]), format!("node 3 has {rest}"));
         assert_eq!(unsupported(&[2, 3]), format!("nodes 2 and 3 have {rest}"));
         assert_eq!(unsupported(&[2, 3, 4]), format!("nodes 2, 3 and 4 have {rest}"));
@@ -94,7 +95,7 @@ mod tests {
             Refusal::TooFewVoters { node: NodeId(3), remaining, silent }.to_string()
         };
         assert_eq!(few(0, &[]), "cannot remove node 3: no other node can vote");
-        assert_eq!(few(2, &[2]), "cannot remove node 3: 2 voters would remain, and node 2 does not answer");
-        assert_eq!(few(1, &[2]), "cannot remove node 3: 1 voter would remain, and node 2 does not answer");
+        assert_eq!(few(2, &[2]), "cannot remove node 3: 2 voters would remain, and node 2 does not respond");
+        assert_eq!(few(1, &[2]), "cannot remove node 3: 1 voter would remain, and node 2 does not respond");
     }
 }

@@ -162,7 +162,7 @@ impl ApiError {
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
     /// The node with the output does not answer.
-    #[error("the output is on node {node}, which does not answer: {reason}")]
+    #[error("the output is on node {node}, which does not respond: {reason}")]
     Unreachable { node: NodeId, reason: String },
     /// The node cannot read the output.
     #[error("the output on node {node} cannot be read: {reason}")]

@@ -92,7 +92,7 @@ fn no_vote_reason(
         (Role::Learner, _) => "it joined as a learner",
         (Role::Leaving, _) => "it is leaving the cluster",
         (Role::Any, None) => "it has not started or caught up yet",
-        (Role::Any, Some(record)) if record.lost => "it does not answer",
+        (Role::Any, Some(record)) if record.lost => "it does not respond",
         (Role::Any, Some(record)) if !record.is_available() => "it is drained or stopping",
         (Role::Any, Some(_)) => match planned? {
             Ok(Some(_)) => "the leader is changing the members",
@@ -143,7 +143,7 @@ mod tests {
             (Role::Learner, Some(&up), None, Some("it joined as a learner")),
             (Role::Leaving, Some(&up), None, Some("it is leaving the cluster")),
             (Role::Any, None, None, Some("it has not started or caught up yet")),
-            (Role::Any, Some(&lost), None, Some("it does not answer")),
+            (Role::Any, Some(&lost), None, Some("it does not respond")),
             (Role::Any, Some(&drained), None, Some("it is drained or stopping")),
             // Other nodes than the leader do not know the reason.
             (Role::Any, Some(&up), None, None),

@@ -26,7 +26,7 @@ pub(crate) fn not_ready(api: &Context) -> Vec<String> {
 
 fn of_store(readiness: &Readiness) -> Vec<String> {
     let conditions = [
-        (readiness.has_leader, "no leader is known, or it has not answered for a while"),
+        (readiness.has_leader, "no leader is known, or it has not responded for a while"),
         (readiness.caught_up, "this node has not caught up with the log"),
         (readiness.joined, "this node has not joined the cluster yet"),
         (readiness.clock_sane, "this node's clock is more than 2 s from the median"),

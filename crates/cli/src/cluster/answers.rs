@@ -133,7 +133,7 @@ pub(super) fn statuses_of<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<&Clu
 /// The failure of a command to which no node answered.
 pub(super) fn nobody() -> Failure {
     let next = "check that the nodes run, and that --addr names them";
-    Failure::new(Exit::Unavailable, "no node answered", next)
+    Failure::new(Exit::Unavailable, "no node responded", next)
 }
 
 /// The reason why a node did not answer. Its address is left out, because the same line has it.

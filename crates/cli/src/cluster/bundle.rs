@@ -67,7 +67,7 @@ pub(super) async fn run(
             let noun = if ids.len() == 1 { "node" } else { "nodes" };
             console.line(format!("wrote {file} about {} {noun}", ids.len()))?;
             for (address, error) in failures {
-                console.note(&escape::line(&format!("no answer from {address}: {error}")))?;
+                console.note(&escape::line(&format!("no response from {address}: {error}")))?;
             }
         }
     }

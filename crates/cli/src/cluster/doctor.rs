@@ -59,6 +59,6 @@ fn draw(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(),
 fn note_silent(answer: &NodeResponse, console: &mut Console) -> Result<(), Failure> {
     let NodeResponse { node_id: Some(node), result: Err(error), .. } = answer else { return Ok(()) };
     let reason = answers::reason(error);
-    let text = format!("node {node} was not checked, because it did not answer: {reason}");
+    let text = format!("node {node} was not checked, because it did not respond: {reason}");
     Ok(console.note(&escape::line(&text))?)
 }

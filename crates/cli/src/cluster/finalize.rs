@@ -62,12 +62,10 @@ fn version_of(status: &ClusterStatus) -> u32 {
 fn about_version(error: CallError) -> Failure {
     let next = match error.code() {
         Some("version_unsupported") => {
-            "capstan cluster finalize again, once these nodes run the new program; --without leaves out one that \
-             is lost for good"
+            "capstan cluster finalize again, once these nodes run the new binary; --without leaves out one \
+             that is lost for good"
         }
-        Some("node_active") => {
-            "install the new program there, or wait until capstan node ls shows it as lost"
-        }
+        Some("node_active") => "install the new binary there, or wait until capstan node ls shows it as lost",
         _ => return Failure::from(error),
     };
     Failure::from(error).suggesting(next)

@@ -18,11 +18,11 @@ use crate::{console::Console, failure::Failure, options::CallOptions};
 pub enum ClusterCommand {
     /// Ask every node for its view of the cluster
     Status,
-    /// Find problems, and the commands that mend them; exits with 0 only if there is none
+    /// Find problems, and the commands that fix them; exits with 0 only if there is none
     Doctor,
     /// Print the certificates that clients of the cluster trust
     Ca(ca::Ca),
-    /// Change to the next cluster version now; no node can go back to its old program afterwards
+    /// Change to the next cluster version now; no node can go back to its old binary afterwards
     Finalize(finalize::Finalize),
     /// Let a cluster that was restored from a backup run work
     Release,

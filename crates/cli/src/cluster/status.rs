@@ -48,7 +48,7 @@ fn draw(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> 
         statuses.iter().copied().find(|s| s.state == Role::Leader && Some(s.node_id) == newest.leader_id);
     // The leader knows more about members and versions than the others.
     let informed = leader.unwrap_or(newest);
-    console.line(format!("cluster  {}", newest.cluster_id.as_deref().unwrap_or("not founded yet")))?;
+    console.line(format!("cluster  {}", newest.cluster_id.as_deref().unwrap_or("not bootstrapped yet")))?;
     if let Some(version) = version_line(informed, console) {
         console.line(format!("version  {version}"))?;
     }
@@ -90,7 +90,7 @@ fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Con
     } else {
         console.painted(Shade::Bad, "no majority")
     };
-    format!("{}; {answered} of {all} answered, {verdict}", ids(&newest.voters))
+    format!("{}; {answered} of {all} responded, {verdict}", ids(&newest.voters))
 }
 
 /// The version of the cluster, and the conditions of the next one. Nodes of the first release report neither.
@@ -101,7 +101,7 @@ fn version_line(status: &ClusterStatus, console: &Console) -> Option<String> {
     };
     let next = match at {
         _ if !missing.is_empty() => {
-            format!("waits for nodes that do not run the new program yet: {}", ids(missing))
+            format!("waits for nodes that do not run the new binary yet: {}", ids(missing))
         }
         Some(at) => format!("becomes final {}", time::when(*at, (console.now)())),
         None if !held_by.is_empty() => {
@@ -162,7 +162,7 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
                 if status.ready { Cell::text("yes") } else { Cell::text("no").shaded(Shade::Bad) },
             ]),
             Err(_) => {
-                table.row([name, address, Cell::text("no answer").shaded(Shade::Bad)]);
+                table.row([name, address, Cell::text("no response").shaded(Shade::Bad)]);
             }
         }
     }
@@ -203,7 +203,7 @@ fn remarks(answers: &[NodeResponse]) -> Vec<String> {
                 remarks.extend(errors.map(|(id, error)| format!("node {id}: does not replicate: {error}")));
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
-            Err(error) => remarks.push(format!("{who}: no answer: {}", answers::reason(error))),
+            Err(error) => remarks.push(format!("{who}: no response: {}", answers::reason(error))),
         }
     }
     remarks.iter().map(|remark| escape::line(remark)).collect()

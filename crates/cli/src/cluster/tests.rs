@@ -46,15 +46,15 @@ async fn status_calls_every_known_node_and_shows_the_silent_one() {
     let expected = [
         "cluster 5f1d",
         "leader node 1, term 4",
-        "voters 1, 2, 3; 2 of 3 answered, a majority",
+        "voters 1, 2, 3; 2 of 3 responded, a majority",
         "",
         "NODE HTTP STATE TERM LOG COMMITTED APPLIED SNAPSHOT SEEN SKEW REQUESTS SPECS READY",
         "1 127.0.0.1:aaaaa leader 4 1207 1207 1207 0 0 ms -2 ms 4 0a1b2c3d yes",
         "2 127.0.0.1:bbbbb follower 4 1207 1207 1190 0 310 ms -2 ms 4 0a1b2c3d no",
-        &format!("3 {dead} no answer"),
+        &format!("3 {dead} no response"),
         "! node 1: node 3 is silent\\u{7}",
         "! node 2: not ready: 17 entries behind",
-        "! node 3: no answer: Connection refused (os error 111)",
+        "! node 3: no response: Connection refused (os error 111)",
     ];
     assert_eq!(lines, expected);
     assert_eq!((ran.err.as_str(), ran.exit), ("", Exit::Done));
@@ -67,7 +67,7 @@ async fn a_silent_cluster_has_its_own_exit_code() {
     assert!(ran.out.contains("Connection refused"), "{}", ran.out);
     assert_eq!(
         ran.err,
-        "error: no node answered\nnext: check that the nodes run, and that --addr names them\n"
+        "error: no node responded\nnext: check that the nodes run, and that --addr names them\n"
     );
 }
 
@@ -87,7 +87,7 @@ async fn status_shows_what_the_next_version_waits_for() {
         (next(at, json!([]), json!([])), "1; version 2 becomes final 2026-11-21 12:05:00 UTC (in 21 h)"),
         (
             next(json!(null), json!([2, 3]), json!([])),
-            "1; version 2 waits for nodes that do not run the new program yet: 2, 3",
+            "1; version 2 waits for nodes that do not run the new binary yet: 2, 3",
         ),
         (
             next(json!(null), json!([]), json!([1])),
@@ -207,7 +207,7 @@ async fn nodes_that_cannot_be_called_are_asked_through_another_or_named_as_unche
     let ran = run(&relays, &["cluster", "doctor"]).await;
     assert_eq!((&*ran.out, &*ran.err, ran.exit), ("no problem found at 3 nodes\n", "", Exit::Done));
     let ran = run(&relays, &["cluster", "status"]).await;
-    assert!(ran.out.contains("3 of 3 answered, a majority") && !ran.out.contains('!'), "{}", ran.out);
+    assert!(ran.out.contains("3 of 3 responded, a majority") && !ran.out.contains('!'), "{}", ran.out);
     let ran = run(&relays, &["node", "ls"]).await;
     assert!(ran.out.contains("draining"), "only the leader knows it: {}", ran.out);
 
@@ -216,7 +216,7 @@ async fn nodes_that_cannot_be_called_are_asked_through_another_or_named_as_unche
     assert!(ran.out.starts_with("! nodes 1 and 3 could not be checked\n"), "{}", ran.out);
     assert_eq!(ran.exit, Exit::Refused);
     let ran = run(&alone, &["cluster", "status"]).await;
-    assert!(ran.out.contains("1 of 3 answered, the others could not be checked"), "{}", ran.out);
+    assert!(ran.out.contains("1 of 3 responded, the others could not be checked"), "{}", ran.out);
 }
 
 #[tokio::test]
@@ -256,7 +256,7 @@ async fn a_support_bundle_has_a_folder_for_each_node() {
     let file = folder.path().join("support.tar.gz");
     let ran = run(&first, &["cluster", "bundle", file.to_str().unwrap()]).await;
     assert!(ran.exit == Exit::Done && ran.out.ends_with(" about 2 nodes\n"), "{}{}", ran.out, ran.err);
-    assert!(ran.err.starts_with(&format!("no answer from {dead}: ")), "{}", ran.err);
+    assert!(ran.err.starts_with(&format!("no response from {dead}: ")), "{}", ran.err);
 
     let unpacked = Command::new("tar").arg("-xzf").arg(&file).arg("-C").arg(folder.path()).status();
     assert!(unpacked.unwrap().success());

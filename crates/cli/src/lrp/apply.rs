@@ -46,7 +46,7 @@ pub struct Plan {
 struct Given {
     /// File with the LRP in JSON or YAML; `-` reads standard input
     file: PathBuf,
-    /// Change nothing unless the LRP leads to this version
+    /// Change nothing unless this is the target version of the LRP
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u32>,
 }
@@ -104,7 +104,7 @@ fn show(plan: &LrpPlan, rules: &Rules, console: &mut Console) -> Result<(), Fail
         None => format!("{guid}: version {version} of a new LRP"),
         Some(old) if old != *version => format!("{guid}: version {version} would replace version {old}"),
         Some(old) if changes.is_empty() => format!("{guid}: no change; version {old} stays"),
-        Some(old) => format!("{guid}: version {old} stays; these members would change at once"),
+        Some(old) => format!("{guid}: version {old} stays; these fields would change at once"),
     })?;
     let mut rows: Vec<(String, String)> = changes.iter().map(row).collect();
     if !plan.replaced.is_empty() {

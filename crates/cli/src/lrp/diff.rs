@@ -22,7 +22,7 @@ pub struct Diff {
     guid: String,
     /// Older version
     from: u32,
-    /// Newer version [default: the one that the LRP leads to]
+    /// Newer version [default: the target version]
     to: Option<u32>,
 }
 

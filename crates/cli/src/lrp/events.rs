@@ -59,7 +59,7 @@ async fn next(stream: &mut EventStream, last: Option<&str>) -> Result<Notice, Fa
         let failure = Failure::from(error);
         match last {
             Some(last) => {
-                failure.suggesting(format!("capstan lrp events --after {last}, when a node answers again"))
+                failure.suggesting(format!("capstan lrp events --after {last}, when a node responds again"))
             }
             None => failure,
         }

@@ -39,7 +39,7 @@ pub enum LrpCommand {
     Promote(steer::Promote),
     /// Return to an earlier version, and wait until all instances have it
     Revert(steer::Revert),
-    /// Replace all instances by equal ones as an update does, and wait for its end
+    /// Do a rolling restart of all instances, and wait until it ends
     Restart(steer::Restart),
     /// List the versions of an LRP
     History(history::History),

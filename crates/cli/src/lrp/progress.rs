@@ -51,7 +51,7 @@ impl Progress {
 
     /// The newest state in words.
     pub(super) fn reached(&self) -> &str {
-        self.shown.as_deref().unwrap_or("no answer")
+        self.shown.as_deref().unwrap_or("no response")
     }
 
     pub(super) fn show(&mut self, state: String, done: &Done, console: &mut Console) -> Result<(), Failure> {
@@ -69,9 +69,9 @@ impl Progress {
 
     pub(super) fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
-            bar.set_message("no answer");
+            bar.set_message("no response");
         } else if !self.silent {
-            console.note("no node answers; still waiting")?;
+            console.note("no node responds; still waiting")?;
         }
         self.silent = true;
         Ok(())

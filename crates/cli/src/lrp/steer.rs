@@ -31,7 +31,7 @@ pub struct Restart {
 struct Of {
     /// Guid of the LRP
     guid: String,
-    /// Change nothing unless the LRP leads to this version
+    /// Change nothing unless this is the target version of the LRP
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u32>,
     #[command(flatten)]

@@ -48,7 +48,7 @@ pub struct UpdateArgs {
     /// Remove all routes
     #[arg(long, group = "change", conflicts_with = "routes")]
     no_routes: bool,
-    /// New annotation, which may be any text
+    /// New annotation, which may be any string
     #[arg(long, group = "change", value_name = "TEXT")]
     annotation: Option<String>,
     #[command(flatten)]

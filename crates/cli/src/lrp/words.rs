@@ -104,7 +104,7 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
 
 fn used(usage: &InstanceUse) -> String {
     let spent = duration(Duration::from_millis(usage.cpu_ms));
-    format!("{} of memory, and has used the processor for {spent}", size(usage.memory_bytes))
+    format!("{} of memory, and has used {spent} of CPU time", size(usage.memory_bytes))
 }
 
 pub(super) fn one_more(one_more: &OneMore) -> String {
@@ -135,7 +135,7 @@ pub(super) fn verdict(cell: &CellVerdict) -> String {
         Verdict::Rootfs => "does not provide the rootfs".to_owned(),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "takes nothing, because its node is drained".to_owned(),
-        Verdict::Unknown => "gives an answer that this version of capstan does not know".to_owned(),
+        Verdict::Unknown => "gives a response that this version of capstan does not know".to_owned(),
     }
 }
 

@@ -87,7 +87,7 @@ impl Manifest {
             _ => false,
         };
         if is_empty {
-            let reason = "the manifest has no members".to_owned();
+            let reason = "the manifest has no fields".to_owned();
             return Err(wrong(&name, &Malformed { at: None, reason }));
         }
         Ok(Self { name, text, tree })
@@ -120,7 +120,7 @@ impl Manifest {
     /// As [`Self::read`].
     pub(crate) fn read_versioned(&self) -> Result<LrpManifest, Failure> {
         versioned::read(&self.tree, &self.text).map_err(|error| {
-            let next = "correct the manifest; its members are those of Diego's API, health, stop and update";
+            let next = "correct the manifest; its fields are those of Diego's API, health, stop and update";
             wrong(&self.name, &error).suggesting(next)
         })
     }
@@ -160,7 +160,7 @@ fn wrong(name: &str, error: &Malformed) -> Failure {
     Failure::new(
         Exit::Usage,
         format!("{name}: {error}"),
-        "correct the manifest; its members are those of Diego's API",
+        "correct the manifest; its fields are those of Diego's API",
     )
 }
 
@@ -212,23 +212,23 @@ mod tests {
         let cases = [
             (
                 "instance: 3\n",
-                "line 1, column 1: the manifest has no member instance; did you mean instances?",
+                "line 1, column 1: the manifest has no field instance; did you mean instances?",
             ),
             (
                 "action:\n  run:\n    path: sh\n    arg: [-c, exit 3]\n",
-                "line 4, column 5: action.run has no member arg; did you mean args?",
+                "line 4, column 5: action.run has no field arg; did you mean args?",
             ),
             (
                 "action:\n  serial:\n    actions:\n      - run: {path: sh}\n      - run: {pth: sh}\n",
-                "line 5, column 15: action.serial.actions[1].run has no member pth; did you mean path?",
+                "line 5, column 15: action.serial.actions[1].run has no field pth; did you mean path?",
             ),
             (
                 r#"{"monitor": {"run": {"user": "u", "enf": []}}}"#,
-                "line 1, column 35: monitor.run has no member enf; did you mean env?",
+                "line 1, column 35: monitor.run has no field enf; did you mean env?",
             ),
             (
                 "action: {xyzzy: 1}\n",
-                "line 1, column 10: action has no member xyzzy; it can have download, upload, run, timeout, \
+                "line 1, column 10: action has no field xyzzy; it can have download, upload, run, timeout, \
                  emit_progress, try, parallel, serial, codependent",
             ),
         ];
@@ -246,7 +246,7 @@ mod tests {
         let create = lrp_of_text(shown).unwrap();
         assert_eq!((&*create.process_guid, create.instances), ("p", 2));
         let error = lrp_of_text(r#"{"action":{"run":{"arg":[]}}}"#).unwrap_err().to_string();
-        assert_eq!(error, "line 1, column 19: action.run has no member arg; did you mean args?");
+        assert_eq!(error, "line 1, column 19: action.run has no field arg; did you mean args?");
     }
 
     #[test]
@@ -286,11 +286,11 @@ mod tests {
             ),
             ("privileged: 1", "line 1, column 13: ", "privileged must be true or false, not \"1\""),
             ("env: {PORT: 8080}", "line 1, column 6: ", "env must be a list, not a mapping"),
-            ("- 1\n", "line 1", "the manifest must be a mapping with members such as process_guid, domain"),
+            ("- 1\n", "line 1", "the manifest must be a mapping with keys such as process_guid, domain"),
             ("instances: 1\ninstances: 2\n", "line 2, column 1: ", "key 'instances' is given twice"),
             ("{\"process_guid\":", "line 1", ""),
-            ("", "the manifest has no members", ""),
-            ("{}", "the manifest has no members", ""),
+            ("", "the manifest has no fields", ""),
+            ("{}", "the manifest has no fields", ""),
         ];
         for (text, place, reason) in cases {
             let error = refused(text);

@@ -119,7 +119,7 @@ impl<'a> Node<'a> {
     fn members(self, known: Option<&[&str]>) -> Result<Members<'a>, Wrong> {
         let Value::Mapping(members) = &self.tree.value else {
             let wanted = match known {
-                Some(known) => format!("a mapping with members such as {}", known.join(", ")),
+                Some(known) => format!("a mapping with keys such as {}", known.join(", ")),
                 None => "a mapping".to_owned(),
             };
             return Err(self.wrong(&wanted));
@@ -131,7 +131,7 @@ impl<'a> Node<'a> {
             let known = [self.others, known.unwrap_or_default()].concat();
             let near = did_you_mean(&name.value, known.iter().copied());
             let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
-            let reason = format!("{} has no member {}{near}", self.path, name.value);
+            let reason = format!("{} has no field {}{near}", self.path, name.value);
             return Err(Wrong::at(name.at.line, name.at.column, reason));
         }
         Ok(Members { parent: self, rest: members.iter(), value: None })
@@ -170,7 +170,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
         let text = self.tree.literal(self.text);
-        visitor.visit_str(text.ok_or_else(|| self.wrong("a text; an empty one is \"\""))?)
+        visitor.visit_str(text.ok_or_else(|| self.wrong("a string; an empty one is \"\""))?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {

@@ -92,18 +92,15 @@ mod tests {
     #[test]
     fn a_wrong_member_is_named_with_its_place_and_the_right_form() {
         let cases = [
-            (
-                "helth: {http: /}\n",
-                "line 1, column 1: the manifest has no member helth; did you mean health?",
-            ),
-            ("domian: shop\n", "line 1, column 1: the manifest has no member domian; did you mean domain?"),
+            ("helth: {http: /}\n", "line 1, column 1: the manifest has no field helth; did you mean health?"),
+            ("domian: shop\n", "line 1, column 1: the manifest has no field domian; did you mean domain?"),
             (
                 "update:\n  at-once: 2\n",
-                "line 2, column 3: update has no member at-once; did you mean at_once?",
+                "line 2, column 3: update has no field at-once; did you mean at_once?",
             ),
             (
                 "action:\n  run: {pth: sh}\n",
-                "line 2, column 9: action.run has no member pth; did you mean path?",
+                "line 2, column 9: action.run has no field pth; did you mean path?",
             ),
             (
                 "update: {at_once: \"2\"}\n",
@@ -115,7 +112,7 @@ mod tests {
             ),
             (
                 "stop: 30s\n",
-                "line 1, column 7: stop must be a mapping with members such as after, within, not text \"30s\"",
+                "line 1, column 7: stop must be a mapping with keys such as after, within, not text \"30s\"",
             ),
         ];
         for (text, expected) in cases {

@@ -19,7 +19,7 @@ pub(super) struct Filters {
     /// Only requests of this user
     #[arg(long)]
     user: Option<String>,
-    /// Only requests with this text for this arg; may be repeated, and all must match
+    /// Only requests with this string for this arg; may be repeated, and all must match
     #[arg(long = "arg", value_name = "NAME=TEXT", value_parser = parse_arg)]
     args: Vec<(String, String)>,
     /// Only requests that ended after this time or have not ended: a day or a time in UTC

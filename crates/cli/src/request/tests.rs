@@ -144,7 +144,7 @@ async fn wait_survives_an_unavailable_cluster() {
     replies.extend([ok(RUNNING, nothing), ok(GET, request(3, 3))]);
     let ran = run(&node(replies).await, &["request", "wait", ID, "--timeout", "300ms"]).await;
     assert_eq!(ran.exit, Exit::Done, "{}", ran.err);
-    assert_eq!(ran.err.lines().filter(|line| *line == "no node answers; still waiting").count(), 1);
+    assert_eq!(ran.err.lines().filter(|line| *line == "no node responds; still waiting").count(), 1);
 }
 
 #[tokio::test]

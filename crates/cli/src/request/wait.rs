@@ -171,11 +171,11 @@ impl Progress {
 
     fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
-            bar.set_message("no answer");
+            bar.set_message("no response");
             return Ok(());
         }
         if !std::mem::replace(&mut self.silent, true) {
-            console.note("no node answers; still waiting")?;
+            console.note("no node responds; still waiting")?;
         }
         Ok(())
     }

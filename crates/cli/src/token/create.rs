@@ -13,7 +13,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Create {
-    /// Name of the caller, which requests and the audit show
+    /// Name of the caller, which requests and the audit log show
     #[arg(long)]
     name: String,
     /// Roles of the caller, separated by commas: admin, operator, reader, read, endpoints, metrics,

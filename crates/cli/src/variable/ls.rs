@@ -12,7 +12,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Ls {
-    /// Only names that start with this text
+    /// Only names that start with this string
     #[arg(long, default_value = "")]
     prefix: String,
     #[command(flatten)]

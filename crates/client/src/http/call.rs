@@ -364,7 +364,7 @@ pub(super) fn verdict(status: StatusCode) -> Verdict {
 
 pub(super) fn no_answer(error: &reqwest::Error) -> NoAnswer {
     let failure = if error.is_timeout() && !error.is_connect() {
-        "no answer in time".to_owned()
+        "no response in time".to_owned()
     } else {
         root_cause(error)
     };

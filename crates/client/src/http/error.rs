@@ -25,7 +25,7 @@ pub enum CallError {
         address: String,
     },
     /// No node answered a read in time; nothing happened.
-    #[error("no answer within {:.1} s: {}", .waited.as_secs_f64(), list(.tried))]
+    #[error("no response within {:.1} s: {}", .waited.as_secs_f64(), list(.tried))]
     Timeout {
         /// The duration of the call.
         waited: Duration,
@@ -43,7 +43,7 @@ pub enum CallError {
         tried: Vec<Tried>,
     },
     /// The body of an answer has an unexpected form. The address may belong to another program.
-    #[error("{address} answered HTTP {status} with a body that cannot be read")]
+    #[error("{address} returned HTTP {status} with a body that cannot be read")]
     Unreadable {
         /// The status code.
         status: u16,
@@ -54,7 +54,7 @@ pub enum CallError {
         source: serde_json::Error,
     },
     /// A stream ended early. Everything received before is valid.
-    #[error("the answer ended early: {}", list(.tried))]
+    #[error("the response ended early: {}", list(.tried))]
     Broken {
         /// The node, and the failure.
         tried: Vec<Tried>,

@@ -89,8 +89,10 @@ impl Client {
                         continue;
                     }
                     Err(_) => {
-                        attempts
-                            .note_no_answer(address, NoAnswer::AfterSending("no answer in time".to_owned()));
+                        attempts.note_no_answer(
+                            address,
+                            NoAnswer::AfterSending("no response in time".to_owned()),
+                        );
                         continue;
                     }
                 };

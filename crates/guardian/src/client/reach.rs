@@ -32,7 +32,7 @@ pub enum ServiceError {
     #[error("the guardian at {} refuses this node: {reason}", path.display())]
     Refused { path: PathBuf, reason: String },
     #[error(
-        "the guardian at {} has not answered for {} s: stop the other node that uses this directory, or run \
+        "the guardian at {} has not responded for {} s: stop the other node that uses this directory, or run \
          systemctl restart capstan-guardian",
         path.display(), ANSWER_MAX.as_secs()
     )]

@@ -40,7 +40,7 @@ impl EventLoop {
         let instances = Instances::restore(&defaults, state.instances, &mut files)?;
         let mut event_loop = Self::new(defaults, lock, instances, None, Some(service))?;
         event_loop.serve(UnixStream::from(files.take(state.node)?));
-        log_line(format_args!("continuing with a new program"));
+        log_line(format_args!("continuing with a new binary"));
         Ok(event_loop)
     }
 
@@ -73,12 +73,12 @@ impl EventLoop {
         match self.try_upgrade(service, node, &program) {
             Ok(never) => match never {},
             Err(Failure::Unreadable) => {
-                log_line(format_args!("ending all instances, because the new program cannot continue them"));
+                log_line(format_args!("ending all instances, because the new binary cannot continue them"));
                 self.ending = Some(Ending::Restart(service.restart(program, self.defaults.open_files)));
                 self.start_purge(Spared::Nothing);
             }
             Err(Failure::System(error)) => {
-                service::refuse(node, format!("it cannot continue with the program of the node: {error}"));
+                service::refuse(node, format!("it cannot continue with the binary of the node: {error}"));
             }
         }
     }

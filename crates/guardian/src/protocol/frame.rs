@@ -17,7 +17,7 @@ const LENGTH_BYTES: usize = 4;
 pub enum FrameError {
     #[error("a frame has {bytes} bytes; the most is {FRAME_BYTES_MAX}")]
     TooLong { bytes: usize },
-    #[error("a frame has protocol version {found}; this program needs {PROTOCOL_VERSION}")]
+    #[error("a frame has protocol version {found}; this binary needs {PROTOCOL_VERSION}")]
     Version { found: u8 },
     #[error("a frame cannot be decoded")]
     Undecodable(#[source] postcard::Error),

@@ -50,7 +50,7 @@ impl State {
         match version {
             VERSION => postcard::from_bytes(state).map_err(io::Error::other),
             other => Err(io::Error::other(format!(
-                "the state of the guardian has version {other}; this program reads version {VERSION}"
+                "the state of the guardian has version {other}; this binary reads version {VERSION}"
             ))),
         }
     }
@@ -92,6 +92,6 @@ mod tests {
     #[test]
     fn a_state_of_a_later_version_is_refused() {
         let error = State::decode(&[2, 0]).unwrap_err().to_string();
-        assert_eq!(error, "the state of the guardian has version 2; this program reads version 1");
+        assert_eq!(error, "the state of the guardian has version 2; this binary reads version 1");
     }
 }

@@ -97,7 +97,7 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
     if !answered.is_ok_and(|count| count > 0) {
         child.kill()?;
         child.wait()?;
-        return Err(io::Error::new(io::ErrorKind::TimedOut, "the new program does not answer"));
+        return Err(io::Error::new(io::ErrorKind::TimedOut, "the new binary does not respond"));
     }
     answer_of(child.wait()?)
 }
@@ -105,7 +105,7 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
 /// The answer of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
 /// out of memory. Instances end only if the program itself refuses their state.
 fn answer_of(status: ExitStatus) -> io::Result<bool> {
-    let no_answer = || io::Error::other(format!("the new program gave no answer: {status}"));
+    let no_answer = || io::Error::other(format!("the new binary did not respond: {status}"));
     status.code().map(|code| code == 0).ok_or_else(no_answer)
 }
 

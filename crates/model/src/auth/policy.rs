@@ -106,7 +106,7 @@ pub(super) fn check_role(what: &str, text: &str) -> Result<(), Rejection> {
     if text.is_empty() || text.trim() != text || text.chars().any(char::is_control) {
         return Err(invalid(
             what,
-            "it must not be empty, begin or end with a blank, or have control characters",
+            "it must not be empty, begin or end with whitespace, or have control characters",
         ));
     }
     Ok(())

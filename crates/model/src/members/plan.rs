@@ -72,7 +72,8 @@ pub enum Blocked {
     TooFew { voters: usize },
     /// The change of voters would stop the cluster.
     #[error(
-        "the voters cannot change: only {up} of {voters} would answer; start the others, or add a machine with capstan node invite"
+        "the voters cannot change: only {up} of {voters} would respond; start the others, or add a \
+         machine with capstan node invite"
     )]
     NoMajority { up: usize, voters: usize },
     #[error("the leader keeps its vote until another voter can lead")]

@@ -33,13 +33,13 @@ pub(super) fn notices(around: &Around, now: UtcTime) -> Markup {
                 }
             }
         }
-        (lost(&format!("Node {} does not answer.", around.node), &around.others))
+        (lost(&format!("Node {} does not respond.", around.node), &around.others))
     }
 }
 
 /// The same, without data.
 pub(super) fn empty() -> Markup {
-    html! { div id="notices" role="status" {} (lost("The node does not answer.", &[])) }
+    html! { div id="notices" role="status" {} (lost("The node does not respond.", &[])) }
 }
 
 /// The notice that the script shows when calls fail. It writes the error into the first element, and the

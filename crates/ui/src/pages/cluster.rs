@@ -52,7 +52,7 @@ pub fn page(shown: &Cluster) -> Page {
     let statuses: Vec<&ClusterStatus> = shown.views.iter().filter_map(|view| view.status.as_ref()).collect();
     let blocks = match doctor::best(&statuses) {
         Some(best) => blocks(shown, best),
-        None => vec![Block::new("top", html! { h1 { "Cluster" } (failure("No node answers.")) })],
+        None => vec![Block::new("top", html! { h1 { "Cluster" } (failure("No node responds.")) })],
     };
     Page { title: "Cluster".to_owned(), section: Section::Cluster, blocks }
 }
@@ -75,7 +75,7 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
 fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
     let (look, effect) = match votes {
         Some(votes) => votes.effect_of_a_failure(best.leader_id.is_some()),
-        None => (Look::Idle, "Only the leader knows which nodes answer.".to_owned()),
+        None => (Look::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
     };
     let leader = match best.leader_id {
         Some(id) => html! { "leader " a href={ "/ui/nodes/" (id) } { "node " (id) } ", term " (best.term) },
@@ -94,7 +94,7 @@ fn next_version(next: &NextVersion, now: UtcTime) -> Markup {
     html! {
         "version " (to) " "
         @if !missing.is_empty() {
-            "waits for the new program on " (named(missing))
+            "waits for the new binary on " (named(missing))
         } @else if let Some(final_at) = final_at {
             "becomes final in " (until(*final_at, now))
         } @else if !held_by.is_empty() {

@@ -96,7 +96,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
         @if let Some(cell) = restarting {
             (problem(Look::Again, "restarts", restart_now(cell), None, html! {}))
         } @else if let Some(error) = seen.error() {
-            (failure(&format!("Node {} does not answer: {error}", seen.id)))
+            (failure(&format!("Node {} does not respond: {error}", seen.id)))
         }
         @if !not_ready.is_empty() {
             (problem(Look::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, rest))

@@ -8,7 +8,7 @@ use crate::spin_cycle::UtcTime;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct AuthStatus {
-    /// Whether every call needs a token.
+    /// Whether every API call needs a token.
     pub required: bool,
     /// Whether only admin roles may start and stop requests whose spec has no ACL.
     pub strict: bool,
@@ -33,12 +33,12 @@ pub struct CallerStatus {
     pub token: Option<String>,
 }
 
-/// The body of `PATCH /cluster/v1/auth`. Members that are left out keep their values.
+/// The body of `PATCH /cluster/v1/auth`. Fields that are left out keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct AuthChange {
-    /// Whether every call needs a token.
+    /// Whether every API call needs a token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
     /// Whether only admin roles may start and stop requests whose spec has no ACL.
@@ -66,7 +66,7 @@ pub struct TokenCreate {
     pub expires_in_seconds: Option<u64>,
 }
 
-/// The answer to a POST of a token. No other answer has the secret.
+/// The response to a POST of a token. No other response has the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct TokenCreated {
@@ -138,7 +138,7 @@ pub struct AuditRecord {
     pub what: String,
 }
 
-/// One page of the audit, newest record first.
+/// One page of the audit log, newest record first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct AuditPage {

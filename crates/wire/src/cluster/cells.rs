@@ -107,7 +107,7 @@ pub struct HostedInstance {
     pub replacement_error: String,
     /// Whether the cell is stopping the instance.
     pub stopping: bool,
-    /// The memory and processor time that the instance uses; null if the cell did not answer.
+    /// The memory and CPU time that the instance uses; null if the cell did not respond.
     #[serde(default)]
     pub usage: Option<InstanceUse>,
 }

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{doctor::Problem, spin_cycle::UtcTime};
 
-/// What the answering node knows about itself, its machine, and work that waits.
+/// What the responding node knows about itself, its machine, and work that waits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Diagnosis {
     /// Whether a leader with a majority behind it has acknowledged the node within the last seconds.
     pub led: bool,
-    /// Whether every call needs a token.
+    /// Whether every API call needs a token.
     pub auth_required: bool,
     /// Whether the cluster was restored from a backup, and runs nothing before an operator releases it.
     pub held: bool,
@@ -67,7 +67,7 @@ pub struct AlarmStatus {
 pub struct DrainedNode {
     /// The node's id.
     pub id: u64,
-    /// The time since which the answering node has known this. It may have started later.
+    /// The time since which the responding node has known this. It may have started later.
     pub since: UtcTime,
 }
 
@@ -130,7 +130,7 @@ pub struct CertificateStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct BackupStatus {
-    /// The folder of `backup.directory`.
+    /// The directory of `backup.directory`.
     pub directory: String,
     /// The seconds between two backups.
     pub every_seconds: u64,

@@ -40,7 +40,7 @@ pub struct Endpoint {
     pub instance: u32,
     /// The address of its cell.
     pub address: String,
-    /// The port of the cell that leads to the instance.
+    /// The port of the cell that is forwarded to the instance.
     pub port: u16,
     /// The port in the manifest.
     #[serde(rename = "for")]

@@ -127,7 +127,7 @@ pub struct LrpUpdateEvent {
     pub process_guid: String,
     /// The domain of the LRP.
     pub domain: String,
-    /// The version that the update leads to.
+    /// The target version of the update.
     pub version: u32,
     /// The step.
     pub step: LrpUpdateStep,

@@ -70,8 +70,8 @@ pub struct ExplainedRecord {
     pub evacuating: bool,
     /// Whether the cell is stopping the instance.
     pub stopping: bool,
-    /// The memory and processor time that the instance uses; null if it does not run, or its cell did not
-    /// answer. If the index has two records, only the evacuating one has it.
+    /// The memory and CPU time that the instance uses; null if it does not run, or its cell did not
+    /// respond. If the index has two records, only the evacuating one has it.
     #[serde(default)]
     pub usage: Option<InstanceUse>,
 }
@@ -89,7 +89,7 @@ pub struct OneMore {
     pub cell_id: Option<String>,
     /// Why no cell can take the instance, as in `placement_error`; empty if one can.
     pub placement_error: String,
-    /// The answer of each cell, by node.
+    /// The response of each cell, by node.
     pub cells: Vec<CellVerdict>,
 }
 

@@ -60,7 +60,7 @@ pub struct NextVersion {
     pub held_by: Vec<u64>,
 }
 
-/// The body of `POST /cluster/v1/invitations`. All members may be left out.
+/// The body of `POST /cluster/v1/invitations`. All fields may be left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -78,7 +78,7 @@ pub struct InvitationCreate {
     pub replaces: Option<u64>,
 }
 
-/// The answer to `POST /cluster/v1/invitations`. No other answer has the token.
+/// The response to `POST /cluster/v1/invitations`. No other response has the token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct InvitationCreated {
@@ -97,7 +97,7 @@ impl fmt::Debug for InvitationCreated {
     }
 }
 
-/// The answer to `DELETE /cluster/v1/nodes/{id}`.
+/// The response to `DELETE /cluster/v1/nodes/{id}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct NodeRemoval {
@@ -108,7 +108,7 @@ pub struct NodeRemoval {
     pub removed: bool,
 }
 
-/// The answer to `POST /cluster/v1/nodes/{id}/lead`.
+/// The response to `POST /cluster/v1/nodes/{id}/lead`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct NodeLead {
@@ -116,12 +116,12 @@ pub struct NodeLead {
     pub id: u64,
 }
 
-/// The body of `PUT /cluster/v1/version`. One of its members is true.
+/// The body of `PUT /cluster/v1/version`. One of its fields is true.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct VersionChange {
-    /// Changes to the next version now. No node can go back to its old program afterwards.
+    /// Changes to the next version now. No node can go back to its old binary afterwards.
     pub finalize: bool,
     /// Keeps the present version until somebody finalizes the next one.
     pub hold: bool,
@@ -131,7 +131,7 @@ pub struct VersionChange {
     pub without: Vec<u64>,
 }
 
-/// The answer to `PUT /cluster/v1/version`.
+/// The response to `PUT /cluster/v1/version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct VersionChanged {

@@ -78,9 +78,9 @@ pub struct PastEvent {
 pub struct NodeView {
     /// The node's id.
     pub id: u64,
-    /// The node's own status; null if it did not answer.
+    /// The node's own status; null if it did not respond.
     pub status: Option<ClusterStatus>,
-    /// Why the node did not answer; null if it did.
+    /// Why the node did not respond; null if it did.
     pub error: Option<String>,
 }
 
@@ -104,14 +104,14 @@ pub struct LrpSummary {
     pub problem: String,
 }
 
-/// The use of a cell's resources by one instance, as the cell measured it for this answer.
+/// The use of a cell's resources by one instance, as the cell measured it for this response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct InstanceUse {
     /// The memory that the instance uses, in bytes. If the cell limits memory, it is the amount that counts
     /// towards the limit.
     pub memory_bytes: u64,
-    /// The processor time that the instance has used since it started, in milliseconds.
+    /// The CPU time that the instance has used since it started, in milliseconds.
     pub cpu_ms: u64,
 }
 
@@ -135,7 +135,7 @@ pub struct SessionCreate {
     pub code: String,
 }
 
-/// The answer to `POST /cluster/v1/auth/sessions`: a token for a browser, with the rights of the token that
+/// The response to `POST /cluster/v1/auth/sessions`: a token for a browser, with the rights of the token that
 /// the code belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]

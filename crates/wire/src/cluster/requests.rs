@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::spin_cycle::{RequestArg, UtcTime};
 
-/// The answer to `GET /cluster/v1/requests/{id}` and to every change of a request.
+/// The response to `GET /cluster/v1/requests/{id}` and to every change of a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct RequestDetail {
@@ -123,7 +123,7 @@ pub struct JobState {
     pub kept: bool,
 }
 
-/// A plan of a request: the answer to a dry run, and to the preview of a retry. Nothing is stored.
+/// A plan of a request: the response to a dry run, and to the preview of a retry. Nothing is stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct RequestPlan {
@@ -187,7 +187,7 @@ pub struct PlannedJob {
 pub struct RetryRequest {
     /// The args to change. With any, the new request is built from the current specs.
     pub args: Map<String, Value>,
-    /// Whether to answer with a plan of the retry, and start nothing.
+    /// Whether to respond with a plan of the retry, and start nothing.
     pub preview: bool,
 }
 

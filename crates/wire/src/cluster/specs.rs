@@ -65,7 +65,7 @@ pub struct SpecText {
     pub text: String,
 }
 
-/// The answer to a push or a revert.
+/// The response to a push or a revert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct SpecsPushed {
@@ -75,7 +75,7 @@ pub struct SpecsPushed {
     pub changed: bool,
 }
 
-/// The answer to a push of invalid specs.
+/// The response to a push of invalid specs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct SpecsRefused {

@@ -12,7 +12,7 @@ use super::{Diagnosis, MemberStatus, NextVersion};
 pub struct ClusterStatus {
     /// The cluster's id; null until the first leader has created it.
     pub cluster_id: Option<String>,
-    /// The id of the node that answers.
+    /// The id of the node that responds.
     pub node_id: u64,
     /// The leader's id; null if the node knows none.
     pub leader_id: Option<u64>,
@@ -37,7 +37,7 @@ pub struct ClusterStatus {
     /// The newest checksum of the state; null before index 1,024.
     #[serde(default)]
     pub checksum: Option<StateChecksum>,
-    /// Whether `GET /ready` on this node answers 200.
+    /// Whether `GET /ready` on this node returns 200.
     #[serde(default)]
     pub ready: bool,
     /// Why the node is not ready, one sentence per reason; empty if it is ready.
@@ -100,7 +100,7 @@ pub struct NodeStatus {
     pub zone: Option<String>,
 }
 
-/// The answer to `POST /cluster/v1/nodes/{id}/drain` and `/undrain`.
+/// The response to `POST /cluster/v1/nodes/{id}/drain` and `/undrain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct NodeDrain {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{ClusterStatus, SettingEntry};
 use crate::spin_cycle::UtcTime;
 
-/// The answer to `POST /cluster/v1/release`.
+/// The response to `POST /cluster/v1/release`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct ClusterRelease {
@@ -14,13 +14,13 @@ pub struct ClusterRelease {
     pub nodes: Vec<u64>,
 }
 
-/// The answer to `GET /cluster/v1/bundle`. No member has variables, args, environments, output or tokens.
+/// The response to `GET /cluster/v1/bundle`. No field has variables, args, environments, output or tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct NodeBundle {
-    /// The version of the node's program, such as `0.2.0`.
+    /// The version of the node's binary, such as `0.2.0`.
     pub program: String,
-    /// When the node answered, by its own clock.
+    /// When the node responded, by its own clock.
     pub time: UtcTime,
     /// The cluster as the node sees it, with its members, its versions and the readiness of the node.
     pub status: ClusterStatus,

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::spin_cycle::UtcTime;
 
-/// The answer to a call that changes the version of an LRP.
+/// The response to a call that changes the version of an LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpApplied {
     /// The guid of the LRP.
     pub process_guid: String,
-    /// The version that the LRP leads to now.
+    /// The current target version of the LRP.
     pub version: u32,
     /// Whether the call created this version.
     pub created: bool,
@@ -43,7 +43,7 @@ pub struct LrpVersions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpUpdate {
-    /// The version that the LRP leads to.
+    /// The target version of the LRP.
     pub version: u32,
     /// The version of the last complete update; null if none was complete yet.
     pub good: Option<u32>,
@@ -111,17 +111,17 @@ pub struct LrpVersion {
     pub complete: bool,
     /// The number of instances that run it, including those that are about to stop.
     pub running: u32,
-    /// The manifest, with the present values of the members that do not belong to a version.
+    /// The manifest, with the present values of the fields that do not belong to a version.
     pub manifest: LrpManifest,
 }
 
-/// The answer to `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that the manifest would have now.
+/// The response to `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that the manifest would have now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpPlan {
     /// The guid of the LRP.
     pub process_guid: String,
-    /// The version that the LRP leads to now; null for a new LRP.
+    /// The current target version of the LRP; null for a new LRP.
     pub replaces: Option<u32>,
     /// The version that it would lead to; the same one if the manifest changes nothing that needs a version.
     pub version: u32,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The answer to a PUT of a variable, with status 201 if the variable is new and 200 if it was replaced.
+/// The response to a PUT of a variable, with status 201 if the variable is new and 200 if it was replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct VariablePut {

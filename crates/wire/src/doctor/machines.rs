@@ -136,7 +136,7 @@ fn version(seen: &Observations<'_>) -> Option<Finding> {
             Problem::VersionBlocked,
             format!("the cluster cannot change to version {to}"),
             format!("{} did not report support for it", named(&missing)),
-            format!("install the new program on {}, one node at a time", named(&missing)),
+            format!("install the new binary on {}, one node at a time", named(&missing)),
         ));
     }
     (!held_by.is_empty()).then(|| {

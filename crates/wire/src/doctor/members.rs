@@ -75,7 +75,7 @@ fn no_majority(up: &[u64], down: &[u64]) -> Finding {
     Finding::new(
         Problem::NoMajority,
         format!("no majority: {} of {all} voters are up, so the cluster takes no writes", up.len()),
-        format!("no answer from {}", named(down)),
+        format!("no response from {}", named(down)),
         format!(
             "start {}; if their disks are lost for good, stop the other nodes, and run on each: \
              sudo -u capstan capstan recover --plan --data /var/lib/capstan",
@@ -88,7 +88,7 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
     Finding::new(
         Problem::NoLeader,
         "no node leads, so the cluster takes no writes",
-        format!("{} answer, but no leader answers them in term {}", named(up), seen.best.term),
+        format!("{} respond, but no leader responds to them in term {}", named(up), seen.best.term),
         "open the peer port (8741) between all nodes; journalctl -u capstan on a node names those that it \
          cannot reach",
     )
@@ -111,7 +111,7 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
         if silence.is_none() && !node.lost {
             return None;
         }
-        let problem = format!("node {id} answers calls, but does not reach the leader");
+        let problem = format!("node {id} serves API calls, but does not reach the leader");
         let next = format!(
             "open the peer port (8741) between node {id} and the others; if a copy of its data directory has \
              run, stop both: capstan node invite --replaces {id}"

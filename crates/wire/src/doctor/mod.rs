@@ -57,7 +57,7 @@ pub enum Problem {
     Bug,
     /// An operator holds back the next version.
     VersionHeld,
-    /// The next version waits for nodes with an old program.
+    /// The next version waits for nodes with an old binary.
     VersionBlocked,
     /// Other machines call without encryption.
     PlainHttp,
@@ -90,7 +90,7 @@ pub enum Problem {
     Alarm,
 }
 
-/// A problem of a cluster. Its texts may have parts that others chose, such as the name of an LRP.
+/// A problem of a cluster. Its strings may have parts that others chose, such as the name of an LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The kind of the problem.
@@ -99,7 +99,7 @@ pub struct Finding {
     pub problem: String,
     /// The facts that show it.
     pub evidence: String,
-    /// The command that mends it, or the step before that command.
+    /// The command that fixes it, or the step before that command.
     pub next: String,
 }
 

@@ -229,7 +229,7 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
     (
         |all| all[0].next_version = next_version(&[3], &[]),
         Problem::VersionBlocked,
-        "install the new program on node 3",
+        "install the new binary on node 3",
     ),
     (
         |all| facts(&mut all[1]).plain_http = vec!["10.0.0.99".to_owned()],

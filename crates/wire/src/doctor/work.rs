@@ -27,7 +27,7 @@ fn backups(seen: &Observations<'_>) -> Vec<Finding> {
         return vec![Finding::new(
             Problem::NoBackups,
             "no node makes backups",
-            "backup.directory is set on none of the nodes that answered",
+            "backup.directory is set on none of the nodes that responded",
             "set backup.directory on a node, and restart it; for a single backup: \
              capstan backup save capstan.backup",
         )];

@@ -13,7 +13,7 @@ pub fn parse(text: &str) -> Result<(String, Value), String> {
     let (name, value) = match name.strip_suffix(':') {
         Some(name) => {
             let value = serde_json::from_str(value).map_err(|error| {
-                format!("the value of {name} is not JSON: {error}; quote texts, as in {name}:='[\"a\"]'")
+                format!("the value of {name} is not JSON: {error}; quote strings, as in {name}:='[\"a\"]'")
             })?;
             (name, value)
         }

@@ -98,7 +98,7 @@ pub fn parse_arg(text: &str) -> Result<(String, String), String> {
     let (name, value) = arg::parse(text)?;
     match value {
         Value::String(value) => Ok((name, value)),
-        other => Err(format!("only text args can be searched, and {other} is not a text")),
+        other => Err(format!("only string args can be searched, and {other} is not a string")),
     }
 }
 
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(parse_arg("filter=a=b"), found("filter", "a=b"));
         assert_eq!(parse_arg(r#"n:="5""#), found("n", "5"));
         for (json, value) in [("n:=5", "5"), ("n:=[1]", "[1]"), ("n:=null", "null")] {
-            let expected = format!("only text args can be searched, and {value} is not a text");
+            let expected = format!("only string args can be searched, and {value} is not a string");
             assert_eq!(parse_arg(json), Err(expected), "{json}");
         }
     }

@@ -10,7 +10,7 @@ pub struct Version {
     /// The client `ltc` shows this as the version of the server.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub lattice_release: String,
-    /// The version of the program that serves `/v1`.
+    /// The version of the binary that serves `/v1`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub receptor: String,
 }

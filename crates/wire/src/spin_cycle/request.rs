@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::{JobChain, State, UtcTime};
 
-/// The body of `POST /api/v1/requests`. Unknown members, such as `user`, are ignored.
+/// The body of `POST /api/v1/requests`. Unknown fields, such as `user`, are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct CreateRequest {
@@ -19,9 +19,9 @@ pub struct CreateRequest {
     pub args: Option<Map<String, Value>>,
 }
 
-/// A request. Which of its optional members are present depends on the call.
+/// A request. Which of its optional fields are present depends on the call.
 ///
-/// A GET of one request has all members, the answer to a POST has no job chain, and a list has neither args
+/// A GET of one request has all fields, the response to a POST has no job chain, and a list has neither args
 /// nor job chain.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
@@ -47,7 +47,7 @@ pub struct Request {
     /// When the request ended; null before.
     #[serde(rename = "finishedAt")]
     pub finished_at: Option<UtcTime>,
-    /// The job chain; not in lists or in the answer to a POST.
+    /// The job chain; not in lists or in the response to a POST.
     #[serde(rename = "JobChain", default, skip_serializing_if = "Option::is_none")]
     pub job_chain: Option<Box<JobChain>>,
     /// The number of jobs.
@@ -61,7 +61,7 @@ pub struct Request {
     pub jr_url: String,
 }
 
-/// One arg of a request. Member names are capitalised, and all members are always present.
+/// One arg of a request. Field names are capitalised, and all fields are always present.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "PascalCase")]

@@ -243,11 +243,11 @@ mod tests {
         let cases = [
             (Kind::Desire, "{}", "required arg lrp is not set"),
             (Kind::Desire, r#"{"lrp":{"instances":"2"}}"#, "instances must be a whole number"),
-            (Kind::Desire, r#"{"lrp":{"action":{"run":{"arg":["-c"]}}}}"#, "action.run has no member arg"),
+            (Kind::Desire, r#"{"lrp":{"action":{"run":{"arg":["-c"]}}}}"#, "action.run has no field arg"),
             (Kind::Desire, r#"{"lrp":{}}"#, "expected letters, digits"),
             (Kind::Desire, r#"{"lrp":{},"processGuid":"a b"}"#, "arg processGuid is \"a b\""),
             (Kind::Apply, "{}", "required arg lrp is not set"),
-            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "update has no member canary"),
+            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "update has no field canary"),
             (Kind::Apply, r#"{"lrp":{"update":{"order":"rolling"}},"processGuid":"p"}"#, "update.order"),
             (Kind::Update, r#"{"processGuid":"p"}"#, "nothing would change"),
             (

@@ -9,7 +9,7 @@ use crate::server::health::Health;
 const VERSION: Metric = Metric::gauge("capstan_cluster_version", &[], "Version of the cluster");
 const HELD: Metric =
     Metric::gauge("capstan_cluster_held", &[], "1 while a restored cluster waits for its release, else 0");
-const AUTH: Metric = Metric::gauge("capstan_auth_required", &[], "1 if every call needs a token, else 0");
+const AUTH: Metric = Metric::gauge("capstan_auth_required", &[], "1 if every API call needs a token, else 0");
 const MEMBERS: Metric = Metric::gauge("capstan_members", &["role"], "Members of the cluster: voter, learner");
 const NODES: Metric = Metric::gauge("capstan_nodes", &["state"], "Nodes: up, draining, lost");
 const WAITING: Metric =

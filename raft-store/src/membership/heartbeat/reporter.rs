@@ -98,7 +98,7 @@ impl Reporter {
                 None
             }
             Err(error) => {
-                tracing::debug!(leader = leader.0, %error, "the heartbeat had no answer");
+                tracing::debug!(leader = leader.0, %error, "the heartbeat got no response");
                 None
             }
         };

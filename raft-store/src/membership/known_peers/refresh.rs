@@ -64,7 +64,7 @@ async fn ask(shared: &Shared, transport: &Arc<dyn Transport>, seeds: &[String], 
             let reason = match answer.await {
                 Ok(Ok(peers)) => return peers,
                 Ok(Err(reason)) => reason,
-                Err(_elapsed) => format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()),
+                Err(_elapsed) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
             };
             if is_logged {
                 tracing::warn!(address, reason, "cannot get the members of the cluster from this address");

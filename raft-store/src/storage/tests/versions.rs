@@ -37,7 +37,7 @@ async fn a_program_stops_at_an_entry_that_raises_the_version_too_far() {
     opened.append(vec![entry.clone()]).await;
     let applied = opened.machine.apply(stream::iter([Ok((entry, None))])).await;
     let expected = format!(
-        "the cluster runs at version {} since entry 2; this program supports versions up to {NEWEST}",
+        "the cluster runs at version {} since entry 2; this binary supports versions up to {NEWEST}",
         NEWEST + 1
     );
     assert!(applied.unwrap_err().to_string().ends_with(&expected));
@@ -45,7 +45,7 @@ async fn a_program_stops_at_an_entry_that_raises_the_version_too_far() {
     drop(opened);
     let refused = refusal(NEWEST, directory.disk()).await.map(|error| error.to_string());
     assert_eq!(refused, Some(expected), "the next start stops before it loads anything");
-    assert!(refusal(NEWEST + 1, directory.disk()).await.is_none(), "a newer program continues");
+    assert!(refusal(NEWEST + 1, directory.disk()).await.is_none(), "a newer binary continues");
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ fn entries_are_shown_with_commas() {
     for (entry, shown) in [(7, "7"), (999, "999"), (90_112, "90,112"), (1_234_567, "1,234,567")] {
         let error = OpenError::NewerVersion { found: 3, entry, known: 2 };
         let expected = format!(
-            "the cluster runs at version 3 since entry {shown}; this program supports versions up to 2"
+            "the cluster runs at version 3 since entry {shown}; this binary supports versions up to 2"
         );
         assert_eq!(error.to_string(), expected);
     }

@@ -127,7 +127,7 @@ async fn a_whole_manifest_is_an_update_if_only_changeable_members_differ() {
 
     let misspelled = "instance: 2\n";
     let ran = run_with_input(misspelled, Terminal::default(), &other, &line).await;
-    assert!(ran.err.contains("no member instance; did you mean instances?"), "{}", ran.err);
+    assert!(ran.err.contains("no field instance; did you mean instances?"), "{}", ran.err);
 }
 
 #[tokio::test]

@@ -152,7 +152,7 @@ async fn explain_prints_a_sentence_for_each_instance() {
 web has 6 desired instances, each with a container and 128 MiB of memory, from preloaded:host
 DNS cannot answer for web.shop: set routes.names to a name of at most 63 letters, digits, - and _
 index 0 runs on cell-1 in zone z1; it became healthy 3 min ago; it uses 41.00 MiB of memory, and \
-has used the processor for 12.3 s
+has used 12.3 s of CPU time
 index 1 found no cell 3 min ago: insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s
 index 2 has crashed 3 times in a row, last: Exited with status 1; it restarts in 25 s
 index 3 has crashed 3 times in a row, last: Exited with status 1; it does not restart; capstan lrp kill web 3 replaces it

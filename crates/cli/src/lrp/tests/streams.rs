@@ -76,7 +76,7 @@ async fn events_are_printed_one_a_line_until_the_stream_ends() {
     let trimmed = |text: &str| text.lines().map(str::trim_end).collect::<Vec<_>>().join("\n");
     assert_eq!(trimmed(&ran.out), trimmed(expected));
     assert!(
-        ran.err.ends_with("next: capstan lrp events --after 9-2, when a node answers again\n"),
+        ran.err.ends_with("next: capstan lrp events --after 9-2, when a node responds again\n"),
         "{}",
         ran.err
     );

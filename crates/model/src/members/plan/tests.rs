@@ -259,7 +259,7 @@ fn only_a_fit_learner_gets_a_vote() {
             with(MemberReport { caught_up: false, ..FIT }),
             not_fit(3, "it does not have the whole log yet"),
         ),
-        ("down", with(DOWN), not_fit(3, "it does not answer")),
+        ("down", with(DOWN), not_fit(3, "it does not respond")),
         (
             "started just now",
             with(MemberReport { steady: Duration::from_secs(9), ..FIT }),

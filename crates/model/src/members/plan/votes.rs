@@ -150,7 +150,7 @@ impl Situation<'_> {
     /// Whether a node could lead if it had a vote; the error is the reason why not.
     fn check_able(&self, node: NodeId) -> Result<(), &'static str> {
         let seen = self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN);
-        let seen = seen.ok_or("it does not answer")?;
+        let seen = seen.ok_or("it does not respond")?;
         if !seen.caught_up && !mutant!("promoted-while-behind") {
             return Err("it does not have the whole log yet");
         }

@@ -129,7 +129,7 @@ fn words(operation: &str) -> &str {
         "lrps:write" => "create, change and delete processes and tasks",
         "cluster:write" => "drain nodes, choose the leader and change settings",
         "specs:write" => "push and revert specs",
-        "auth:admin" => "manage tokens, rules, nodes and backups, and read the audit",
+        "auth:admin" => "manage tokens, rules, nodes and backups, and read the audit log",
         other => other,
     }
 }
@@ -145,10 +145,10 @@ fn rules(shown: &Access) -> Markup {
     };
     let tokens = if *required {
         let question = "Stop requiring tokens? Everybody who reaches a node can then change the cluster.";
-        html! { "Every call needs one. " (change("Stop requiring tokens", "required", false, question)) }
+        html! { "Every API call needs one. " (change("Stop requiring tokens", "required", false, question)) }
     } else {
         let question = "Require tokens? Calls without one then fail, for instance those of pipelines.";
-        html! { "No call needs one. " (change("Require tokens", "required", true, question)) }
+        html! { "No API call needs one. " (change("Require tokens", "required", true, question)) }
     };
     let requests = if *strict {
         let question = "Allow all callers to start and stop requests whose spec names no roles?";

@@ -181,7 +181,7 @@ fn form(new: &NewToken, admin_roles: &[String]) -> Markup {
             div.field {
                 label for="new-name" { b { "User" } }
                 input type="text" id="new-name" name="name" value=(new.name) required autocomplete="off";
-                small.dim { "Requests and the audit show this name." }
+                small.dim { "Requests and the audit log show this name." }
             }
             fieldset {
                 legend { b { "Roles" } }

@@ -69,7 +69,7 @@ impl<'a> ObservedNode<'a> {
         }
         match self.status {
             None if known.lost => (Look::Bad, "is lost"),
-            None if self.is_asked => (Look::Bad, "does not answer"),
+            None if self.is_asked => (Look::Bad, "does not respond"),
             _ if known.draining => (Look::Stopped, "is drained"),
             Some(status) if !status.ready => (Look::Bad, "is not ready"),
             _ if self.is_leader => (Look::Good, "leads"),

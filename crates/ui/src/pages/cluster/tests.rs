@@ -194,6 +194,6 @@ fn before_version_2_nodes_that_were_not_asked_are_not_called_silent() {
     (status.members, status.version) = (vec![], Some(1));
     let views = vec![silent(1, "the cluster has version 1"), first];
     let html = page(&shown(views)).content().into_string();
-    assert!(html.contains("Only the leader knows which nodes answer."), "{html}");
-    assert!(!html.contains("does not answer") && !html.contains("has version 1"), "{html}");
+    assert!(html.contains("Only the leader knows which nodes are reachable."), "{html}");
+    assert!(!html.contains("does not respond") && !html.contains("has version 1"), "{html}");
 }

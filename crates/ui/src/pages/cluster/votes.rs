@@ -42,7 +42,7 @@ impl Votes {
     /// The effect of another failure.
     pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (Look, String) {
         let (up, all) = (self.up.len(), self.all);
-        let answer = format!("{up} of {all} voters answer");
+        let answer = format!("{up} of {all} voters respond");
         // The loss of a learner stops nothing.
         let node = if self.has_learners { "voter" } else { "node" };
         match up.checked_sub(self.majority()) {
@@ -71,20 +71,20 @@ mod tests {
             votes.effect_of_a_failure(has_leader)
         };
         let cases = [
-            (of(3, 3, false, true), Look::Good, "3 of 3 voters answer: one more node may fail"),
-            (of(2, 3, false, true), Look::Bad, "2 of 3 voters answer: no further node may fail"),
-            (of(2, 3, true, true), Look::Bad, "2 of 3 voters answer: no further voter may fail"),
-            (of(1, 1, false, true), Look::Asks, "1 of 1 voters answer: no further node may fail"),
-            (of(5, 5, false, true), Look::Good, "5 of 5 voters answer: 2 more nodes may fail"),
+            (of(3, 3, false, true), Look::Good, "3 of 3 voters respond: one more node may fail"),
+            (of(2, 3, false, true), Look::Bad, "2 of 3 voters respond: no further node may fail"),
+            (of(2, 3, true, true), Look::Bad, "2 of 3 voters respond: no further voter may fail"),
+            (of(1, 1, false, true), Look::Asks, "1 of 1 voters respond: no further node may fail"),
+            (of(5, 5, false, true), Look::Good, "5 of 5 voters respond: 2 more nodes may fail"),
             (
                 of(1, 3, false, false),
                 Look::Bad,
-                "1 of 3 voters answer: no majority, so the cluster takes no writes",
+                "1 of 3 voters respond: no majority, so the cluster takes no writes",
             ),
             (
                 of(2, 3, false, false),
                 Look::Bad,
-                "2 of 3 voters answer, but none leads: the cluster takes no writes",
+                "2 of 3 voters respond, but none leads: the cluster takes no writes",
             ),
         ];
         for (effect, look, words) in cases {

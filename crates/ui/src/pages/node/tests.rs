@@ -68,7 +68,7 @@ fn a_node_that_restarts_keeps_its_instances() {
     let away = Node { cell: Some(detail), ..shown(silent(2, "connection refused")) };
     let html = page(&away).content().into_string();
     assert!(html.contains("Its 31 instances and 0 tasks continue."), "{html}");
-    assert!(html.contains(">restarts</span>") && !html.contains("does not answer"), "{html}");
+    assert!(html.contains(">restarts</span>") && !html.contains("does not respond"), "{html}");
 }
 
 #[test]

@@ -42,7 +42,7 @@ pub(super) fn block(shown: &Process) -> Block {
                             th { "Cell" }
                             th { "Since" }
                             th { "Memory" }
-                            th { "Processor time" }
+                            th { "CPU time" }
                             th { "Crashes" }
                             th.day { "Last 24 hours" }
                             th {}
@@ -82,7 +82,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
             td data-name="Cell" { (place(shown, record)) }
             td data-name="Since" { (times(shown, record)) }
             td data-name="Memory" { @if let Some(usage) = &record.usage { (memory(shown, usage)) } }
-            td data-name="Processor time" {
+            td data-name="CPU time" {
                 @if let Some(usage) = &record.usage { (counted(usage.cpu_ms)) }
             }
             td.usual[crashes == 0] data-name="Crashes" {

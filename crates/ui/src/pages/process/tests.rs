@@ -226,7 +226,7 @@ fn a_deleted_process_shows_its_last_instances() {
 fn a_reader_without_the_role_sees_why_nothing_can_be_changed() {
     let mut shown = process("web", vec![record(0, ActualLrpState::Running)]);
     shown.refused = Some("it takes one of operator, lrps:write".to_owned());
-    shown.output.problem = Some("the output is on node 1, which does not answer: timed out".to_owned());
+    shown.output.problem = Some("the output is on node 1, which does not respond: timed out".to_owned());
     compare(&page(&shown), "process-read-only.html");
 }
 

@@ -230,7 +230,7 @@ fn field(at: usize, arg: &FormArg) -> Markup {
                 }
                 small.dim {
                     @match shape {
-                        Shape::Text => "a text of several lines",
+                        Shape::Text => "a multi-line string",
                         Shape::Lines => "one element per line",
                         Shape::Json => "JSON",
                     }

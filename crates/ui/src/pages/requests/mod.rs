@@ -36,7 +36,7 @@ const FILTERS: [(&str, &str); 7] = [
     ("type:stop-host", "the name of the request in the specs"),
     ("state:FAIL,STOPPED", "one of these states; the others are PENDING, RUNNING, SUSPENDED and COMPLETE"),
     ("user:ann", "the user who started it"),
-    ("arg:host=db7", "an arg with exactly this text"),
+    ("arg:host=db7", "an arg with exactly this value"),
     ("since:2h", "ended in the last two hours, or not yet"),
     ("until:yesterday", "created before this time"),
     ("dc05ck", "the first characters of an id, without any filter"),
