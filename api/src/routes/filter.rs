@@ -201,7 +201,6 @@ mod tests {
     fn a_path_is_taken_literally() {
         let paths = [
             "*",
-            "example.com:80",
             "//",
             "/ui//",
             "/health/",

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use capstan_model::settings::PlainHttp;
 use capstan_types::cluster::ClusterStatus;
 use futures::{FutureExt, StreamExt};
-use http::{HeaderMap, Method, Request, Response};
+use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::Full;
 use hyper::{body::Body, service::Service};
 use hyper_util::service::TowerToHyperService;
@@ -108,7 +108,7 @@ impl Api {
     /// Responds with the filter, or with `refusal` if the connection may not carry requests.
     pub(crate) async fn respond<B>(
         &self,
-        request: Request<B>,
+        mut request: Request<B>,
         client: Option<SocketAddr>,
         refusal: Option<warp::reply::Response>,
     ) -> warp::reply::Response
@@ -116,6 +116,10 @@ impl Api {
         B: Body + Send + Sync + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
+        // warp panics at a target without a path, as `CONNECT host:port` has.
+        if request.uri().path_and_query().is_none() {
+            *request.uri_mut() = Uri::from_static("*");
+        }
         let id = self.request_ids.of(request.headers());
         // Never the query or a header: they may hold secrets.
         let path = request.uri().path();

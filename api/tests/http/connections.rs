@@ -187,6 +187,25 @@ async fn malformed_http_is_refused() {
 }
 
 #[tokio::test]
+async fn every_form_of_a_target_gets_a_response() {
+    let node = Listening::start(Options::default()).await;
+    let targets = [
+        ("CONNECT a.example:80", 404),
+        ("GET a.example", 404),
+        ("OPTIONS *", 404),
+        ("GET http://a.example", 404),
+        ("GET http://a.example?x", 404),
+        ("GET http://a.example/health", 200),
+        ("GET /é/é", 404),
+    ];
+    for (target, status) in targets {
+        let response =
+            node.exchange(format!("{target} HTTP/1.1\r\nConnection: close\r\n\r\n").as_bytes()).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{target}: {response}");
+    }
+}
+
+#[tokio::test]
 async fn connections_above_the_limit_get_503() {
     let node = Listening::start(Options { connections_max: 1, ..Options::default() }).await;
     let mut first = node.connect().await;
