@@ -367,7 +367,13 @@ fn shown(response: &Response<Bytes>) -> String {
         headers.map(|(name, value)| format!("{name}: {}\n", masked(value.to_str().unwrap()))).collect();
     headers.sort();
     text.extend(headers);
+    // The message of a 5xx ends with the id, which differs between runs.
+    let id = format!(" (X-Request-Id: {})", response.headers()["x-request-id"].to_str().unwrap());
     let body = match std::str::from_utf8(response.body()) {
+        Ok(body) if response.status().is_server_error() && body.contains("\"message\"") => {
+            assert!(body.contains(&id), "{body}");
+            masked(body.replace(&id, "").trim_end())
+        }
         Ok(body) if body.len() <= 8_192 => masked(body.strip_suffix('\n').unwrap_or(body)),
         _ => format!("<{} bytes>", response.body().len()),
     };
@@ -377,8 +383,8 @@ fn shown(response: &Response<Bytes>) -> String {
     text
 }
 
-/// Hides values that differ between runs: times, nanoseconds of this century, and the last log index, which
-/// depends on elections.
+/// Hides values that differ between runs: times, nanoseconds of this century, and log indexes, which depend
+/// on timing.
 fn masked(body: &str) -> String {
     let mut shown = String::new();
     let mut rest = body;
@@ -390,11 +396,13 @@ fn masked(body: &str) -> String {
         let text = from[..len].strip_suffix('-').unwrap_or(&from[..len]);
         let is_time = text.starts_with("20") && text.as_bytes().get(10) == Some(&b'T') && text.ends_with('Z');
         let is_nanos = text.len() == 19 && text.bytes().all(|b| b.is_ascii_digit());
+        let in_entry = text.split_once('-').filter(|_| from[text.len()..].starts_with("\",\"event\""));
+        let event_id = in_entry.map(|(_, place)| format!("<index>-{place}"));
         shown.push_str(before);
         shown.push_str(match text {
             _ if is_time || is_nanos => "<time>",
             _ if before.ends_with("is at index ") => "<index>",
-            _ => text,
+            _ => event_id.as_deref().unwrap_or(text),
         });
         rest = &from[text.len()..];
     }
