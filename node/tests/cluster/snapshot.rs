@@ -7,8 +7,6 @@ use crate::{
     harness::{Cluster, Plan, Rounds, until},
 };
 
-/// Many writers make large batches, and so many writes a second.
-const WRITERS: usize = 256;
 /// The number of entries that a node keeps in its log after a snapshot.
 pub(crate) const ENTRIES_KEPT: u64 = 256;
 
@@ -20,7 +18,8 @@ async fn a_follower_that_was_away_returns_by_snapshot_during_writes() {
     let mut cluster = Cluster::start_as(Plan { timing, ..Plan::default() }).await;
     let leader = cluster.leader().await;
     let away = cluster.others(leader)[0];
-    let writers = Writers::start(&cluster, WRITERS);
+    // Many writers make large batches: more writes a second, but few entries, which the purge counts.
+    let writers = Writers::start(&cluster, if rounds.is_proof { 256 } else { 32 });
     writers.progress(1_000).await;
     let left_at = cluster.node(away).status().await.unwrap().last_log;
     cluster.node(away).kill();
