@@ -2,8 +2,10 @@
 //!
 //! A value is *positional* (postcard), byte for byte as the first releases wrote it, unless one of its
 //! [`added`] fields is set. Then it is *tagged*: the byte [`TAGGED`], and MessagePack with the names of all
-//! fields and variants. So a value has exactly one encoding, which later fields do not change, and the names in
-//! a stored type are as fixed as their order. `docs/adr/0034-added-fields.md` has the reasons.
+//! fields and variants. So a value has exactly one encoding, which later fields do not change, and the names
+//! in a stored type are as fixed as their order. `docs/adr/0034-added-fields.md` has the reasons.
+
+mod reader;
 
 use postcard::ser_flavors::Size;
 use serde::{Serialize, de::DeserializeOwned};
@@ -46,10 +48,7 @@ fn tagged<V: Serialize>(value: &V) -> Vec<u8> {
 /// Decodes a value in either encoding. `V` may lack the last fields of the stored type.
 pub fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, DecodeError> {
     match bytes {
-        [TAGGED, rest @ ..] => {
-            let mut deserializer = rmp_serde::Deserializer::from_read_ref(rest).with_human_readable();
-            V::deserialize(&mut deserializer).map_err(DecodeError::of)
-        }
+        [TAGGED, rest @ ..] => V::deserialize(&mut reader::Reader::new(rest)),
         _ => postcard::from_bytes(bytes).map_err(DecodeError::of),
     }
 }
