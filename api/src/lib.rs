@@ -5,8 +5,8 @@
 //!
 //! 1. `routes` is the table of all API calls, and `openapi` describes them. `service` makes the checks that
 //!    all of them share, and runs the handler of the route.
-//! 2. The handlers: `cluster` for `/cluster/v1`, `spin_cycle` for `/api/v1`, `receptor` for `/v1` and `ui` for
-//!    the pages. They never use each other, and each renders its own errors.
+//! 2. The handlers: `cluster` for `/cluster/v1`, `spin_cycle` for `/api/v1`, `receptor` for `/v1` and `ui`
+//!    for the pages. They never use each other, and each renders its own errors.
 //! 3. `ops` has the operations that they share, such as creating a request or reading output.
 //! 4. `context` has the cluster handle, the [`ports`] that the node implements, auth and streams.
 //! 5. `http` has requests, responses, limits, and the status of each error.

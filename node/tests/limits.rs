@@ -1,4 +1,5 @@
-//! Prints `docs/reference/limits.md` from the constants in the source. `UPDATE_GOLDENFILES=1` updates the page.
+//! Prints `docs/reference/limits.md` from the constants in the source. `UPDATE_GOLDENFILES=1` updates the
+//! page.
 
 use std::{fmt::Write as _, fs, io::Write as _, path::Path};
 
@@ -6,8 +7,8 @@ use goldenfile::Mint;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// The page. `{FILE NAME}` stands for the value of a constant. Lines that begin with `internal:` are left out:
-/// they name the bounds in `model` that users cannot reach, such as the size of a batch.
+/// The page. `{FILE NAME}` stands for the value of a constant. Lines that begin with `internal:` are left
+/// out: they name the bounds in `model` that users cannot reach, such as the size of a batch.
 const TEMPLATE: &str = include_str!("limits.md.in");
 
 #[test]

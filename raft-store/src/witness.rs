@@ -1,8 +1,8 @@
 //! Reports each change of a node's vote, log and state to the simulator, at the moment of the change. Built
 //! for the simulator only.
 //!
-//! The store reports each [`StorageChange`] where it makes it, and does not read it back from the disk. The simulator
-//! compares the steps with the real content of the disk, and finds it with [`entry_key`].
+//! The store reports each [`StorageChange`] where it makes it, and does not read it back from the disk. The
+//! simulator compares the steps with the real content of the disk, and finds it with [`entry_key`].
 
 use std::{
     cell::{Cell, RefCell},

@@ -4,8 +4,8 @@
 //! State remembers the reply of an *executed* command: an answer, or a refusal that depended on the state at
 //! that moment, such as a revision mismatch (as Stripe does). It does not remember refusals after which the
 //! client should send the call again: a limit ([`Rejection::TooMany`], [`Rejection::StateFull`]), a contained
-//! bug ([`Rejection::Bug`]) and outdated specs ([`Rejection::BuiltFromOtherSpecs`]). They have changed nothing,
-//! so running the command again is safe.
+//! bug ([`Rejection::Bug`]) and outdated specs ([`Rejection::BuiltFromOtherSpecs`]). They have changed
+//! nothing, so running the command again is safe.
 //!
 //! When the table is full, the caller with the most keys loses its oldest one. Before
 //! [`crate::versions::BUDGETS`], a full table refuses all new keys.

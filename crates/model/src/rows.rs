@@ -1,9 +1,10 @@
 //! The rows of State on disk: tables, keys and changes.
 //!
 //! A row has a key and a value. The first byte of the key names the [`Table`], and the value is an
-//! [encoded](encoding) enum of versions. *Live* rows (tables below 0x80) are [`crate::state::State`] written out: loading them
-//! gives an equal State, and the checksum covers them. *Archive* rows (0x80 and above) are not in State. Each
-//! has the index of the log entry that wrote it, so that a view at an older index can ignore it.
+//! [encoded](encoding) enum of versions. *Live* rows (tables below 0x80) are [`crate::state::State`] written
+//! out: loading them gives an equal State, and the checksum covers them. *Archive* rows (0x80 and above) are
+//! not in State. Each has the index of the log entry that wrote it, so that a view at an older index can
+//! ignore it.
 
 mod key;
 mod sink;

@@ -14,10 +14,11 @@ use crate::{ids::NodeId, time::Timestamp};
 pub const FIRST: u32 = 1;
 /// Members with keys, and a certificate authority.
 pub const MEMBERS: u32 = 2;
-/// Versions of LRPs, their updates, and instances that outlive their node's restart. From this version on, the
-/// leader confirms reads with the votes of other nodes.
+/// Versions of LRPs, their updates, and instances that outlive their node's restart. From this version on,
+/// the leader confirms reads with the votes of other nodes.
 pub const UPDATES: u32 = 3;
-/// A budget for State, and [added fields](crate::encoding::added). It is not released, so it may still change.
+/// A budget for State, and [added fields](crate::encoding::added). It is not released, so it may still
+/// change.
 pub const BUDGETS: u32 = 4;
 /// The newest version that this program knows.
 pub const NEWEST: u32 = BUDGETS;

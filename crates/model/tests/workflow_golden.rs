@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use capstan_model::{
     command::{Command, Stored},
+    encoding,
     ids::{Epoch, Incarnation, RequestId, TryNo},
     rows::Table,
     spec::Specs,
@@ -316,8 +317,8 @@ fn full_report() -> TryReport {
 fn line(command: Command) -> String {
     let name = name(&command);
     let stored = Stored::V1 { idempotency: None, command };
-    let bytes = postcard::to_stdvec(&stored).unwrap();
-    assert_eq!(postcard::from_bytes::<Stored>(&bytes).as_ref(), Ok(&stored));
+    let bytes = encoding::encode(&stored);
+    assert_eq!(encoding::decode_whole::<Stored>(&bytes).as_ref(), Ok(&stored));
     format!("{name} = {}", hex(&bytes))
 }
 

@@ -108,7 +108,7 @@ mod tests {
             assert_eq!(messages, [format!("{given} is not a setting; did you mean {meant}?")]);
         }
         let messages = misspelt_among([("CAPSTAN_LOG_FILTER".to_owned(), "info".to_owned())].into_iter());
-        let neighbours = "CAPSTAN_LOG_COLOR, CAPSTAN_LOG_FORMAT, CAPSTAN_LOG_LEVEL";
+        let neighbours = "CAPSTAN_LOG_ACCESS, CAPSTAN_LOG_COLOR, CAPSTAN_LOG_FORMAT, CAPSTAN_LOG_LEVEL";
         assert_eq!(messages, [format!("CAPSTAN_LOG_FILTER is not a setting; similar ones are {neighbours}")]);
     }
 

@@ -110,7 +110,8 @@ impl HostExecutor {
         self
     }
 
-    /// Lets all work run as `user`, and returns the work directory. Call it once, before an incarnation begins.
+    /// Lets all work run as `user`, and returns the work directory. Call it once, before an incarnation
+    /// begins.
     ///
     /// # Errors
     /// The guardian is gone.

@@ -110,7 +110,7 @@ impl Browser {
 
     /// Opens an empty tab in front of the others, which are hidden from then on.
     pub(crate) async fn new_tab(&mut self) -> Page {
-        let mut made = self.command(None, "Target.createTarget", json!({ "url": "about:blank" })).await;
+        let made = self.command(None, "Target.createTarget", json!({ "url": "about:blank" })).await;
         let attach = json!({ "targetId": made["targetId"], "flatten": true });
         let mut attached = self.command(None, "Target.attachToTarget", attach).await;
         let page = Page { session: text(attached["sessionId"].take()) };

@@ -1,5 +1,5 @@
-//! Every build opens the data directories of released versions. `tools/compat/README.md` describes the files, and
-//! `freeze` makes them.
+//! Every build opens the data directories of released versions. `tools/compat/README.md` describes the files,
+//! and `freeze` makes them.
 
 use std::{
     collections::BTreeSet,

@@ -21,9 +21,9 @@ async fn line_with(node: &Node, parts: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_http_request_has_its_id_in_the_logs_of_two_nodes() {
-    let level = "info,capstan_node::actors::cell=debug,capstan_raft_store::write=debug";
-    let tables = format!("log = {{ access = true, level = \"{level}\" }}\n").leak();
-    let mut cluster = Cluster::start_as(Plan { tables, ..Plan::default() }).await;
+    let log =
+        r#"access = true, level = "info,capstan_node::actors::cell=debug,capstan_raft_store::write=debug""#;
+    let mut cluster = Cluster::start_as(Plan { log: Some(log), ..Plan::default() }).await;
     cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
     desire(&mut cluster, &serving(1)).await;
     let cell = node_of(&running(&mut cluster, 1, |_| true).await[0]);

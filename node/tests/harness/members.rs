@@ -8,8 +8,8 @@ use capstan_model::versions;
 use super::{Cluster, Node, node::LOG_LEVEL, until};
 
 impl Cluster {
-    /// Founds a cluster of one node, and waits until it takes members. Callers need no token afterwards, since
-    /// the other helpers have none.
+    /// Founds a cluster of one node, and waits until it takes members. Callers need no token afterwards,
+    /// since the other helpers have none.
     pub(crate) async fn found() -> Self {
         Self::found_on(None).await
     }

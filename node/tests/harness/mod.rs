@@ -64,6 +64,8 @@ pub(crate) struct Plan {
     pub(crate) cell: &'static str,
     /// Lines of further tables.
     pub(crate) tables: &'static str,
+    /// The keys of the table `log`, instead of the level that `CAPSTAN_LOG_LEVEL` names.
+    pub(crate) log: Option<&'static str>,
     /// Whether the nodes are connected by [`Cables`].
     pub(crate) cables: bool,
     /// Whether each node has a guardian service, which keeps instances while the node restarts.

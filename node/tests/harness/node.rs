@@ -50,6 +50,7 @@ pub(super) fn configure(directory: &Path, nodes: &mut [Node], plan: &Plan, cable
     let specs = directory.join("specs");
     gather_specs(&specs);
     let log_level = std::env::var(LOG_LEVEL).unwrap_or_else(|_| "info".to_owned());
+    let log = plan.log.map_or_else(|| format!("level = {log_level:?}"), str::to_owned);
     for node in nodes {
         fs::create_dir(&node.data).unwrap();
         if let Some(mib) = plan.disk_mib {
@@ -63,7 +64,7 @@ pub(super) fn configure(directory: &Path, nodes: &mut [Node], plan: &Plan, cable
         };
         let text = format!(
             "node = {{ id = {}, data = {:?} }}\nspecs = {{ directory = {:?} }}\n\
-             log = {{ color = false, level = {log_level:?} }}\n\
+             log = {{ color = false, {log} }}\n\
              cell = {{ ports = \"{}\", allow_root = true{} }}\n{peer}{}{voters}\n[timing]\n{}\n",
             node.id,
             node.data,

@@ -64,8 +64,8 @@ impl Wire {
     /// Sends one call and reads its answer.
     ///
     /// # Errors
-    /// With [`ErrorKind::ConnectionRefused`] nothing was sent. After any other error, the node may have served
-    /// the call.
+    /// With [`ErrorKind::ConnectionRefused`] nothing was sent. After any other error, the node may have
+    /// served the call.
     pub(crate) async fn call(
         &mut self,
         method: &str,

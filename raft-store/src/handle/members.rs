@@ -33,8 +33,8 @@ impl ClusterHandle {
         if wish == Wish::Now && is_newest { Ok(()) } else { self.shared.upgrades.set_wish(wish) }
     }
 
-    /// Leaves lost nodes out of the next version if the cluster gets it within a minute. Replaces the nodes of
-    /// an earlier call.
+    /// Leaves lost nodes out of the next version if the cluster gets it within a minute. Replaces the nodes
+    /// of an earlier call.
     pub fn leave_out(&self, nodes: Vec<NodeId>) {
         self.shared.upgrades.leave_out(nodes);
     }

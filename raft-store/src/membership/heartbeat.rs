@@ -4,8 +4,8 @@
 //! Reports also carry wall clocks and checksums. The median of the clocks limits jumps of log time. The
 //! checksums show a node that its state has diverged.
 //!
-//! Only a node that replicates is alive. One that does not stops reporting, and the leader ignores its reports.
-//! So it loses its lease and its work like a node that is down.
+//! Only a node that replicates is alive. One that does not stops reporting, and the leader ignores its
+//! reports. So it loses its lease and its work like a node that is down.
 
 mod reporter;
 

@@ -9,8 +9,8 @@ use capstan_model::{
 
 use crate::{ports::Clock, write::publish::Publisher};
 
-/// The longest wait of a new leader for the clocks of a majority. Nodes report to it at once, but it may refuse
-/// the heartbeats of a voter whose votes it needs.
+/// The longest wait of a new leader for the clocks of a majority. Nodes report to it at once, but it may
+/// refuse the heartbeats of a voter whose votes it needs.
 const MEDIAN_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The leader's log clock, started anew in each term from the last log time applied.

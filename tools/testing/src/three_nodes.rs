@@ -187,7 +187,8 @@ impl Transport for Wire {
             let bytes_max = net.call_bytes_max.lock().expect("no holder panics").get(&(from, to)).copied();
             let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
             if net.is_cut(from, to) || is_muted || bytes_max.is_some_and(|max| frame > max) {
-                // A lost call ends when the link returns. Otherwise its deadline would race with those of a test.
+                // A lost call ends when the link returns. Otherwise its deadline would race with those of a
+                // test.
                 let _ = tokio::time::timeout(deadline, net.healed.notified()).await;
                 return Err(PeerError::NoAnswer { node: to, reason: "the link is cut".to_owned() });
             }

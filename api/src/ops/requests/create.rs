@@ -102,7 +102,8 @@ pub(crate) async fn propose(
     let parent = head.headers.get("traceparent").and_then(|sent| TraceParent::parse(sent.to_str().ok()?));
     if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::BUDGETS)) {
         match cluster.propose(parent.adopt(command.clone()), options.clone()).await {
-            // With an added field, the whole command has the larger encoding. A trace must not cost a request.
+            // With an added field, the whole command has the larger encoding. A trace must not cost a
+            // request.
             Err(ProposeError::TooLarge { .. }) => {}
             outcome => return outcome,
         }

@@ -24,8 +24,8 @@ pub struct AuthPolicy {
     pub strict: bool,
     /// The roles that may do everything, sorted; at least one.
     pub admin_roles: Vec<Arc<str>>,
-    /// Whether callers with only the roles `metrics` and `endpoints` lack what every other caller with a token
-    /// may do: read requests, and start and stop those without an ACL.
+    /// Whether callers with only the roles `metrics` and `endpoints` lack what every other caller with a
+    /// token may do: read requests, and start and stop those without an ACL.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub confine_monitoring: bool,
 }
@@ -41,7 +41,8 @@ impl AuthPolicy {
         self.any_is_admin(&caller.roles)
     }
 
-    /// Whether [`Self::confine_monitoring`] applies to the caller. Without required tokens it would be pointless.
+    /// Whether [`Self::confine_monitoring`] applies to the caller. Without required tokens it would be
+    /// pointless.
     pub(super) fn confines(&self, caller: &Caller) -> bool {
         self.confine_monitoring && self.required && only_monitor(&caller.roles)
     }

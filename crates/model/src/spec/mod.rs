@@ -69,8 +69,8 @@ impl Default for Specs {
 }
 
 impl Specs {
-    /// Reads spec files that were accepted before, given as path and text. The error lists all findings by file and place, including
-    /// warnings.
+    /// Reads spec files that were accepted before, given as path and text. The error lists all findings by
+    /// file and place, including warnings.
     pub fn load<P, T>(files: impl IntoIterator<Item = (P, T)>) -> Result<Self, Vec<Finding>>
     where
         P: AsRef<str>,

@@ -245,7 +245,8 @@ impl World {
         stopped.collect()
     }
 
-    /// The first index that finds no cell, and the reason; `None` as long as instances that end may free room.
+    /// The first index that finds no cell, and the reason; `None` as long as instances that end may free
+    /// room.
     pub(crate) fn unplaced(&self) -> Option<(u32, Arc<str>)> {
         let is_stopping = self.instances().iter().any(|(_, _, actual)| actual.stopping().is_some());
         if is_stopping || !work_that_fits(self.state(), 1).is_empty() {

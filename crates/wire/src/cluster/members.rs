@@ -125,8 +125,8 @@ pub struct VersionChange {
     pub finalize: bool,
     /// Keeps the present version until somebody finalizes the next one.
     pub hold: bool,
-    /// The ids of nodes that are lost for good, for `finalize`. Version 2 does not wait for them, and does not
-    /// make them members.
+    /// The ids of nodes that are lost for good, for `finalize`. Version 2 does not wait for them, and does
+    /// not make them members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<u64>,
 }

@@ -364,8 +364,8 @@ impl Drop for RocksEngine {
     }
 }
 
-/// The changes in the order in which RocksDB inserts them fastest: it finds the place of a row from that of its
-/// neighbour. Of several changes of one row, only the last is left.
+/// The changes in the order in which RocksDB inserts them fastest: it finds the place of a row from that of
+/// its neighbour. Of several changes of one row, only the last is left.
 fn in_key_order(changes: &[Change]) -> Vec<&Change> {
     fn key(change: &Change) -> Option<&Bytes> {
         match change {

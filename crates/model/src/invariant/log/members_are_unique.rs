@@ -52,8 +52,8 @@ impl Invariant for MembersAreUnique {
 }
 
 impl MembersAreUnique {
-    /// Takes an event of an entry without commands. The first members come with the cluster version, and a new
-    /// cluster has other members than the old one.
+    /// Takes an event of an entry without commands. The first members come with the cluster version, and a
+    /// new cluster has other members than the old one.
     fn changed_alone(&mut self, index: u64, event: &Event) -> Result<(), &'static str> {
         match event {
             Event::Members(MembersEvent::Changed { node, member }) => {
