@@ -370,7 +370,7 @@ fn shown(response: &Response<Bytes>) -> String {
     // The message of a 5xx ends with the id, which differs between runs.
     let id = format!(" (X-Request-Id: {})", response.headers()["x-request-id"].to_str().unwrap());
     let body = match std::str::from_utf8(response.body()) {
-        Ok(body) if response.status().is_server_error() && body.contains("\"message\"") => {
+        Ok(body) if response.status().is_server_error() && !body.starts_with("{\"ready\"") => {
             assert!(body.contains(&id), "{body}");
             masked(body.replace(&id, "").trim_end())
         }

@@ -242,7 +242,7 @@ mod tests {
             (&restore, Start::Node(NodeId(3)), Some("--restore")),
             (&restore, Start::Found, Some("--restore")),
             (&restore, Start::Restore(restoration()), None),
-            (&found, Start::Node(NodeId(3)), Some("--found")),
+            (&found, Start::Node(NodeId(3)), Some("--bootstrap")),
             (&found, Start::Found, None),
             (&join, Start::Found, Some("--join")),
             (&join, Start::Node(NodeId(3)), None),
