@@ -37,11 +37,14 @@ pub use self::{
         ports,
         streams::{HEARTBEAT_AFTER, RESERVED_STREAMS_MAX, SHARED_STREAMS_MAX, STREAMS_MAX},
     },
-    http::{browsers::HostNames, request_id::HttpRequestId},
+    http::{
+        browsers::HostNames,
+        request_id::HttpRequestId,
+        response_body::{ResponseBody, ResponseBroken},
+    },
     routes::{Route, routes},
     service::{ACCESS_LOG, Api},
 };
-pub use crate::http::response_body::{ResponseBody, ResponseBroken};
 
 #[deprecated(note = "renamed to `ResponseBody`")]
 pub type AnswerBody = ResponseBody;

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// Answers with a whole backup, or breaks the connection.
+/// Responds with a whole backup, or breaks the connection.
 pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;

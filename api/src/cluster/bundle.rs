@@ -1,4 +1,4 @@
-//! `/cluster/v1/bundle`: the part of a support bundle that this node provides. The answer needs no other
+//! `/cluster/v1/bundle`: the part of a support bundle that this node provides. The response needs no other
 //! node.
 //!
 //! Its types have no place for secrets, so no text has to be cleaned of them.

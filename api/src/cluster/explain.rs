@@ -1,5 +1,5 @@
 //! `/cluster/v1/lrps/{process_guid}/explain`: the reasons for the placement of instances, and the resources
-//! that they use. Plans an auction, and does not propose it.
+//! that they use.
 
 use http::StatusCode;
 

@@ -19,7 +19,7 @@ pub(crate) async fn list(api: &Context) -> Response {
     response::json(StatusCode::OK, &views(api).await)
 }
 
-/// Drains or undrains a node. The node's work moves after the answer.
+/// Drains or undrains a node. The node's work moves after the response.
 pub(crate) async fn drain(
     api: &Context,
     head: &Head<'_>,
@@ -33,7 +33,7 @@ pub(crate) async fn drain(
     Ok(at_index(response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining }), index))
 }
 
-/// Asks the leader to hand leadership to a node. The node leads after the answer.
+/// Asks the leader to hand leadership to a node. The node leads after the response.
 pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
     let (cluster, node) = (&api.parts.cluster, node_id(id)?);
     let view = cluster.read(Consistency::Linearizable).await?;

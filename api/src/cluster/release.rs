@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Answers with the nodes that take work now, so that the caller notices if there are none.
+/// Responds with the nodes that take work now, so that the caller notices if there are none.
 pub(crate) async fn release(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let Committed { reply, index } = cluster.propose(Command::Release, auth::options(head, b"")?).await?;

@@ -77,7 +77,7 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
 /// Ends the session that makes this call.
 ///
 /// # Errors
-/// [`InputError::NoSession`] for a call without one.
+/// [`InputError::NoSession`] for an HTTP request without one.
 pub(crate) async fn end(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = api.parts.cluster.view();
     let session = token_of(head).filter(|id| view.state().auth.origin(*id).is_some());

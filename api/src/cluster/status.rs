@@ -1,4 +1,4 @@
-//! `/cluster/v1/status`: the cluster as this node sees it. The answer needs no other node.
+//! `/cluster/v1/status`: the cluster as this node sees it. The response needs no other node.
 
 use http::StatusCode;
 

@@ -1,4 +1,4 @@
-//! `/cluster/v1/auth/tokens`. Only the answer to a creation has the secret.
+//! `/cluster/v1/auth/tokens`. Only the response to a creation has the secret.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Measures the processor time that a future takes, on its own thread and for work on others.
+//! Measures the CPU time that a future takes, on its own thread and for work on others.
 
 use std::{cell::Cell, future::poll_fn, io, pin::pin, time::Duration};
 

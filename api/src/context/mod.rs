@@ -35,7 +35,7 @@ use crate::{
     http::error::ApiError,
 };
 
-/// The parts of a node that [`Api`] uses.
+/// The parts of a node that [`Api`](crate::Api) uses.
 pub struct Parts {
     pub cluster: ClusterHandle,
     /// The specs of this node, used until the cluster has its own.

@@ -38,8 +38,8 @@ pub trait JobTypes: Send + Sync + 'static {
 
 /// Reads the status of running jobs.
 pub trait LiveStatus: Send + Sync + 'static {
-    /// The status of running jobs on `owners`, of one request or of all. Jobs without an answer after about a
-    /// second are left out.
+    /// The status of running jobs on `owners`, of one request or of all. Jobs without a response after about
+    /// a second are left out.
     fn statuses(&self, owners: Vec<NodeId>, request: Option<RequestId>)
     -> BoxFuture<'static, Vec<TryStatus>>;
 }
@@ -79,7 +79,7 @@ pub trait JobOutput: Send + Sync + 'static {
 /// Measures LRP instances on any node.
 pub trait InstanceUsage: Send + Sync + 'static {
     /// The resources that instances use on `node`, which measures them now. `instances` has their guids. The
-    /// answer omits instances that do not run there. It is empty if the node does not answer for about a
+    /// answer omits instances that do not run there. It is empty if the node does not respond for about a
     /// second.
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>>;
 }
@@ -89,13 +89,13 @@ pub trait InstanceUsage: Send + Sync + 'static {
 pub struct MeasuredInstance {
     pub instance_guid: u128,
     pub memory_bytes: u64,
-    /// The processor time since the instance started.
+    /// The CPU time since the instance started.
     pub cpu_ms: u64,
 }
 
 /// Reads the status of other nodes.
 pub trait OtherNodes: Send + Sync + 'static {
-    /// The status of another node, as it sees the cluster. The answer takes about a second at most.
+    /// The status of another node, as it sees the cluster. The response takes about a second at most.
     fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason>;
 }
 

@@ -215,8 +215,8 @@ impl Open {
         if is_over { Err(StreamError::Draining) } else { Ok(()) }
     }
 
-    /// Checks that an answer with an end may continue, and that its reader may still do `operation`. Draining
-    /// does not stop it.
+    /// Checks that a response with an end may continue, and that its reader may still do `operation`.
+    /// Draining does not stop it.
     ///
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].

@@ -114,12 +114,12 @@ pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
     is_typed || is(&PAGE, ASKED) || !is_browser(headers)
 }
 
-/// Whether the script of the web UI made a call.
+/// Whether the script of the web UI made an HTTP request.
 pub(crate) fn is_of_page(headers: &HeaderMap) -> bool {
     headers.contains_key(&PAGE)
 }
 
-/// Whether a browser sent a call.
+/// Whether a browser sent an HTTP request.
 ///
 /// When a page reads from its own origin, and that is a name and plain HTTP, a browser sends neither
 /// `Sec-Fetch-Site` nor `Origin`. What remains is `Accept-Language`: a page can change it, but not leave it

@@ -13,13 +13,13 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::http::{error::InputError, request::Head};
 
-/// The log index of the state that an answer shows. In a call, the least index to wait for.
+/// The log index of the state that a response shows. In an HTTP request, the least index to wait for.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");
 /// Where the next page of a list begins; see [`capstan_types::NEXT_HEADER`].
 pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 /// The version of the specs that a request was built from. A header, because Spin Cycle defines the body.
 const SPECS: HeaderName = HeaderName::from_static("x-capstan-specs");
-/// The version of Spin Cycle that an answer is compatible with.
+/// The version of Spin Cycle that a response is compatible with.
 pub(crate) const SPINCYCLE_VERSION: HeaderName = HeaderName::from_static("x-spincycle-version");
 /// Makes a repeated write take effect once.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -123,7 +123,7 @@ fn revision(tag: &str) -> Result<u64, InputError> {
     }
 }
 
-/// The idempotency key of a call, with a hash of its body.
+/// The idempotency key of an HTTP request, with a hash of its body.
 ///
 /// # Errors
 /// [`InputError::Header`] for a key that is empty, too long or not visible ASCII.

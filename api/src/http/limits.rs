@@ -15,7 +15,7 @@ use crate::http::{encoding::Encoding, error::InputError, request::Head};
 
 /// The longest path with its query, in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;
-/// The largest body of a call about a request, an LRP or a task, in bytes.
+/// The largest body of an HTTP request about a request, an LRP or a task, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 /// The longest wait for a whole body.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -29,8 +29,8 @@ pub(crate) fn check_uri(head: &Head<'_>) -> Result<(), InputError> {
     Ok(())
 }
 
-/// Reads and decompresses a whole body. When it is refused halfway, the connection still delivers the answer
-/// ([`crate::server`]).
+/// Reads and decompresses a whole body. When it is refused halfway, the connection still delivers the
+/// response ([`crate::server`]).
 ///
 /// # Errors
 /// [`InputError::BodyTooLarge`] as soon as it is known to exceed `bytes_max`, compressed or not,
@@ -97,7 +97,7 @@ pub(crate) struct InFlight {
     count_max: usize,
 }
 
-/// Counts a call until it is dropped.
+/// Counts an HTTP request until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Admitted<'a>(&'a AtomicUsize);
 

@@ -1,4 +1,4 @@
-//! The parameters in the query of a call.
+//! The parameters in the query of an HTTP request.
 
 use std::borrow::Cow;
 

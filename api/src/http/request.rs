@@ -1,4 +1,4 @@
-//! Calls: the head, which is read before the body, and the API that a path belongs to.
+//! HTTP requests: the head, which is read before the body, and the API that a path belongs to.
 
 use std::borrow::Cow;
 
@@ -25,7 +25,7 @@ pub(crate) struct Head<'a> {
 }
 
 impl<'a> Head<'a> {
-    /// A call whose caller is not identified yet.
+    /// An HTTP request whose caller is not identified yet.
     pub(crate) fn new(method: &'a Method, path: &'a str, query: &'a str, headers: &'a HeaderMap) -> Self {
         Self { method, path, query, headers, by: None }
     }
@@ -36,7 +36,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// A call as its handler gets it.
+/// An HTTP request as its handler gets it.
 pub(crate) struct HttpRequest<'a> {
     pub(crate) head: &'a Head<'a>,
     pub(crate) params: Params<'a>,

@@ -1,4 +1,4 @@
-//! The answers of handlers: a status, headers, and a body that is whole or a stream.
+//! The responses of handlers: a status, headers, and a body that is whole or a stream.
 
 use std::{
     io,
@@ -97,7 +97,7 @@ pub(crate) const OCTETS: HeaderValue = HeaderValue::from_static("application/oct
 /// The content type of JSON objects, one on each line.
 pub(crate) const LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
-/// Controls whether nginx buffers an answer.
+/// Controls whether nginx buffers a response.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 pub(crate) fn with_body(status: StatusCode, content_type: HeaderValue, body: impl Into<Bytes>) -> Response {
@@ -107,7 +107,7 @@ pub(crate) fn with_body(status: StatusCode, content_type: HeaderValue, body: imp
     response
 }
 
-/// A streamed answer. Proxies must not buffer it, because a client may wait for each piece.
+/// A streamed response. Proxies must not buffer it, because a client may wait for each piece.
 pub(crate) fn in_pieces(content_type: HeaderValue, pieces: Pieces) -> Response {
     let mut response = Response::new(Body::Pieces(pieces));
     response.headers_mut().insert(CONTENT_TYPE, content_type);
@@ -115,20 +115,20 @@ pub(crate) fn in_pieces(content_type: HeaderValue, pieces: Pieces) -> Response {
     response
 }
 
-/// An answer without body or content type.
+/// A response without body or content type.
 pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::Whole(Bytes::new()));
     *response.status_mut() = status;
     response
 }
 
-/// Adds the log index of the state that the answer shows.
+/// Adds the log index of the state that the response shows.
 pub(crate) fn at_index(mut response: Response, index: u64) -> Response {
     response.headers_mut().insert(headers::INDEX, HeaderValue::from(index));
     response
 }
 
-/// An answer in compact JSON that ends in a newline.
+/// A response in compact JSON that ends in a newline.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let mut text = serde_json::to_vec(body).expect("wire types are plain data with text keys");
     text.push(b'\n');

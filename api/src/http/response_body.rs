@@ -1,4 +1,4 @@
-//! The body of an answer as a stream of bytes.
+//! The body of a response as a stream of bytes.
 
 use std::{
     pin::Pin,

@@ -99,7 +99,7 @@ fn tag(surface: Surface) -> (&'static str, &'static str) {
     }
 }
 
-/// Any one of these is enough. The empty one stands for a call without credentials.
+/// Any one of these is enough. The empty one stands for an HTTP request without credentials.
 fn security(route: &Route) -> Value {
     match (route.permission, route.surface()) {
         (Permission::Open, _) => json!([]),

@@ -9,13 +9,13 @@ use serde_json::{Map, Value, json};
 
 use crate::{http::request::Surface, routes::Content};
 
-/// The place of the schemas of answers in the document.
+/// The place of the schemas of responses in the document.
 const ANSWERED: &str = "/components/schemas";
 /// The place of the schemas of calls until [`Schemas::complete`] moves them to the others.
 const SENT: &str = "/components/sent";
 
-/// Collects schemas. A type may have two, because members with a default may be missing in a call, but never
-/// in an answer.
+/// Collects schemas. A type may have two, because members with a default may be missing in an HTTP request,
+/// but never in a response.
 pub(super) struct Schemas {
     sent: SchemaGenerator,
     answered: SchemaGenerator,
@@ -35,12 +35,12 @@ impl Schemas {
         }
     }
 
-    /// The content of a call's body.
+    /// The content of an HTTP request's body.
     pub(super) fn sent(&mut self, content: Content) -> Option<Value> {
         shown(&mut self.sent, content)
     }
 
-    /// The content of an answer; `None` when it is empty.
+    /// The content of a response; `None` when it is empty.
     pub(super) fn answered(&mut self, content: Content) -> Option<Value> {
         shown(&mut self.answered, content)
     }
@@ -57,7 +57,7 @@ impl Schemas {
                 let frameworks = schemas.subschema_for::<FrameworkError>();
                 json!({ "application/json": { "schema": { "anyOf": [handlers, frameworks] } } })
             }
-            // The answer to a missing instance is null, and that to an unknown path is plain text.
+            // The response to a missing instance is null, and that to an unknown path is plain text.
             Surface::Receptor if status == 404 => {
                 let error = schemas.subschema_for::<receptor::ErrorBody>();
                 json!({

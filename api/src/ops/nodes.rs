@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// All nodes by id, each with its own view of the cluster. Asks them at the same time, and waits for about a
-/// second at most. Before version 2, other nodes may run a program that cannot answer, so only this node
+/// second at most. Before version 2, other nodes may run a program that cannot respond, so only this node
 /// reports its status.
 pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
     let (me, view) = (api.parts.cluster.node_id(), api.parts.cluster.view());

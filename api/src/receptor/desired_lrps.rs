@@ -80,7 +80,7 @@ pub(crate) async fn update(
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }
 
-/// Removes an LRP. Its instances stop after the answer.
+/// Removes an LRP. Its instances stop after the response.
 pub(crate) async fn remove(
     api: &Context,
     head: &Head<'_>,

@@ -1,4 +1,4 @@
-//! The members of a manifest that Capstan stores and shows, but does not enforce, and one that it rejects.
+//! Rejects a field that Capstan cannot enforce.
 
 use serde::Deserialize;
 

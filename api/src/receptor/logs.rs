@@ -30,7 +30,7 @@ use crate::{
     ops::instance_output::{first_page, holder, shown},
 };
 
-/// Answers with the selected lines. With `follow` the answer continues until the index is gone or runs on
+/// Responds with the selected lines. With `follow` the response continues until the index is gone or runs on
 /// another cell.
 pub(crate) async fn get(
     api: &Context,
@@ -105,7 +105,7 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
 }
 
-/// The end of an answer without `follow` whose first page is `first`.
+/// The end of a response without `follow` whose first page is `first`.
 async fn end_of(
     output: &dyn InstanceOutput,
     node: NodeId,

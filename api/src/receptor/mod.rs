@@ -1,8 +1,8 @@
 //! `/v1`: the HTTP API of Diego's Receptor of November 2015, byte for byte where its clients look.
 //!
 //! `go_json` reads a body, the model's `validate` turns it into its stored form, and the handler proposes
-//! that. `shapes` makes the bodies of answers. Two differences from Diego are intended: every error of a
-//! caller gets a 4xx and stores nothing, and any node answers.
+//! that. Two differences from Diego are intended: every error of a
+//! caller gets a 4xx and stores nothing, and any node responds.
 
 pub(crate) mod actual_lrps;
 pub(crate) mod cells;
@@ -32,7 +32,7 @@ use crate::{
     },
 };
 
-/// Proposes a client's command. Answers with `done`, or with the refusal and the log index that refused.
+/// Proposes a client's command. Responds with `done`, or with the refusal and the log index that refused.
 async fn propose(
     api: &Context,
     head: &Head<'_>,

@@ -1,4 +1,4 @@
-//! Modification tags on the wire: a UUID and a number.
+//! Modification tags in the headers `ETag` and `If-Match`.
 
 use capstan_model::lrp::tag::ModificationTag;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};

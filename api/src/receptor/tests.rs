@@ -26,7 +26,7 @@ fn json(shown: &impl Serialize) -> String {
     String::from_utf8(body.into_whole().to_vec()).unwrap()
 }
 
-/// The answer about an LRP that was created with this body.
+/// The response about an LRP that was created with this body.
 fn desired_with(body: &str) -> String {
     let valid = validate::desired(&from_body(body.as_bytes()).unwrap()).unwrap();
     json(&desired(&Desired {
@@ -56,7 +56,7 @@ fn shown(presence: Presence, record: &Actual) -> String {
 
 #[test]
 fn a_desired_lrp_is_what_was_sent_and_its_tag() {
-    // From a recorded session of 2015: the body of the call. The answer was the same, with a tag.
+    // From a recorded session of 2015: the body of the call. The response was the same, with a tag.
     let sent = r#"{"process_guid":"web-1","domain":"apps","rootfs":"preloaded:cflinuxfs2","instances":2,"env":[{"name":"A","value":"1"}],"setup":{"serial":{"actions":[{"download":{"from":"http://127.0.0.1/f.tgz","to":"/tmp","cache_key":"","user":"vcap"}}]}},"action":{"run":{"path":"/bin/sleep","args":["1000"],"user":"vcap"}},"monitor":{"timeout":{"action":{"run":{"path":"/bin/true","user":"vcap"}},"timeout":30000000000}},"start_timeout":60,"disk_mb":128,"memory_mb":64,"cpu_weight":50,"privileged":false,"ports":[8080,2222],"routes":{"cf-router":[{"hostnames":["web.example.com"],"port":8080}]},"log_guid":"lg","log_source":"APP","metrics_guid":"mg","annotation":"note","egress_rules":[{"protocol":"tcp","destinations":["0.0.0.0/0"],"ports":[80,443],"log":false}]}"#;
     let answered = format!("{},{TAG_SHOWN}}}", sent.strip_suffix('}').unwrap());
     assert_eq!(desired_with(sent), answered);

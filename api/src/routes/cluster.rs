@@ -49,7 +49,7 @@ use crate::{
 const DECISION_BYTES_MAX: usize = 64 * 1024;
 /// The largest body of a new token or a change of the policy, in bytes.
 const AUTH_BYTES_MAX: usize = 64 * 1024;
-/// The largest body of a call about members or the cluster version, in bytes.
+/// The largest body of an HTTP request about members or the cluster version, in bytes.
 const MEMBERS_BYTES_MAX: usize = 4 * 1024;
 /// The largest push of specs, in bytes. JSON writes some characters of a file with two bytes.
 const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
@@ -464,13 +464,13 @@ pub(super) const ROUTES: &[Route] = &[
         .by(serve!(|api, call| audit::list(api, call.head).await)),
 ];
 
-/// A call that changes the course of a request, and answers with the request.
+/// An HTTP request that changes the course of a request, and responds with the request.
 const fn steer(route: Route) -> Route {
     const REQUEST: &[(u16, Content)] = &[(200, json::<RequestDetail>())];
     route.counted_as("steer_request").writes().responses(REQUEST).refuses(&[409])
 }
 
-/// A call that starts or ends the draining of a node.
+/// An HTTP request that starts or ends the draining of a node.
 const fn drain(route: Route) -> Route {
     const NODE: &[(u16, Content)] = &[(202, json::<NodeDrain>())];
     route.counted_as("manage_node").writes().responses(NODE)

@@ -6,7 +6,7 @@
 //! `docs/reference/routes.md`. The rows of the web UI are in `ui`. The OpenAPI document leaves them out,
 //! because they are not for programs.
 //!
-//! To add a call, write its handler and its row.
+//! To add an HTTP request, write its handler and its row.
 
 /// Makes a [`Handler`] from an expression that may await. It gets the [`Context`], or with `ui` the [`Ui`].
 macro_rules! serve {
@@ -85,14 +85,14 @@ pub struct Route {
     pub(crate) body: Option<Body>,
     /// The parameters in the query and in headers, in addition to those of its `work`.
     pub(crate) parameters: &'static [Parameter],
-    /// The headers of its answers, each with a description.
+    /// The headers of its responses, each with a description.
     pub(crate) headers: &'static [(&'static str, &'static str)],
     pub(crate) responses: &'static [(u16, Content)],
     /// The statuses of refusals, in addition to those of its `work`.
     pub(crate) refusals: &'static [u16],
 }
 
-/// The kind of work that a call causes.
+/// The kind of work that an HTTP request causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
     /// None: the node answers from memory, even when it is overloaded.
@@ -105,7 +105,7 @@ pub(crate) enum Work {
     Write,
 }
 
-/// The body of a call.
+/// The body of an HTTP request.
 #[derive(Clone, Copy)]
 pub(crate) struct Body {
     pub(crate) content: Content,
@@ -113,7 +113,7 @@ pub(crate) struct Body {
     pub(crate) bytes_max: usize,
 }
 
-/// The content of a body, of a call or of an answer.
+/// The content of a body, of an HTTP request or of a response.
 #[derive(Clone, Copy)]
 pub(crate) enum Content {
     Empty,

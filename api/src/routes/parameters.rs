@@ -248,7 +248,7 @@ pub(super) const OF_FRESHNESS: &[Parameter] = &[header(
     "The seconds for which the domain is fresh. Without this header, or with 0, it is fresh for ever",
 )];
 
-/// Headers of answers.
+/// Headers of responses.
 pub(super) const ETAG: (&str, &str) = ("ETag", "The value of If-Match for a write");
 pub(super) const LOCATION: (&str, &str) = ("Location", "The path of the new object");
 pub(super) const NEXT: (&str, &str) =

@@ -17,7 +17,7 @@ pub(super) const ROUTES: &[Route] = &[
     get("get_asset", "/ui/assets/{asset}", Open, "Read a script or a style of the pages")
         .local()
         .by(serve!(|_, call| ui::asset(call.head.path))),
-    // Without a token, these three answer with the form to sign in. Some pages need the role `read`.
+    // Without a token, these three respond with the form to sign in. Some pages need the role `read`.
     page("show_home", "/ui/", "Show what needs attention"),
     page("show_page", "/ui/{page}", "Show a page"),
     page("show_object", "/ui/{page}/{object}", "Show the page of one object"),

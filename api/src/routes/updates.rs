@@ -69,7 +69,7 @@ pub(super) const ROUTES: &[Route] = &[
     .by(serve!(|api, call| changes::restart(api, call.head, call.params[0]).await)),
 ];
 
-/// A call that changes the update of an LRP.
+/// An HTTP request that changes the update of an LRP.
 const fn update(route: Route) -> Route {
     const APPLIED: &[(u16, Content)] = &[(202, json::<LrpApplied>())];
     const CONDITION: &[Parameter] = &[IF_VERSION];

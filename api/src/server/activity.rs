@@ -1,7 +1,7 @@
 //! The time limits of a connection, one for each phase.
 //!
-//! The stream records its progress, and the server checks it every few seconds. So a call costs two stores
-//! instead of a timer.
+//! The stream records its progress, and the server checks it every few seconds. So an HTTP request costs two
+//! stores instead of a timer.
 
 use std::{
     io,
@@ -26,7 +26,7 @@ pub(super) const CHECK_EVERY: Duration = Duration::from_secs(5);
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(75);
 /// The longest time from the first byte of a head to its last.
 pub(super) const HEAD_MAX: Duration = Duration::from_secs(10);
-/// The longest time without progress while a client reads an answer.
+/// The longest time without progress while a client reads a response.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the rest of a refused body, as for a body that is read.
 const REST_OF_BODY_MAX: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ pub(super) enum Phase {
     /// The time limit of the body applies where it is read.
     Serving,
     Answering,
-    /// The answer is a stream, which may have nothing to send for a while.
+    /// The response is a stream, which may have nothing to send for a while.
     Streaming,
     /// The last answer is sent, but the client may still be sending its body.
     Closing,
@@ -60,7 +60,7 @@ pub(super) struct Activity {
     since: AtomicU64,
     /// The unread bytes of the last body; the maximum when unknown.
     rest_bytes: AtomicU64,
-    /// Whether the client takes the end of the connection for the end of the answer.
+    /// Whether the client takes the end of the connection for the end of the response.
     is_open_ended: AtomicBool,
 }
 
@@ -172,7 +172,7 @@ impl<S: ResetOnClose> WatchedStream<S> {
         Self { stream, activity, closes_with_reset: false, rest_bytes_max: REST_BYTES_MAX }
     }
 
-    /// While the end of the connection marks the end of an answer, an accidental close must differ from it.
+    /// While the end of the connection marks the end of a response, an accidental close must differ from it.
     fn keep_breaks_visible(&mut self) {
         let wanted = self.activity.is_open_ended.load(Ordering::Relaxed);
         if wanted != self.closes_with_reset {
@@ -186,14 +186,14 @@ impl<S: ResetOnClose> WatchedStream<S> {
 
 impl<S: AsyncRead + Unpin> WatchedStream<S> {
     /// Reads and drops the rest of a body until the client closes. Closing on unread bytes resets the
-    /// connection, and the reset overtakes the answer.
+    /// connection, and the reset overtakes the response.
     fn poll_drop_rest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut dropped = [0; 16 * 1024];
         loop {
             let mut dropped = ReadBuf::new(&mut dropped);
             let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut dropped));
             let bytes = dropped.filled().len();
-            // A client that is gone has its answer, or does not want it.
+            // A client that is gone has its response, or does not want it.
             if read.is_err() || bytes == 0 || bytes >= self.rest_bytes_max {
                 return Poll::Ready(Ok(()));
             }
@@ -271,7 +271,7 @@ enum Sender {
     Node,
 }
 
-/// The body of a call or of an answer. When dropped, it records how it ended.
+/// The body of an HTTP request or of a response. When dropped, it records how it ended.
 pub(super) struct WatchedBody<B: Body> {
     body: B,
     sender: Sender,
@@ -280,13 +280,13 @@ pub(super) struct WatchedBody<B: Body> {
 }
 
 impl<B: Body> WatchedBody<B> {
-    /// The body of a call. Records the number of unread bytes.
+    /// The body of an HTTP request. Records the number of unread bytes.
     pub(super) fn received(body: B, activity: Arc<Activity>) -> Self {
         activity.forget_rest();
         Self { body, sender: Sender::Client, has_ended: false, activity }
     }
 
-    /// The body of an answer. Until it is dropped, the connection is streaming. `open_ended`: the end of the
+    /// The body of a response. Until it is dropped, the connection is streaming. `open_ended`: the end of the
     /// connection marks the end of the body.
     pub(super) fn streamed(body: B, activity: Arc<Activity>, open_ended: bool) -> Self {
         activity.enter(Phase::Streaming);

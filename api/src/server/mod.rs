@@ -39,12 +39,12 @@ use crate::Api;
 
 /// The most connections of a listener.
 const CONNECTIONS_MAX: usize = 10_240;
-/// The largest head of a call, in bytes; hyper answers a larger one with 431 or 414. Also bounds the buffer
-/// of an answer.
+/// The largest head of an HTTP request, in bytes; hyper answers a larger one with 431 or 414. Also bounds the
+/// buffer of a response.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// The pause after a failed accept, such as for lack of files or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The answer to a connection above the limit.
+/// The response to a connection above the limit.
 const BUSY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
@@ -143,7 +143,7 @@ async fn serve_calls<S>(
     let io = TokioIo::new(WatchedStream::new(stream, Arc::clone(&activity)));
     let service = service_fn(|request: Request<Incoming>| {
         activity.enter(Phase::Serving);
-        // HTTP/1.0 has no chunks, so the end of the connection is the end of the answer.
+        // HTTP/1.0 has no chunks, so the end of the connection is the end of the response.
         let has_chunks = request.version() != Version::HTTP_10 || *request.method() == Method::HEAD;
         let request = request.map(|body| WatchedBody::received(body, Arc::clone(&activity)));
         let refusal = exposed_at.and_then(|called| {
@@ -202,8 +202,8 @@ async fn serve_calls<S>(
     }
 }
 
-/// Answers 503 without waiting for the client. Reads a call that has already arrived, because closing with
-/// unread bytes resets the connection.
+/// Answers 503 without waiting for the client. Reads an HTTP request that has already arrived, because
+/// closing with unread bytes resets the connection.
 fn refuse(stream: TcpStream) {
     let sent = stream.into_std().and_then(|mut stream| {
         let written = stream.write(BUSY)?;

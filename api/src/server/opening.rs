@@ -47,7 +47,7 @@ pub(super) fn is_exposed(client: IpAddr) -> bool {
     !client.to_canonical().is_loopback()
 }
 
-/// The answer to a plain call from another machine, if the cluster allows none. `called` is the address at
+/// The response to a plain call from another machine, if the cluster allows none. `called` is the address at
 /// which the call arrived.
 pub(super) fn refusal(called: SocketAddr, allowed: PlainHttp) -> Option<warp::reply::Response> {
     if allowed == PlainHttp::Anywhere {

@@ -1,5 +1,4 @@
-//! `POST /api/v1/requests`: builds the whole chain, then stores it with one command. Nothing is stored when a
-//! step fails.
+//! `POST /api/v1/requests`: creates a request.
 
 use capstan_model::reply::CommandOutput;
 use capstan_raft_store::handle::{Committed, Consistency};

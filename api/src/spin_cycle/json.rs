@@ -39,7 +39,7 @@ impl Layout {
     }
 }
 
-/// An answer in JSON that ends in a newline.
+/// A response in JSON that ends in a newline.
 pub(crate) fn response(status: StatusCode, body: &impl Serialize, layout: Layout) -> Response {
     response::with_body(status, response::JSON, encode(body, layout))
 }

@@ -1,7 +1,7 @@
 //! `/api/v1`: the HTTP API of Spin Cycle 2.1.1, byte for byte where its clients look.
 //!
 //! Intended differences: an invalid call gets a 4xx and stores nothing, a stored chain shows real states, an
-//! empty list is `[]`, and any node answers.
+//! empty list is `[]`, and any node responds.
 
 pub(crate) mod create;
 pub(crate) mod error;

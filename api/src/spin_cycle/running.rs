@@ -1,7 +1,7 @@
 //! `GET /api/v1/status/running`: the jobs that run now, with the status that they report.
 //!
 //! Jobs that wait for a retry or a slot are listed too. The status of a job comes from the node that runs it,
-//! and is empty if that node does not answer in time.
+//! and is empty if that node does not respond in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

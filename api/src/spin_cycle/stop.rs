@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The longest time until the answer. The command `spinc` waits five seconds for it.
+/// The longest time until the response. The command `spinc` waits five seconds for it.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Stops a request. A finished one stays as it is.

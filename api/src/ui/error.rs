@@ -15,10 +15,10 @@ pub(crate) fn response(error: &ApiError) -> Response {
     error.render(Surface::Ui, |status, _, message| write(error, status, &message))
 }
 
-/// The answer to a call that was refused before its page was read. It has no data of the cluster.
+/// The response to an HTTP request that was refused before its page was read. It has no data of the cluster.
 ///
-/// The first call of a browser has no token, because only the script of a page can send one. So its answer is
-/// a frame, whose script makes the call again or lets the user sign in.
+/// The first call of a browser has no token, because only the script of a page can send one. So its response
+/// is a frame, whose script makes the call again or lets the user sign in.
 fn write(error: &ApiError, status: StatusCode, message: &str) -> Response {
     if matches!(error, ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::Nothing))) {
         return html(StatusCode::OK, document::frame());

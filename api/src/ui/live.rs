@@ -72,7 +72,7 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &Head<'_>) -> Result<Response, Ap
     Ok(response::in_pieces(response::LINES, Pieces::unfold(follower, Follower::piece)))
 }
 
-/// The page that a call names.
+/// The page that an HTTP request names.
 fn page(head: &Head<'_>) -> Result<(Address, Screen), InputError> {
     let given = query::first(head.query, "page").unwrap_or_default();
     let refused = || query::refused("page", &given, "is not the address of a page, such as /ui/requests");

@@ -1,7 +1,7 @@
 //! The web UI under `/ui/`: reads the data of a page, and serves it as HTML.
 //!
 //! Each screen has a module with a function that reads a [`Reading`] and returns a `capstan_ui::page::Page`.
-//! The same function makes the first answer and every later version of an open page.
+//! The same function makes the first response and every later version of an open page.
 //!
 //! * `pages` is the table of pages. `around` has the facts about this node that all pages show.
 //! * `live` streams the changes of an open page. `open_pages` has the newest version of each, which its
@@ -98,7 +98,7 @@ pub(crate) struct Reading {
     /// The query of the page's address, as sent.
     pub(crate) query: String,
     /// Whether the user asked for the page. A page of another site can make a browser load any address. Such
-    /// a call must run no program.
+    /// an HTTP request must run no program.
     pub(crate) is_asked: bool,
     /// The wall clock of this node, in whole seconds.
     pub(crate) now: UtcTime,
@@ -119,7 +119,7 @@ impl Reading {
     }
 }
 
-/// Answers a call for a page with its document.
+/// Serves an HTTP request for a page with its document.
 ///
 /// # Errors
 /// [`InputError::UnknownRoute`], and those of reads. An error of the page itself is shown inside the
@@ -173,7 +173,7 @@ pub(crate) fn home() -> Response {
     response
 }
 
-/// Answers a call for a script, a style or an icon.
+/// Serves an HTTP request for a script, a style or an icon.
 pub(crate) fn asset(path: &str) -> Result<Response, ApiError> {
     let asset = assets::find(path).ok_or(InputError::UnknownRoute)?;
     let content_type = HeaderValue::from_static(asset.content_type);

@@ -74,7 +74,7 @@ struct Newest {
     state: State,
     rendered_at: Instant,
     refreshes_at: Option<Instant>,
-    /// The processor time that the rendering took.
+    /// The CPU time that the rendering took.
     cost: Duration,
     condition: Condition,
     /// The line that shows the condition.

@@ -1,4 +1,4 @@
-//! Bounds the processor time that open pages take from the rest of the node.
+//! Bounds the CPU time that open pages take from the rest of the node.
 
 use std::time::Duration;
 

@@ -41,7 +41,7 @@ use crate::{
 const LINES_MAX: usize = 400;
 /// The most events on one page.
 const EVENTS_MAX: usize = 100;
-/// The longest wait for the reports of running jobs. Their node may not answer.
+/// The longest wait for the reports of running jobs. Their node may not respond.
 const STATUS_WITHIN: Duration = Duration::from_millis(300);
 /// The most records of the audit that are read to find who stopped a request.
 const STOPS_MAX: usize = 1_000;

@@ -52,7 +52,7 @@ pub(super) fn prometheus(table: &Table, lists: &[(&str, &List)]) -> Value {
     targets.collect()
 }
 
-/// The schema of an answer: this wire type, or the form of another program.
+/// The schema of a response: this wire type, or the form of another program.
 pub(crate) fn any_format<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
     let own = schemas.subschema_for::<T>();
     json_schema!({ "anyOf": [

@@ -1,8 +1,7 @@
 //! `/cluster/v1/endpoints`: the healthy endpoints of LRPs, for programs, proxies and monitoring.
 //!
-//! A node answers these calls from the table that `follow` keeps, so they need no leader. The answer says how
-//! old the state of a cut-off node is. The DNS server of the node reads the same table. `wanted` reads the
-//! parameters of calls, and `formats` has the forms of other programs.
+//! A node responds from the table in [`crate::context::endpoints`], which its DNS server reads too. So it
+//! needs no leader, and the response says how old the state of a partitioned node is.
 
 mod formats;
 mod wanted;
@@ -38,7 +37,7 @@ struct Version<'a> {
     after: Option<u64>,
 }
 
-/// Answers with the endpoints under all names.
+/// Responds with the endpoints under all names.
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let wanted = EndpointsQuery::of(head.query)?;
     let (table, stale_for) = newest(api, head, None, &wanted).await?;
@@ -61,7 +60,7 @@ fn all(table: &Table, stale_for: Option<u64>, format: Format) -> Response {
     at_index(response, table.index())
 }
 
-/// Answers with the endpoints under one name.
+/// Responds with the endpoints under one name.
 pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
     let name = decode_segment(name)?;
     let wanted = EndpointsQuery::of(head.query)?;

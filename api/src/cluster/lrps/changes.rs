@@ -1,6 +1,6 @@
 //! `PUT /cluster/v1/lrps/{process_guid}`, and the changes of an update: promote, revert and restart.
 //!
-//! All of them answer as soon as the change is committed. The cluster replaces instances afterwards.
+//! All of them respond as soon as the change is committed. The cluster replaces instances afterwards.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ fn of_version(api: &Context, head: &Head<'_>, guid: &str) -> Result<OfVersion, I
     })
 }
 
-/// Proposes a change, and answers with the version that the LRP leads to.
+/// Proposes a change, and responds with the version that the LRP leads to.
 async fn propose(
     api: &Context,
     head: &Head<'_>,

@@ -1,4 +1,4 @@
-//! `/cluster/v1/lrps`: counts the instances of each LRP. Also measures the resources that instances use.
+//! `/cluster/v1/lrps`: counts the instances of each LRP.
 //!
 //! * `manifest` reads a manifest. [`changes`] proposes its update, and promotions, reverts and restarts.
 //! * `plan` shows the effect of a manifest without changing anything.

@@ -21,7 +21,7 @@ use crate::{
     ops::lrps::shapes::cell_id,
 };
 
-/// Answers with the plan of an update, and proposes nothing.
+/// Responds with the plan of an update, and proposes nothing.
 pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let (version, index) = (view.state().version(), view.index());

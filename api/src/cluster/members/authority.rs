@@ -30,7 +30,7 @@ pub(crate) fn get(api: &Context) -> Result<Response, ApiError> {
     show(&api.parts.cluster.view())
 }
 
-/// Replaces the authority, and answers with the new certificates.
+/// Replaces the authority, and responds with the new certificates.
 pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;

@@ -1,4 +1,4 @@
-//! `/cluster/v1/invitations`: tokens with which machines join. Only the answer to a creation has the token.
+//! `/cluster/v1/invitations`: tokens with which machines join. Only the response to a creation has the token.
 
 use capstan_model::{
     command::Command,

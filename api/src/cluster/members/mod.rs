@@ -1,7 +1,7 @@
 //! The members of the cluster, invitations for new ones, the certificate authority and the cluster version.
 //!
-//! Members and the authority exist from [`versions::MEMBERS`] on. Handlers store what an operator wants. The
-//! leader's steward then moves votes, removes nodes and raises the version.
+//! Members and the authority exist from [`capstan_model::versions::MEMBERS`] on. Handlers store what an
+//! operator wants. The leader's steward then moves votes, removes nodes and raises the version.
 
 pub(crate) mod authority;
 pub(crate) mod invitations;
@@ -11,7 +11,7 @@ pub(crate) mod version;
 use capstan_model::{state::State, versions};
 use capstan_raft_store::handle::ProposeError;
 
-/// Refuses a call about members while the cluster has none.
+/// Refuses an HTTP request about members while the cluster has none.
 ///
 /// # Errors
 /// [`ProposeError::NotYet`], as for a command about members.

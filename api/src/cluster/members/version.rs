@@ -100,7 +100,7 @@ mod tests {
         // Holding it needs no other node.
         assert_eq!(next(1, Some(&upgrade(&[3])), Wish::Hold, &[]).unwrap(), 2);
         assert_eq!(next(1, None, Wish::Hold, &[]).unwrap(), versions::NEWEST);
-        // An answer from before the change does not count.
+        // A response from before the change does not count.
         assert_eq!(next(versions::NEWEST, Some(&upgrade(&[3])), Wish::Now, &[]).unwrap(), versions::NEWEST);
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     ops::requests::create,
 };
 
-/// Answers with the plan of the request.
+/// Responds with the plan of the request.
 pub(crate) async fn dry_run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     match query::first(head.query, "dry_run").as_deref() {
         Some("" | "true") => {}

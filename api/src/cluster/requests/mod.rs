@@ -29,7 +29,7 @@ use crate::{
 /// Reads a part of a request; `None` for an unknown request.
 type Find<T> = fn(&View, RequestId) -> Result<Option<T>, LoadError>;
 
-/// Answers with a part of a request.
+/// Responds with a part of a request.
 pub(crate) async fn get<T: Serialize + Send + 'static>(
     api: &Context,
     head: &Head<'_>,
@@ -41,7 +41,7 @@ pub(crate) async fn get<T: Serialize + Send + 'static>(
     respond_with(view, request, StatusCode::OK, find).await
 }
 
-/// Answers with a request.
+/// Responds with a request.
 async fn show(view: View, request: RequestId, status: StatusCode) -> Result<Response, ApiError> {
     respond_with(view, request, status, detail).await
 }
@@ -58,7 +58,7 @@ async fn respond_with<T: Serialize + Send + 'static>(
     Ok(at_index(response::json(status, &found), index))
 }
 
-/// Commits a change of a live request, and answers with the changed request.
+/// Commits a change of a live request, and responds with the changed request.
 async fn change(
     api: &Context,
     options: ProposeOptions,

@@ -1,8 +1,5 @@
 //! `GET /cluster/v1/requests/{id}/jobs/{job}/output`: the output of the tries of a job, through any node.
-//!
-//! While a try runs, its node has the last part of both streams in memory, with times. Afterwards the archive
-//! has it as text. `reader` reads one try from both places, and `lines` makes lines of the bytes. `follow`
-//! continues with new lines and new tries.
+//! `follow` continues with new lines and new tries.
 
 mod follow;
 mod wanted;
@@ -24,7 +21,7 @@ use crate::{
     ops::job_output::{last_lines, reader::Reader, tries},
 };
 
-/// Answers with the lines of one try. With `follow`, the answer continues until the try has ended. If the
+/// Responds with the lines of one try. With `follow`, the response continues until the try has ended. If the
 /// call names no try, it continues with the next tries until the job has ended.
 pub(crate) async fn get(api: &Context, head: &Head<'_>, [id, job]: Params<'_>) -> Result<Response, ApiError> {
     let mut wanted = JobOutputQuery::of(head.query)?;

@@ -30,7 +30,7 @@ use crate::{
     ops::requests::create::{self, Rebuilds},
 };
 
-/// Stores the new request, or answers with its plan.
+/// Stores the new request, or responds with its plan.
 pub(crate) async fn retry(
     api: &Context,
     head: &Head<'_>,

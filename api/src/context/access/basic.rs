@@ -29,7 +29,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Whether a call has them. The cookie takes precedence, even when it is empty.
+    /// Whether an HTTP request has them. The cookie takes precedence, even when it is empty.
     pub(super) fn are_in(&self, headers: &HeaderMap) -> bool {
         let header = || headers.get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
         let given = cookie_of(headers).or_else(header).unwrap_or_default();
@@ -44,7 +44,7 @@ impl Credentials {
     }
 }
 
-/// `POST /v1/auth_cookie`: turns the credentials of a call into a cookie.
+/// `POST /v1/auth_cookie`: turns the credentials of an HTTP request into a cookie.
 pub(crate) fn cookie(head: &Head<'_>) -> Response {
     let mut response = empty(StatusCode::NO_CONTENT);
     let given = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();

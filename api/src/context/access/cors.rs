@@ -21,7 +21,7 @@ pub(super) fn preflight(headers: &HeaderMap) -> Response {
     response
 }
 
-/// Allows the page's origin to read the answer.
+/// Allows the page's origin to read the response.
 pub(super) fn share(headers: &HeaderMap, response: &mut Response) {
     let origin = headers.get(ORIGIN).filter(|origin| !matches!(origin.as_bytes(), b"" | b"*"));
     if let Some(origin) = origin {

@@ -38,7 +38,7 @@ impl Access {
         self.credentials.is_some()
     }
 
-    /// Adds the headers that let the calling page read the answer.
+    /// Adds the headers that let the calling page read the response.
     pub(crate) fn share(&self, head: &Head<'_>, response: &mut Response) {
         if self.cors {
             cors::share(head.headers, response);

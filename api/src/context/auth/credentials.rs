@@ -1,4 +1,5 @@
-//! The credentials of a call: `Authorization: Bearer ID.SECRET`, or `Basic` with a token's id and secret.
+//! The credentials of an HTTP request: `Authorization: Bearer ID.SECRET`, or `Basic` with a token's id and
+//! secret.
 
 use std::borrow::Cow;
 

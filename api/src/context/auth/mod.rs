@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// Identifies the caller. A call without credentials is anonymous, unless the cluster requires auth.
+/// Identifies the caller. An HTTP request without credentials is anonymous, unless the cluster requires auth.
 ///
 /// # Errors
 /// [`InputError::NotAuthenticated`] and [`InputError::Credentials`].

@@ -9,7 +9,7 @@ use capstan_model::{
 
 use crate::http::error::InputError;
 
-/// The permission that a call needs.
+/// The permission that an HTTP request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
     /// None. The node does not read credentials.

@@ -57,7 +57,7 @@ pub(crate) enum InputError {
     /// Under `/api` the text is that of Spin Cycle.
     #[error("{reason}")]
     Body { reason: String },
-    /// An unknown type, a missing arg, or a job type that refuses or does not answer.
+    /// An unknown type, a missing arg, or a job type that refuses or does not respond.
     #[error(transparent)]
     Build(#[from] BuildError),
     #[error("the request's jobs could not be created within {}s", .wait_max.as_secs())]
@@ -155,7 +155,7 @@ pub(crate) enum InputError {
     /// A browser needs a session only where calls need a token.
     #[error("this cluster requires no tokens, so a browser needs no session: open /ui/ at any node")]
     NoSessionNeeded,
-    /// The code for a session is unknown, used or expired. The answer does not say which.
+    /// The code for a session is unknown, used or expired. The response does not say which.
     #[error(
         "this code was used or has expired, because it works once and for a minute: run capstan ui again"
     )]

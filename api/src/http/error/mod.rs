@@ -1,4 +1,4 @@
-//! Errors of calls, and the answers to them.
+//! Errors of HTTP requests, and the headers of their responses.
 
 pub(crate) mod closed;
 mod input;
@@ -73,7 +73,7 @@ impl CreateError {
 }
 
 impl ApiError {
-    /// Whether the newest state may allow a call that this node denied.
+    /// Whether the newest state may allow an HTTP request that this node denied.
     pub(crate) fn may_be_out_of_date(&self) -> bool {
         matches!(
             self,
@@ -161,7 +161,7 @@ impl ApiError {
 /// Why output could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
-    /// The node with the output does not answer.
+    /// The node with the output does not respond.
     #[error("the output is on node {node}, which does not respond: {reason}")]
     Unreachable { node: NodeId, reason: String },
     /// The node cannot read the output.

@@ -111,7 +111,7 @@ impl ApiError {
                 InputError::Denied(_) => DENIED,
                 InputError::SecretShown { .. } => SECRET_SHOWN,
                 InputError::NoSessionNeeded => (S::CONFLICT, "no_session_needed"),
-                // Not 401, which a browser may answer with a prompt for a password.
+                // Not 401, which a browser may respond with a prompt for a password.
                 InputError::NoSuchCode => (S::NOT_FOUND, "no_such_code"),
                 InputError::NoSession => (S::CONFLICT, "no_session"),
                 InputError::Workflow(e) => match e {

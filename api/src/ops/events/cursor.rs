@@ -47,7 +47,7 @@ where
         Self { open, applied, show, next, beat_at }
     }
 
-    /// The body of the answer. It has no end.
+    /// The body of the response. It has no end.
     pub(super) fn pieces(self) -> Pieces {
         Pieces::unfold(self, Self::piece)
     }

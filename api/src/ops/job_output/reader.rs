@@ -43,7 +43,7 @@ pub(crate) struct Reader {
 pub(crate) enum Looked {
     /// More lines may follow.
     Open,
-    /// The node that runs the try does not answer.
+    /// The node that runs the try does not respond.
     Silent,
     /// Nothing was read: the try had ended at this log index, which the view has not reached.
     Outdated { index: u64 },
@@ -67,7 +67,7 @@ impl Reader {
         }
     }
 
-    /// Reports a node that does not answer as [`Looked::Silent`], and not as an error.
+    /// Reports a node that does not respond as [`Looked::Silent`], and not as an error.
     pub(crate) fn patient(self) -> Self {
         Self { is_patient: true, ..self }
     }

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use crate::context::Context;
 
 /// The resources that the instances of an LRP use now, by index. If an index has two instances, the running
-/// one counts. The result omits instances whose cell does not answer.
+/// one counts. The result omits instances whose cell does not respond.
 pub(crate) async fn uses(api: &Context, guid: &str) -> BTreeMap<u32, InstanceUse> {
     let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
     let view = api.parts.cluster.view();
@@ -41,7 +41,7 @@ pub(crate) async fn measure(
     for InstanceKey { instance_guid, cell } in instances {
         // Before version 2, other nodes may run a program that cannot measure instances for this node.
         let is_asked = cell.node == me || state.allows(MEMBERS);
-        // A node that restarts does not answer, although its guardian keeps the instances.
+        // A node that restarts does not respond, although its guardian keeps the instances.
         let responses = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
         if is_asked && responses {
             by_node.entry(cell.node).or_default().push(instance_guid);

@@ -125,7 +125,7 @@ impl Rebuilds {
     }
 }
 
-/// The type and args in the body of a call.
+/// The type and args in the body of an HTTP request.
 pub(crate) fn type_and_args(head: &Head<'_>, body: &[u8]) -> Result<(String, JsonMap), InputError> {
     let NewRequest { kind, args } = create_body::read(head, body)?;
     Ok((kind, args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()))

@@ -1,4 +1,4 @@
-//! Turns the model's requests into wire types.
+//! A request as `/cluster/v1` shows it.
 
 use capstan_model::{
     archive::Extras,

@@ -1,4 +1,4 @@
-//! `GET /cluster/v1/requests/{id}/outline`: the steps of a request as the author of its specs wrote them.
+//! The steps of a request as the author of its specs wrote them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Turns the model's requests, chains and logs into wire types.
+//! Turns the model's requests, chains and logs into Spin Cycle's wire types.
 
 use capstan_model::{
     archive::JobLog,

@@ -1,4 +1,4 @@
-//! `GET /cluster/v1/requests/{id}/tries`: when each try ran, and how it ended.
+//! When each try of a request ran, and how it ended.
 
 use capstan_model::{
     archive::{self, Try},

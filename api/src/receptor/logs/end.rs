@@ -1,10 +1,10 @@
-//! The end of an answer. Without `follow` it has only the lines that existed when the call arrived.
+//! The end of a response. Without `follow` it has only the lines that existed when the call arrived.
 
 use crate::context::ports::{OutputLine, OutputPlace};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// With `follow`: the answer ends with the index.
+    /// With `follow`: the response ends with the index.
     Open,
     /// After this many more lines.
     After(u64),

@@ -1,7 +1,7 @@
 //! The output of one version of an LRP at an index: that of the last instance that ran it, which may be gone.
 //!
 //! A cell keeps the output of all instances of an index in one place. So the events of the cluster show on
-//! which cell and at what time the version ran. If two versions ran there side by side, the answer has the
+//! which cell and at what time the version ran. If two versions ran there side by side, the response has the
 //! lines of both.
 
 use std::{collections::VecDeque, time::Duration};
