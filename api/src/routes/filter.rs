@@ -1,12 +1,14 @@
 //! Builds warp's filters for the paths and methods in the table.
 //!
-//! `or` tries filters one after the other. So the filters form a tree of path segments, and a request meets
-//! only the siblings of its own segments, in the order of the table.
+//! `or` tries filters one after the other, at some 600 instructions each. So the filters form a tree of path
+//! segments, and an HTTP request meets only the siblings that come before its own segments.
 
-use http::HeaderValue;
+use std::{cmp::Reverse, convert::Infallible, sync::Arc};
+
+use http::{HeaderValue, Method};
 use warp::{Filter, Rejection, filters::BoxedFilter, path::FullPath};
 
-use super::{Route, all};
+use super::{Route, Work, all};
 use crate::http::{error::InputError, request::Surface};
 
 /// The route of an HTTP request, with the parameters in its path.
@@ -23,43 +25,36 @@ pub(crate) type Matched = Result<Found, Box<InputError>>;
 type Matcher = BoxedFilter<(Matched,)>;
 
 /// Matches every HTTP request.
-pub(crate) fn filter() -> impl Filter<Extract = (Matched,), Error = Rejection> + Clone {
-    // warp ignores a trailing slash, but our paths are literal.
-    let (slashed, plain): (Vec<_>, Vec<_>) = all().partition(|route| route.path.ends_with('/'));
-    let slash = |is_wanted: bool| {
-        let check = move |path: FullPath| {
-            let is_match = path.as_str().ends_with('/') == is_wanted;
-            std::future::ready(if is_match { Ok(()) } else { Err(warp::reject()) })
-        };
-        warp::path::full().and_then(check).untuple_one()
-    };
-    let unknown =
-        warp::any().and_then(|| async { Ok::<Matched, Rejection>(Err(Box::new(InputError::UnknownRoute))) });
-    let otherwise = slash(true).and(tree(&slashed, 0)).or(unknown).unify().boxed();
-    slash(false).and(tree(&plain, 0)).or(otherwise).unify()
+pub(crate) fn filter() -> impl Filter<Extract = (Matched,), Error = Infallible> + Clone {
+    let unknown = warp::any().map(|| Err(Box::new(InputError::UnknownRoute)));
+    tree(&all().collect::<Vec<_>>(), 0).or(unknown).unify()
 }
 
 /// Matches the rest of a path. The routes share their first `depth` segments.
 fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
-    let next = |route: &Route| {
-        let segment = route.path.split_terminator('/').nth(depth + 1)?;
-        Some(if segment.starts_with('{') { Next::Parameter } else { Next::Fixed(segment) })
+    let next = |route: &Route| match route.path.split_terminator('/').nth(depth + 1) {
+        Some(segment) if segment.starts_with('{') => Next::Parameter,
+        Some(segment) => Next::Fixed(segment),
+        None => Next::End,
     };
-    let mut branches: Vec<(Option<Next>, Vec<&'static Route>)> = Vec::new();
+    let mut branches: Vec<(Next, Vec<&'static Route>)> = Vec::new();
     for route in routes {
         match branches.iter_mut().find(|(segment, _)| *segment == next(route)) {
             Some((_, routes)) => routes.push(route),
             None => branches.push((next(route), vec![route])),
         }
     }
-    // A fixed segment takes precedence over a parameter.
-    branches.sort_by_key(|(segment, _)| *segment == Some(Next::Parameter));
-    let tried_last_first = branches.iter().rev();
-    let matcher = tried_last_first.fold(None, |others, (segment, routes)| {
+    // A fixed segment takes precedence over a parameter. Monitoring is rare, so routes with work come first.
+    branches.sort_by_key(|(segment, routes)| match segment {
+        Next::Fixed(_) => (0, Reverse(routes.iter().any(|route| route.work != Work::Local))),
+        Next::Parameter => (1, Reverse(false)),
+        Next::End => (2, Reverse(false)),
+    });
+    let matcher = branches.into_iter().rev().fold(None, |others, (segment, routes)| {
         Some(match segment {
-            None => or_else(warp::path::end().and(methods(routes)), others),
-            Some(Next::Fixed(name)) => or_else(warp::path(*name).and(tree(routes, depth + 1)), others),
-            Some(Next::Parameter) => or_else(parameter(routes, depth), others),
+            Next::Fixed(name) => or_else(warp::path(name).and(tree(&routes, depth + 1)), others),
+            Next::Parameter => or_else(parameter(&routes, depth), others),
+            Next::End => or_else(end(routes), others),
         })
     });
     matcher.expect("a branch has routes")
@@ -69,6 +64,7 @@ fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
 enum Next {
     Fixed(&'static str),
     Parameter,
+    End,
 }
 
 fn or_else<F>(first: F, others: Option<Matcher>) -> Matcher
@@ -99,24 +95,25 @@ fn parameter(
     })
 }
 
-/// Matches the methods of one path.
-fn methods(routes: &[&'static Route]) -> Matcher {
+/// Matches the end of a path, and the method.
+fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (Matched,), Error = Rejection> + Clone {
     let surface = routes[0].surface();
-    let allow = allow(routes, surface);
-    let not_allowed = move || Err(Box::new(InputError::MethodNotAllowed { allow: allow.clone() }));
-    routes.iter().rev().fold(warp::any().map(not_allowed).boxed(), |others, &route| {
-        let (found, others) = (move || Ok(Found { route, params: Default::default() }), Some(others));
-        match route.method {
+    let routes = Arc::<[_]>::from(routes);
+    warp::path::end().and(warp::path::full()).and(warp::method()).map(
+        move |path: FullPath, method: Method| {
+            // warp ignores a trailing slash, but our paths are literal.
+            let is_slashed = path.as_str().ends_with('/');
+            let of_path = || routes.iter().copied().filter(|route| route.path.ends_with('/') == is_slashed);
             // Spin Cycle knows no HEAD.
-            "GET" if surface == Surface::SpinCycle => or_else(warp::get().map(found), others),
-            "GET" => or_else(warp::get().or(warp::head()).unify().map(found), others),
-            "POST" => or_else(warp::post().map(found), others),
-            "PUT" => or_else(warp::put().map(found), others),
-            "PATCH" => or_else(warp::patch().map(found), others),
-            "DELETE" => or_else(warp::delete().map(found), others),
-            other => unreachable!("the table has no {other}"),
-        }
-    })
+            let is_head = method == Method::HEAD && surface != Surface::SpinCycle;
+            let method = if is_head { "GET" } else { method.as_str() };
+            match of_path().find(|route| route.method == method) {
+                Some(route) => Ok(Found { route, params: Default::default() }),
+                None if of_path().next().is_none() => Err(Box::new(InputError::UnknownRoute)),
+                None => Err(Box::new(InputError::MethodNotAllowed { allow: allow(of_path(), surface) })),
+            }
+        },
+    )
 }
 
 fn has_slash(param: &str) -> bool {
@@ -124,12 +121,12 @@ fn has_slash(param: &str) -> bool {
 }
 
 /// The methods of a path, as the router of its surface lists them.
-fn allow(routes: &[&Route], surface: Surface) -> HeaderValue {
-    let shown = |route: &&Route| match route.method {
+fn allow(routes: impl Iterator<Item = &'static Route>, surface: Surface) -> HeaderValue {
+    let shown = |route: &Route| match route.method {
         "GET" if surface == Surface::Receptor => "HEAD, GET",
         method => method,
     };
-    let methods: Vec<&str> = routes.iter().map(shown).collect();
+    let methods: Vec<&str> = routes.map(shown).collect();
     HeaderValue::try_from(methods.join(", ")).expect("method names are legal in a header")
 }
 

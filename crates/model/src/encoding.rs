@@ -26,7 +26,8 @@ impl DecodeError {
 
 /// Encodes a value of an enum of forms, such as [`crate::command::Stored`].
 pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
-    let mut bytes = vec![];
+    // Few values are smaller, and growing costs more than encoding.
+    let mut bytes = Vec::with_capacity(128);
     encode_into(&mut bytes, value);
     bytes
 }
@@ -34,7 +35,10 @@ pub fn encode<V: Serialize>(value: &V) -> Vec<u8> {
 /// As [`encode`], but replaces the content of a buffer.
 pub(crate) fn encode_into<V: Serialize>(buffer: &mut Vec<u8>, value: &V) {
     buffer.clear();
-    *buffer = postcard::to_extend(value, std::mem::take(buffer)).unwrap_or_else(|_| tagged(value));
+    // `to_extend` would call a function for each byte.
+    if postcard::to_io(value, &mut *buffer).is_err() {
+        *buffer = tagged(value);
+    }
 }
 
 #[cold]
