@@ -37,8 +37,7 @@ impl Outputs {
         };
         async move {
             let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
-            let read = read.flatten().map_err(|error| error.to_string());
-            read.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance"))
+            read.flatten().map_err(|error| error.to_string())
         }
         .boxed()
     }

@@ -91,7 +91,12 @@ impl PeersAnswered {
             return self.statuses.of_this_node(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
         }
         if let Some(query) = READ_OUTPUT.read_request(message) {
-            return self.outputs.of_this_node(query).map(|page| READ_OUTPUT.reply(&page)).boxed();
+            let reply = |page: Result<_, String>| {
+                READ_OUTPUT.reply(
+                    &page.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance")),
+                )
+            };
+            return self.outputs.of_this_node(query).map(reply).boxed();
         }
         if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
             let read = self.job_outputs.of_this_node(&selection);

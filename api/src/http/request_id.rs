@@ -1,18 +1,43 @@
-//! The id of an HTTP request. It is in the response, in the message of a 5xx, and in the logs of all nodes
-//! that work on the request.
+//! The id and the span of an HTTP request. The id is in the response, in the message of a 5xx, and in the
+//! logs of all nodes that work on the request.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
 
 use capstan_model::ids::Incarnation;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use tracing::{Span, error_span};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-request-id");
 /// The longest id of a client or a proxy, in bytes.
 const SENT_BYTES_MAX: usize = 64;
+/// The log cuts longer paths, in bytes.
+const LOGGED_PATH_BYTES_MAX: usize = 512;
 
 tokio::task_local! {
-    static CURRENT: HttpRequestId;
+    static CURRENT: Scope;
+}
+
+/// The HTTP request whose handler runs on this task.
+struct Scope {
+    id: HttpRequestId,
+    method: Method,
+    uri: Uri,
+    span: OnceLock<Span>,
+}
+
+/// The span of the current HTTP request. It is created on first use, because it costs a fifth of a read.
+pub(crate) fn span() -> Span {
+    let span = CURRENT.try_with(|Scope { id, method, uri, span }| {
+        // Never the query or a header: they may hold secrets.
+        let path = &uri.path()[..uri.path().floor_char_boundary(LOGGED_PATH_BYTES_MAX)];
+        // At the level of errors, so that lines of every level have it.
+        span.get_or_init(|| error_span!("http", id = %id.as_str(), %method, %path)).clone()
+    });
+    span.unwrap_or_else(|_| Span::none())
 }
 
 /// Names one HTTP request. It has only letters, digits and `-_.`, so it is safe in logs, pages and headers.
@@ -29,7 +54,7 @@ impl HttpRequestId {
 
     /// The id of the HTTP request whose handler runs on this task.
     pub fn current() -> Option<Self> {
-        CURRENT.try_with(Self::clone).ok()
+        CURRENT.try_with(|scope| scope.id.clone()).ok()
     }
 
     pub fn as_str(&self) -> &str {
@@ -37,8 +62,13 @@ impl HttpRequestId {
     }
 
     /// Makes this the current id while `handler` runs.
-    pub(crate) fn scope<F: Future>(&self, handler: F) -> impl Future<Output = F::Output> + use<F> {
-        CURRENT.scope(self.clone(), handler)
+    pub(crate) fn scope<F: Future>(
+        &self,
+        method: Method,
+        uri: Uri,
+        handler: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(Scope { id: self.clone(), method, uri, span: OnceLock::new() }, handler)
     }
 
     pub(crate) fn into_header(self) -> HeaderValue {

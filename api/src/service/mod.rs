@@ -18,7 +18,7 @@ use http_body_util::Full;
 use hyper::{body::Body, service::Service};
 use hyper_util::service::TowerToHyperService;
 use tokio::time::Instant;
-use tracing::{Instrument, Level, error_span};
+use tracing::{Instrument, Level, Span};
 use warp::{Filter, filters::BoxedFilter, path::FullPath};
 
 use self::pipeline::Pipeline;
@@ -35,8 +35,6 @@ use crate::{
 
 /// The `tracing` target of the access log.
 pub const ACCESS_LOG: &str = "capstan::access";
-/// The log cuts longer paths, in bytes.
-const LOGGED_PATH_BYTES_MAX: usize = 512;
 
 /// The HTTP API of one node. Cheap to clone.
 #[derive(Clone)]
@@ -121,26 +119,23 @@ impl Api {
             *request.uri_mut() = Uri::from_static("*");
         }
         let id = self.request_ids.of(request.headers());
-        // Never the query or a header: they may hold secrets.
-        let path = request.uri().path();
-        let path = &path[..path.floor_char_boundary(LOGGED_PATH_BYTES_MAX)];
-        // At the level of errors, so that lines of every level have it.
-        let span = error_span!("http", id = %id.as_str(), method = %request.method(), path = %path);
-        let started = is_access_logged().then(Instant::now);
-        let mut response = match refusal {
-            Some(refusal) => refusal,
-            None => {
-                let served = TowerToHyperService::new(warp::service(self.filter.clone())).call(request);
-                let Ok(response) = id.scope(served).instrument(span.clone()).await;
-                response
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let served = async {
+            let started = is_access_logged().then(Instant::now);
+            // A read logs only its refusal or failure, and those lines name the span themselves.
+            let is_quiet = request.method().is_safe() && !tracing::enabled!(Level::DEBUG);
+            let span = if is_quiet { Span::none() } else { request_id::span() };
+            let service = TowerToHyperService::new(warp::service(self.filter.clone()));
+            let Ok(response) = match refusal {
+                Some(refusal) => Ok(refusal),
+                None => service.call(request).instrument(span).await,
+            };
+            if let Some(started) = started {
+                log_access(&response, client, started);
             }
+            response
         };
-        if let Some(started) = started {
-            let caller =
-                response.extensions().get().map(|CallerName(name)| &**name).filter(|name| !name.is_empty());
-            let (status, ms) = (response.status().as_u16(), started.elapsed().as_micros() as f64 / 1e3);
-            span.in_scope(|| tracing::info!(target: ACCESS_LOG, status, ms, client = client.map(display), caller, "served"));
-        }
+        let mut response = id.scope(method, uri, served).await;
         response.headers_mut().insert(request_id::HEADER, id.into_header());
         response
     }
@@ -148,6 +143,13 @@ impl Api {
 
 fn is_access_logged() -> bool {
     tracing::enabled!(target: ACCESS_LOG, Level::INFO)
+}
+
+fn log_access(response: &warp::reply::Response, client: Option<SocketAddr>, started: Instant) {
+    let caller = response.extensions().get().map(|CallerName(name)| &**name).filter(|name| !name.is_empty());
+    let (status, ms) = (response.status().as_u16(), started.elapsed().as_micros() as f64 / 1e3);
+    let (span, client) = (request_id::span(), client.map(tracing::field::display));
+    tracing::info!(target: ACCESS_LOG, parent: &span, status, ms, client, caller, "served");
 }
 
 /// Matches the route, extracts the rest of the HTTP request, and passes both to the pipeline.

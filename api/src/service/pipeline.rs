@@ -29,6 +29,7 @@ use crate::{
         headers,
         limits::{self, InFlight},
         request::{Head, HttpRequest, Identity, Surface},
+        request_id,
         response::Response,
     },
     metrics::calls::{self, CallMetrics},
@@ -77,7 +78,7 @@ impl Pipeline {
             (Some(response), _) => Ok(response),
             (None, Ok(())) => self.serve_known(surface, found, head, body, &mut caller).await,
             (None, Err(refusal)) => {
-                tracing::info!(%refusal, "rejected a request of a browser");
+                tracing::info!(parent: &request_id::span(), %refusal, "rejected a request of a browser");
                 Err(refusal.into())
             }
         };
@@ -165,7 +166,7 @@ impl Pipeline {
         };
         let identity = identity.inspect_err(|denied| {
             if matches!(denied, ApiError::Input(InputError::Denied(_))) {
-                tracing::info!(%denied, "denied");
+                tracing::info!(parent: &request_id::span(), %denied, "denied");
             }
         })?;
         *caller = Some(Arc::clone(&identity.caller.name));

@@ -19,7 +19,11 @@ use http::{
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
-use crate::http::{request::Surface, request_id::HttpRequestId, response::Response};
+use crate::http::{
+    request::Surface,
+    request_id::{self, HttpRequestId},
+    response::Response,
+};
 
 pub(crate) use self::input::InputError;
 
@@ -142,12 +146,12 @@ impl ApiError {
         let id = HttpRequestId::current();
         let message = if status == StatusCode::INTERNAL_SERVER_ERROR {
             let cause = std::error::Error::source(self).map(ToString::to_string);
-            tracing::error!(error = %self, cause, "failed because of a bug or damaged data");
+            tracing::error!(parent: &request_id::span(), error = %self, cause, "failed because of a bug or damaged data");
             "internal error: see the node's log".to_owned()
         } else {
             // An open page of the web UI repeats its error at every poll.
             if id.is_some() {
-                tracing::info!(status = status.as_u16(), error = %self, "failed");
+                tracing::info!(parent: &request_id::span(), status = status.as_u16(), error = %self, "failed");
             }
             self.to_string()
         };
