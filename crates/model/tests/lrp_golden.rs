@@ -54,7 +54,6 @@ fn stored_bytes_of_lrps_are_as_shipped() {
         lines.push(format!("row {} = {}", hex(key), hex(value)));
     }
     lines.extend(updates());
-    lines.push(value("delayed", &Definition { start_delay_secs: Some(5), ..definition() }));
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -435,7 +434,6 @@ fn definition() -> Definition {
         log_source: "APP".into(),
         metrics_guid: "metrics".into(),
         egress_rules: egress_rules(),
-        start_delay_secs: None,
     }
 }
 

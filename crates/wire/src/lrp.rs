@@ -38,9 +38,6 @@ pub struct DesiredLrpCreate {
     /// crashed.
     #[serde(rename = "start_timeout")]
     pub start_timeout_secs: u64,
-    /// Every instance waits this long before its first process starts, in seconds; at most an hour.
-    #[serde(rename = "start_delay", skip_serializing_if = "Option::is_none")]
-    pub start_delay_secs: Option<u64>,
     /// In MiB; 0 is unlimited.
     pub disk_mb: i64,
     /// In MiB; 0 is unlimited.

@@ -12,7 +12,6 @@ use super::{
     convert::{Convert, both_ways},
     egress::EgressRule,
 };
-use crate::encoding::added;
 
 /// The part that only a new [`super::version`] changes, as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,8 +46,6 @@ pub struct Definition {
     /// The use of resources is reported under this name; empty for no reports.
     pub metrics_guid: Arc<str>,
     pub egress_rules: Vec<EgressRule>,
-    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
-    pub start_delay_secs: Option<u64>,
 }
 
 /// The part that the owner may change.
@@ -90,6 +87,6 @@ impl Changeable {
 both_ways! {
     Definition = DesiredLrpCreate {
         domain, rootfs, env, setup, action, monitor, start_timeout_secs, disk_mb, memory_mb, cpu_weight, privileged,
-        ports, log_guid, log_source, metrics_guid, egress_rules, start_delay_secs; ..capstan_types::DesiredLrpCreate::default()
+        ports, log_guid, log_source, metrics_guid, egress_rules; ..capstan_types::DesiredLrpCreate::default()
     }
 }

@@ -74,7 +74,6 @@ fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> 
     faults.count("memory_mb", lrp.memory_mb);
     faults.count("disk_mb", lrp.disk_mb);
     faults.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
-    faults.number("start_delay", lrp.start_delay_secs.unwrap_or(0), 0..=3_600);
     faults.env(&definition.env);
     let changeable =
         Changeable { instances, routes: compacted(&lrp.routes), annotation: lrp.annotation.convert() };
