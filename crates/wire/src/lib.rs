@@ -39,14 +39,14 @@ pub use self::{
     task::{Task, TaskCreate, TaskState},
 };
 
-/// The header with the log index of the state that an answer shows. In a call, the index that the node must
-/// have applied before it answers.
+/// The header with the log index of the state that a response shows. In an HTTP request, the index that the
+/// node must have applied before it responds.
 pub const INDEX_HEADER: &str = "X-Capstan-Index";
 
 /// The header with the value of `after` for the next page of a list; absent on the last page.
 pub const NEXT_HEADER: &str = "X-Capstan-Next";
 
-/// The header that makes a write safe to repeat: a call with the same key and body gets the first answer
+/// The header that makes a write safe to repeat: a retry with the same key and body gets the first response
 /// again.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";
 

@@ -1,5 +1,5 @@
 //! Runs `capstan cluster doctor` on real clusters with planted problems. It must find each problem, and print
-//! the command that mends it. The table in `crates/wire/src/doctor/tests.rs` has the problems that no test
+//! the command that fixes it. The table in `crates/wire/src/doctor/tests.rs` has the problems that no test
 //! can plant in a minute.
 
 use std::{
