@@ -246,6 +246,21 @@ async fn a_node_that_is_lost_for_good_does_not_become_a_member() {
 }
 
 #[tokio::test]
+async fn the_voters_stay_if_no_majority_of_the_next_ones_responds() {
+    let (mut cluster, leader) = with_members().await;
+    let leading = cluster.node(leader).clone();
+    let down = leader % 3 + 1;
+    cluster.stop(down).await;
+
+    let before = leading.raft_members();
+    let changed = leading.change_members(&before, &MembershipChange::SetVoters(nodes([leader, down]))).await;
+    let reason = "only 1 of the next 2 voters respond".to_owned();
+    assert_eq!(changed, Err(ChangeError::Refused { reason }));
+    assert_eq!(leading.raft_members(), before);
+    put(&leading, "a", 10).await.expect("the cluster serves");
+}
+
+#[tokio::test]
 async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;

@@ -21,6 +21,7 @@ use capstan_model::{
     ids::NodeId,
     members::plan::{MemberReport, MembershipChange, RaftMembers},
 };
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{
     ChangeMembers, EmptyNode, Precondition,
     async_runtime::WatchReceiver as _,
@@ -29,6 +30,7 @@ use openraft::{
 
 use crate::{
     cluster::Shared,
+    peer::{Channel, PeerReply, PeerRequest},
     type_config::{StoredMembership, TypeConfig},
 };
 
@@ -38,6 +40,8 @@ const CAUGHT_UP_AFTER: Duration = Duration::from_secs(1);
 const REMEMBERED_FOR: Duration = Duration::from_secs(5);
 /// The least time between two ends that are remembered.
 const REMEMBERED_EVERY: Duration = Duration::from_millis(200);
+/// The time in which a majority of the next voters must respond before the voters change.
+const RESPONDS_WITHIN: Duration = Duration::from_secs(2);
 
 /// A change of Raft's membership that was not completed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -108,6 +112,9 @@ impl Shared {
         if members_of(&membership) != *planned_for {
             return Err(ChangeError::Changed);
         }
+        if let MembershipChange::SetVoters(voters) = step {
+            self.check_majority_responds(voters).await?;
+        }
         let preconditions = [
             Precondition::CommittedLeaderId { committed_leader_id: leader },
             Precondition::LastMembershipLogId { last_membership_log_id: *membership.log_id() },
@@ -117,6 +124,28 @@ impl Shared {
             Ok(_committed) => Ok(()),
             Err(error) => Err(explain(error)),
         }
+    }
+
+    /// Calls the next voters, and fails unless a majority of them responds.
+    ///
+    /// Once the change is in the log, commits and elections need this majority, and nothing can revert the
+    /// change without it. The plan cannot tell: its reports are up to three seconds old, and a new leader
+    /// counts the silence of a node only from the start of its term.
+    async fn check_majority_responds(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
+        let me = self.incarnation.node;
+        let transport = self.transport.upgrade().ok_or(ChangeError::NotLeader)?;
+        let call =
+            |node: &NodeId| transport.call(*node, Channel::Heartbeat, PeerRequest::Members, RESPONDS_WITHIN);
+        let mut calls: FuturesUnordered<_> = voters.iter().filter(|node| **node != me).map(call).collect();
+        let mut up = usize::from(voters.contains(&me));
+        while up <= voters.len() / 2 {
+            let Some(reply) = calls.next().await else {
+                let reason = format!("only {up} of the next {} voters respond", voters.len());
+                return Err(ChangeError::Refused { reason });
+            };
+            up += usize::from(matches!(reply, Ok(PeerReply::Members(_))));
+        }
+        Ok(())
     }
 
     /// On the leader: the entries that each of its peers lacks.
