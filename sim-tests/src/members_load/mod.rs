@@ -12,7 +12,7 @@ mod caretaker;
 mod joining;
 mod settling;
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use capstan_model::{
     command::Command,
@@ -258,14 +258,16 @@ impl Operator {
     }
 
     /// Whether a majority of all voters remains without this node. During a change the next majority is
-    /// unknown, also while the change is only in the logs of some voters.
+    /// unknown, also while the change is only in the logs of some voters. The log of a voter that is down may
+    /// have such a change.
     fn may_lose(&self, node: Place) -> bool {
         let machines = &self.world.machines;
         let committed = machines.oracle.voters();
         let [voters] = &committed[..] else { return false };
-        let mut logs = voters.iter().filter_map(|voter| machines.handle(*voter));
-        let is_changing =
-            logs.any(|handle| !handle.status().voters.iter().map(|id| id.0).eq(voters.iter().copied()));
+        let unchanged = [voters.iter().copied().map(NodeId).collect::<BTreeSet<_>>()];
+        let is_changing = voters.iter().any(|voter| {
+            machines.handle(*voter).is_none_or(|handle| handle.raft_members().voters != unchanged)
+        });
         let remaining =
             voters.iter().filter(|voter| **voter != node && machines.net.nodes().any(|it| it == **voter));
         !is_changing && 2 * remaining.count() > voters.len()
