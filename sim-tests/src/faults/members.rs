@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::{Blow, Fault, Kind, Strike, Target, disk, network, operator, staged};
 use crate::{
     disk::{DiskSpeed, Loss},
+    members_load,
     net::{Place, Rule},
 };
 
@@ -46,7 +47,7 @@ pub enum MembersFault {
     RemovedReturns(u64),
     /// A node starts again at another address.
     Moves(Target),
-    /// All nodes start again at other addresses. An operator names that of one node to the others.
+    /// All nodes start again at other addresses. An operator names that of one member to the others.
     AllMove(Target),
     /// A learner reports, but receives no entries for this many milliseconds.
     LearnerFallsBehind(u64),
@@ -117,8 +118,14 @@ impl MembersFault {
             Self::RemovedReturns(which) => strike.recall(which).await,
             Self::Moves(target) => strike.relocate(&[strike.resolve(target)], None),
             Self::AllMove(target) => {
-                let named = strike.resolve(target);
-                let nodes: Vec<Place> = strike.world.machines.net.nodes().collect();
+                let machines = &strike.world.machines;
+                let mut named = strike.resolve(target);
+                // Members do not talk to a removed node, so its address would not help them.
+                let staying = members_load::staying(&strike.world, &machines.oracle.committed_state());
+                if !staying.contains(&named) {
+                    named = staying.first().copied().unwrap_or(named);
+                }
+                let nodes: Vec<Place> = machines.net.nodes().collect();
                 strike.relocate(&nodes, Some(named));
             }
             Self::LearnerFallsBehind(ms) => {

@@ -109,7 +109,7 @@ pub(crate) fn operators(world: &World, load: &MembersLoad, seed: u64) -> Vec<Ope
 }
 
 /// The nodes that are members, are not about to leave, and have a machine.
-fn staying(world: &World, state: &State) -> Vec<Place> {
+pub(crate) fn staying(world: &World, state: &State) -> Vec<Place> {
     let stays = |node: &Place| {
         let mut present = state.members.present();
         present.any(|(id, member)| id.0 == *node && member.role != Role::Leaving)
