@@ -6,8 +6,9 @@ use std::{
 };
 
 use capstan_model::{
-    command::Command,
+    command::{Command, IdempotencyScope},
     event::Event,
+    ids::CommandId,
     lrp::{command::LrpCommand, desired::Desired, event::LrpEvent},
     task::{TaskEvent, command::TaskCommand},
     time::Timestamp,
@@ -15,7 +16,7 @@ use capstan_model::{
 
 use super::Invariant;
 use crate::{
-    ledger::Committed,
+    ledger::{Committed, Sent},
     lrps::{Asked, Called, Outcome},
     oracle::Observation,
 };
@@ -32,6 +33,9 @@ pub(crate) struct WishesAreDoneOnce {
     undone: BTreeSet<String>,
     /// The successful commands of owners, by index.
     granted: BTreeMap<u64, Vec<Command>>,
+    /// The ids and the idempotency keys of these commands.
+    ids: BTreeSet<CommandId>,
+    keys: BTreeSet<IdempotencyScope>,
     first_stamp: Option<Timestamp>,
     /// Set once so much log time has passed that keys may be forgotten. From then on a repeated call may have
     /// a second effect.
@@ -81,16 +85,27 @@ impl WishesAreDoneOnce {
                 return Err(format!("at {} {mark} is done, and was at {before}", committed.index));
             }
         }
-        let granted =
-            committed.commands.iter().filter(|(_, reply)| reply.is_ok()).map(|(command, _)| command);
-        let of_owners = granted.filter(|command| is_owners(command)).cloned().collect::<Vec<_>>();
-        for command in &of_owners {
-            keeps_condition(committed, command)?;
+        let mut of_owners = Vec::new();
+        for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
+            if reply.is_ok() && is_owners(command) {
+                // A repeat gets the first reply and changes nothing, but another command of its entry may.
+                if self.is_first_copy(sent) {
+                    keeps_condition(committed, command)?;
+                }
+                of_owners.push(command.clone());
+            }
         }
         if !of_owners.is_empty() {
             self.granted.insert(committed.index, of_owners);
         }
         Ok(())
+    }
+
+    /// Remembers a command. Returns whether its id and its key are new.
+    fn is_first_copy(&mut self, sent: &Sent) -> bool {
+        let has_new_id = self.ids.insert(sent.id);
+        let has_new_key = sent.idempotency.as_ref().is_none_or(|key| self.keys.insert(key.scope.clone()));
+        has_new_id && has_new_key
     }
 
     fn judge(&mut self, called: &Called) -> Result<(), String> {
