@@ -3,7 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{event::Event, ids::Incarnation, lrp::event::LrpEvent, state::State, task::Phase};
+use capstan_model::{
+    event::Event,
+    ids::{Incarnation, NodeId},
+    lrp::event::LrpEvent,
+    state::State,
+    task::Phase,
+};
 
 use super::Invariant;
 use crate::{
@@ -44,10 +50,10 @@ impl Invariant for KeptUnitsContinue {
 impl KeptUnitsContinue {
     /// Judges the announcement of a cell, after which the cluster no longer waits for it.
     fn judge(&self, committed: &Committed) -> Result<(), String> {
-        for event in &committed.events {
+        for (place, event) in committed.events.iter().enumerate() {
             let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
             let me = cell.incarnation;
-            if committed.before.lrps.cell_of(me).is_some() {
+            if committed.before.lrps.cell_of(me).is_some() || gives_up(&committed.events[..place], me.node) {
                 continue;
             }
             for process in self.running.values().filter(|process| process.node == me.node.0) {
@@ -63,6 +69,13 @@ impl KeptUnitsContinue {
         }
         Ok(())
     }
+}
+
+/// Whether these events end the wait for a node. Only the next convergence replaces its instances and tasks.
+fn gives_up(events: &[Event], on: NodeId) -> bool {
+    events
+        .iter()
+        .any(|event| matches!(event, Event::Lrp(LrpEvent::Restarted { node, now: None }) if *node == on))
 }
 
 /// The incarnation that has an instance or a task.
