@@ -202,6 +202,7 @@ const LEFT_BROKEN: u64 = u64::MAX;
 /// Ends all faults.
 pub fn heal(world: &World) {
     end_all(world);
+    world.machines.end_units_of_last_incarnations();
     world.make_peace();
     world.boot_all();
 }

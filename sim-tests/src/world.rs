@@ -267,6 +267,13 @@ impl Machines {
         self.last_incarnations.lock().expect("nothing panics while holding it").insert(node);
     }
 
+    /// Ends the instances and tasks of nodes that never start again, as an operator does before replacing
+    /// them. A node that its peers reject keeps running, like a partitioned one, and so do its instances.
+    pub(crate) fn end_units_of_last_incarnations(&self) {
+        let nodes = self.last_incarnations.lock().expect("nothing panics while holding it").clone();
+        nodes.into_iter().for_each(|node| self.end_units(node));
+    }
+
     /// Whether the data of a node is damaged for good.
     pub fn is_retired(&self, node: Place) -> bool {
         self.retired.lock().expect("nothing panics while holding it").contains(&node)
