@@ -35,6 +35,7 @@ pub use self::{
         auth::{permission::Permission, secret::DrawnToken},
         endpoints::Tables,
         ports,
+        specs_in_use::SpecsInUse,
         streams::{HEARTBEAT_AFTER, RESERVED_STREAMS_MAX, SHARED_STREAMS_MAX, STREAMS_MAX},
     },
     http::{
@@ -42,6 +43,8 @@ pub use self::{
         request_id::HttpRequestId,
         response_body::{ResponseBody, ResponseBroken},
     },
+    openapi::manifest_schema,
+    ops::requests::create::{build as build_request, draw_request_id},
     routes::{Route, routes},
     service::{ACCESS_LOG, Api},
 };

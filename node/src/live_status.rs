@@ -18,6 +18,7 @@ use futures::{
 };
 use tokio::time::sleep;
 
+use crate::actors::sequence::prepare;
 use crate::{
     executor::{Executor, ProcessKey, TryKey},
     jobs::{JobTypes, Run, RunInput},
@@ -80,6 +81,13 @@ impl Statuses {
 
     fn source(&self, running: &RunningTry<'_>) -> Option<(TryKey, Source)> {
         let key = TryKey::from(&running.id);
+        if prepare::is_needed(running) {
+            let job_type = &*running.spec.job_type;
+            return Some((
+                key,
+                if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
+            ));
+        }
         let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default() };
         let source = match self.jobs.get(&running.spec.job_type)?.run(input) {
             Run::Process(_) => Source::Process(key.into()),

@@ -1,6 +1,7 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
+use capstan_model::secrets::{Key, KeyId};
 use std::marker::PhantomData;
 
 use bytes::Bytes;
@@ -25,6 +26,14 @@ pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCa
 /// Wraps another call: the id of the HTTP request that it serves, its number and its content. The reply is
 /// that of the other call. Nodes know it from [`capstan_model::versions::BUDGETS`] on.
 pub const FOR_HTTP_REQUEST: PeerCall<(String, u32, Bytes), ()> = PeerCall::new(15, 13);
+
+/// Gets a key of the secrets, if the node has it. Nodes know this call from
+/// [`capstan_model::versions::BUDGETS`] on.
+pub const GET_KEY: PeerCall<KeyId, Option<Key>> = PeerCall::new(16, 14);
+
+/// Makes a node store a new key of the secrets durably. Nodes know this call from
+/// [`capstan_model::versions::BUDGETS`] on.
+pub const STORE_KEY: PeerCall<Key, Result<(), String>> = PeerCall::new(17, 15);
 
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {

@@ -23,6 +23,10 @@ use crate::{
     peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
     peer_spans,
 };
+use crate::{
+    keyring::Keyring,
+    peer_calls::{GET_KEY, STORE_KEY},
+};
 
 /// The service of the store, and the calls that the store only passes on.
 pub struct PeersAnswered {
@@ -36,6 +40,8 @@ pub struct PeersAnswered {
     pub job_outputs: JobOutputs,
     /// Answers [`MEASURE_INSTANCES`].
     pub usages: Usages,
+    /// Answers [`GET_KEY`] and [`STORE_KEY`].
+    pub keyring: Keyring,
     /// Answers [`NODE_STATUS`], once this node serves callers.
     pub api: Arc<OnceLock<Api>>,
 }
@@ -105,6 +111,13 @@ impl PeersAnswered {
         if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
             let measured = self.usages.of_this_node(instances);
             return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
+        }
+        if let Some(id) = GET_KEY.read_request(message) {
+            return ready(GET_KEY.reply(&self.keyring.own(id))).boxed();
+        }
+        if let Some(key) = STORE_KEY.read_request(message) {
+            let keyring = self.keyring.clone();
+            return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
         }
         if NODE_STATUS.read_request(message).is_some() {
             return ready(node_status::of_this_node(self.api.get())).boxed();

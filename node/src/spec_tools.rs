@@ -18,11 +18,13 @@ use capstan_model::{
 };
 use futures::future::{BoxFuture, FutureExt};
 
+use crate::local_node::TemporaryNode;
 use crate::{
     executor::{Executor, host::HostExecutor},
     jobs::{JobTypes, plugin},
     specs_dir,
 };
+use capstan_cli::ports::LocalNode;
 
 /// The incarnation for the plugins that a command runs. No node has it.
 const NO_NODE: Incarnation = Incarnation { node: NodeId(0), boot: 0, nonce: 0 };
@@ -33,6 +35,14 @@ pub struct NodeTools;
 impl SpecTools for NodeTools {
     fn read(&self, directory: &Path) -> Result<SpecFiles, String> {
         specs_dir::read(directory).map_err(|error| error.to_string())
+    }
+
+    fn manifest_schema(&self) -> serde_json::Value {
+        capstan_api::manifest_schema()
+    }
+
+    fn local_node(&self, jobs: Option<&Path>) -> Result<Box<dyn LocalNode>, String> {
+        Ok(Box::new(TemporaryNode::start(jobs).map_err(|error| error.to_string())?))
     }
 
     fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>> {

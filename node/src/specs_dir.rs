@@ -1,5 +1,7 @@
 //! Reads a directory of request specs.
 
+use capstan_model::spec_store::FILES_MAX;
+use std::collections::BTreeSet;
 use std::{
     ffi::OsStr,
     fs,
@@ -75,16 +77,62 @@ fn check(files: &[SpecFile]) -> Result<Specs, Vec<Finding>> {
 /// Reads every file below `directory` whose name ends in `.yaml` or `.yml`, in any case, hidden ones too. As
 /// in Spin Cycle, it follows links to files but not to folders. The files are named by their path within the
 /// directory, and sorted by it. A file that cannot be read, is not text or is too large has the reason in the
-/// place of its text.
+/// place of its text. Files that steps name are read too. `directory` may also be one spec.
 ///
 /// # Errors
 /// A folder cannot be read.
 pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableFolder> {
     let mut found = SpecFiles::default();
-    collect(directory, Path::new(""), &mut found)?;
+    let top = match (directory.is_file(), directory.parent().zip(directory.file_name())) {
+        (true, Some((parent, name))) => {
+            found.files.push((name.display().to_string(), read_text(directory)));
+            parent
+        }
+        _ => collect(directory, Path::new(""), &mut found).map(|()| directory)?,
+    };
+    add_data(top, &mut found)?;
     found.files.sort();
     found.passed_over.sort();
     Ok(found)
+}
+
+/// Adds the files that specs in the steps format name. The linter reports those that are missing.
+fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableFolder> {
+    let texts = found.files.iter().filter_map(|(path, text)| Some((path, text.as_ref().ok()?)));
+    let mut left: BTreeSet<String> =
+        texts.flat_map(|(path, text)| spec::steps::data_paths(path, text)).collect();
+    let mut known: BTreeSet<String> = found.files.iter().map(|(path, _)| path.clone()).collect();
+    let inside =
+        top.join(".").canonicalize().map_err(|source| UnreadableFolder { path: top.to_owned(), source })?;
+    while let Some(named) = left.pop_first() {
+        let path = top.join(&named);
+        let failed = |source| UnreadableFolder { path: path.clone(), source };
+        let Ok(real) = path.canonicalize() else { continue };
+        if known.len() > FILES_MAX {
+            return Err(failed(io::Error::other(format!("the specs name more than {FILES_MAX} files"))));
+        } else if !known.insert(named.clone()) {
+        } else if !real.starts_with(&inside) {
+            found.files.push((
+                named,
+                Err(Malformed {
+                    at: None,
+                    reason: "it is a link that leaves the directory; copy the file instead".to_owned(),
+                }),
+            ));
+        } else if real.is_dir() {
+            for entry in fs::read_dir(&path).map_err(failed)? {
+                let name = entry.map_err(failed)?.file_name().display().to_string();
+                // Editors and interpreters leave such files.
+                left.extend(
+                    (!name.starts_with('.') && name != "__pycache__").then(|| format!("{named}/{name}")),
+                );
+            }
+        } else {
+            found.files.push((named, read_text(&path)));
+        }
+    }
+    found.passed_over.retain(|path| !known.contains(path));
+    Ok(())
 }
 
 /// Adds the files of a folder; `within` is its path within the directory.

@@ -12,17 +12,20 @@ pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod health;
+pub(crate) mod hooks;
 pub(crate) mod lrps;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod past_events;
 pub(crate) mod release;
 pub(crate) mod requests;
+pub(crate) mod secrets;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod specs;
 pub(crate) mod status;
 pub(crate) mod tokens;
+pub(crate) mod triggers;
 pub(crate) mod variables;
 
 use crate::http::{

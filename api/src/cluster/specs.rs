@@ -27,6 +27,8 @@ use crate::{
     },
     ops::specs::{find, finding, shown, versions},
 };
+use crate::{http::error::requests::Refusal, ops::secrets};
+use capstan_model::{rejection::Rejection, spec::Specs, triggers::TRIGGERS_MAX, versions::BUDGETS};
 
 /// The most findings that a refusal lists.
 const FINDINGS_MAX: usize = 1_000;
@@ -72,10 +74,11 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
         .map(|file| SpecFile { path: file.path.into(), text: file.text.into() })
         .collect();
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let files = match check(files).await? {
-        Ok(files) => files,
+    let (files, specs) = match check(files).await? {
+        Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
+    check_needs(api, &specs).await?;
     let command = Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: head.caller().name }));
     propose(api, command, options).await
 }
@@ -109,16 +112,34 @@ async fn propose(api: &Context, command: Command, options: ProposeOptions) -> Re
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have
 /// no findings.
-async fn check(files: Vec<SpecFile>) -> Result<Result<Vec<SpecFile>, Vec<Finding>>, ApiError> {
+async fn check(files: Vec<SpecFile>) -> Result<Result<(Vec<SpecFile>, Specs), Vec<Finding>>, ApiError> {
     let checking = move || {
         let texts = files.iter().map(|file| (&file.path, Ok(&file.text)));
         let linted = lint(texts, &JobTypes::default());
-        if linted.is_ok() && !linted.sequences.is_empty() { Ok(files) } else { Err(linted.findings) }
+        if linted.sequences.is_empty() {
+            Err(linted.findings)
+        } else {
+            linted.into_specs().map(|specs| (files, specs))
+        }
     };
     Ok(runtime::spawn_blocking(checking).await.map_err(ArchiveError::Task)?)
 }
 
-fn invalid_specs(findings: &[Finding]) -> SpecsRefused {
+/// Refuses specs that this cluster cannot run.
+async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
+    let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
+    if !api.parts.cluster.view().state().allows(BUDGETS) {
+        return Err(
+            InputError::from(Refusal::NeedsVersion { what: format!("the spec of {}", new.name) }).into()
+        );
+    }
+    if specs.sequences().map(|sequence| sequence.options.triggers.len()).sum::<usize>() > TRIGGERS_MAX {
+        return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 }.into());
+    }
+    secrets::require(api, specs.sequences()).await
+}
+
+pub(super) fn invalid_specs(findings: &[Finding]) -> SpecsRefused {
     let first = findings.iter().find(|finding| finding.is_error());
     let errors = findings.iter().filter(|finding| finding.is_error()).count();
     let first = first.map(ToString::to_string).unwrap_or_default();

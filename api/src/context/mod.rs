@@ -58,6 +58,7 @@ pub struct Parts {
     pub configuration: Value,
     /// Makes the certificate authority that replaces the present one.
     pub authorities: Arc<dyn Authorities>,
+    pub secret_keys: Arc<dyn ports::SecretKeys>,
     /// The source of the time in new request ids.
     pub clock: Arc<dyn Clock>,
     /// The source of new ids and secrets.

@@ -2,6 +2,7 @@
 
 mod job_output;
 mod output;
+mod secret_keys;
 
 use std::sync::Arc;
 
@@ -20,8 +21,9 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput},
+    secret_keys::SecretKeys,
 };
-pub use crate::http::error::OutputError;
+pub use crate::http::error::{OutputError, SecretError};
 
 /// Provides the specs of this node, which are in use until the cluster has its own.
 pub trait Workflows: Send + Sync + 'static {

@@ -11,10 +11,11 @@ use crate::{
     context::ports::Workflows,
     http::error::{ApiError, ArchiveError, InputError},
 };
+use capstan_model::spec_store::VersionRecord;
 
-/// The newest version that was built.
+/// The version that was built last.
 #[derive(Default)]
-pub(crate) struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
+pub struct SpecsInUse(Mutex<Option<(SpecsId, Arc<Specs>)>>);
 
 pub(crate) struct Versioned {
     pub(crate) specs: Arc<Specs>,
@@ -32,22 +33,35 @@ impl SpecsInUse {
         let Some(current) = state.specs.current() else {
             return Ok(Versioned { specs: own.specs(), version: None });
         };
-        let version = Some(current.id);
+        Ok(Versioned { specs: self.load(state, current).await?, version: Some(current.id) })
+    }
+
+    /// A version of the cluster's specs; without `version`, the current one.
+    ///
+    /// # Errors
+    /// A message: there is none, or this release cannot use it.
+    pub async fn version(&self, state: &State, version: Option<SpecsId>) -> Result<Arc<Specs>, String> {
+        let record = version.map_or(state.specs.current(), |id| state.specs.version(id));
+        let record = record.ok_or("the cluster has no request specs: push some with capstan spec push")?;
+        self.load(state, record).await.map_err(|error| error.to_string())
+    }
+
+    async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, ApiError> {
         if let Some((id, specs)) = &*self.lock()
-            && is_current(*id, current.id)
+            && is_current(*id, version.id)
         {
-            return Ok(Versioned { specs: Arc::clone(specs), version });
+            return Ok(Arc::clone(specs));
         }
         let files: Vec<_> =
-            state.specs.files(current).map(|(path, text)| (path.clone(), text.clone())).collect();
+            state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
         let built = runtime::spawn_blocking(move || Specs::load(files)).await.map_err(ArchiveError::Task)?;
         let specs = Arc::new(built.map_err(|findings| {
             let first = findings.iter().find(|finding| finding.is_error());
             let reason = first.map(ToString::to_string).unwrap_or_default();
-            InputError::SpecsUnusable { version: current.id.short(), reason }
+            InputError::SpecsUnusable { version: version.id.short(), reason }
         })?);
-        *self.lock() = Some((current.id, Arc::clone(&specs)));
-        Ok(Versioned { specs, version })
+        *self.lock() = Some((version.id, Arc::clone(&specs)));
+        Ok(specs)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<(SpecsId, Arc<Specs>)>> {

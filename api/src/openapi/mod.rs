@@ -225,6 +225,11 @@ fn meaning(status: u16) -> &'static str {
     }
 }
 
+/// The JSON Schema of an LRP's manifest, for editors.
+pub fn manifest_schema() -> Value {
+    SchemaGenerator::default().into_root_schema_for::<capstan_types::LrpManifest>().to_value()
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -9,6 +9,8 @@ pub(crate) mod job_output;
 pub(crate) mod lrps;
 pub(crate) mod nodes;
 pub(crate) mod requests;
+pub(crate) mod secrets;
 pub(crate) mod specs;
 pub(crate) mod status;
+pub(crate) mod triggers;
 pub(crate) mod variables;

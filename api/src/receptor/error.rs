@@ -48,6 +48,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         | ApiError::Read(_)
         | ApiError::Archive(_)
         | ApiError::Output(_)
+        | ApiError::Secret(_)
         | ApiError::Backup(_) => response::error(status, "UnknownError", message),
     }
 }

@@ -13,9 +13,9 @@ use capstan_types::{
         ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
         JobEvent, JobOutputLine, JobTry, LrpExplanation, LrpSummary, LrpUpdateEvent, NodeBundle, NodeDrain,
         NodeEvent, NodeLead, NodeRemoval, NodeView, RequestDetail, RequestEvent, RequestOutline, RequestPlan,
-        RetryRequest, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList, SpecsContent,
-        SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList,
-        VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
+        RetryRequest, SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList,
+        SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated,
+        TokenList, TriggerEvent, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -52,7 +52,7 @@ const AUTH_BYTES_MAX: usize = 64 * 1024;
 /// The largest body of an HTTP request about members or the cluster version, in bytes.
 const MEMBERS_BYTES_MAX: usize = 4 * 1024;
 /// The largest push of specs, in bytes. JSON writes some characters of a file with two bytes.
-const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
+pub(super) const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
 
 pub(super) const ROUTES: &[Route] = &[
     get("health", "/health", Open, "Check that the process responds")
@@ -465,7 +465,7 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 /// An HTTP request that changes the course of a request, and responds with the request.
-const fn steer(route: Route) -> Route {
+pub(super) const fn steer(route: Route) -> Route {
     const REQUEST: &[(u16, Content)] = &[(200, json::<RequestDetail>())];
     route.counted_as("steer_request").writes().responses(REQUEST).refuses(&[409])
 }
@@ -476,7 +476,7 @@ const fn drain(route: Route) -> Route {
     route.counted_as("manage_node").writes().responses(NODE)
 }
 
-fn refused_specs(schemas: &mut SchemaGenerator) -> Schema {
+pub(super) fn refused_specs(schemas: &mut SchemaGenerator) -> Schema {
     let refused = [schemas.subschema_for::<SpecsRefused>(), schemas.subschema_for::<ErrorBody>()];
     json_schema!({ "anyOf": refused })
 }
@@ -488,6 +488,8 @@ fn event(schemas: &mut SchemaGenerator) -> Schema {
         schemas.subschema_for::<JobEvent>(),
         schemas.subschema_for::<NodeEvent>(),
         schemas.subschema_for::<VariableEvent>(),
+        schemas.subschema_for::<TriggerEvent>(),
+        schemas.subschema_for::<SecretEvent>(),
         schemas.subschema_for::<TaskEvent>(),
         schemas.subschema_for::<LrpUpdateEvent>(),
     ];

@@ -1,6 +1,6 @@
 //! The table of all calls that a node serves.
 //!
-//! Each API has a file of rows: `cluster`, `spin_cycle` and `receptor`. `updates` and `endpoints` have the
+//! Each API has a file of rows: `cluster`, `spin_cycle` and `receptor`. `pipelines`, `updates` and `endpoints` have the
 //! rest of Capstan's own API. A row determines the match of its path (`filter`), the check of the permission,
 //! the metrics of the call, its part of the OpenAPI document ([`crate::openapi`]), and a line of
 //! `docs/reference/routes.md`. The rows of the web UI are in `ui`. The OpenAPI document leaves them out,
@@ -28,6 +28,7 @@ mod cluster;
 mod endpoints;
 mod filter;
 pub(crate) mod parameters;
+mod pipelines;
 mod receptor;
 #[cfg(test)]
 mod reference;
@@ -133,8 +134,14 @@ const fn json<T: JsonSchema>() -> Content {
 }
 
 /// The rows of all APIs.
-const APIS: [&[Route]; 5] =
-    [cluster::ROUTES, updates::ROUTES, endpoints::ROUTES, spin_cycle::ROUTES, receptor::ROUTES];
+const APIS: [&[Route]; 6] = [
+    cluster::ROUTES,
+    pipelines::ROUTES,
+    updates::ROUTES,
+    endpoints::ROUTES,
+    spin_cycle::ROUTES,
+    receptor::ROUTES,
+];
 
 /// The calls for programs.
 pub fn routes() -> impl Iterator<Item = &'static Route> {

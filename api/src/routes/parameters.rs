@@ -1,7 +1,7 @@
 //! The parameters of calls: segments of paths, parameters of queries, and headers.
 
 use capstan_model::auth::Operation;
-use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster::EVENT_KINDS};
+use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster::ALL_EVENT_KINDS};
 use serde_json::{Value, json};
 
 /// A name in braces in the path of a route.
@@ -52,6 +52,7 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
     segment("cell_id", "The cell, as GET /cluster/v1/cells names it", "cell-1"),
     segment("domain", "The domain", "d"),
+    segment("folder", "The first part of the name of a secret", "shop"),
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
     segment("job_id", "The job: four characters", "abcd"),
@@ -61,6 +62,8 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("page", "The page, such as `requests`", "requests"),
     segment("process_guid", "The LRP", "p"),
     segment("request_id", "The request: 20 characters", "9m4e2mr0ui3e8a215n4g"),
+    segment("request_type", "The type of a request", "backup"),
+    segment("secret", "The secret, with %2F for each / in its name", "db"),
     segment(
         "service",
         "The name of an LRP, in any case: one of `names` in its routes, or else its guid",
@@ -69,6 +72,7 @@ pub(crate) const SEGMENTS: &[Segment] = &[
     segment("setting", "The setting, as GET /cluster/v1/settings names it", "archive_days"),
     segment("task_guid", "The task", "t"),
     segment("token_id", "The token: 16 hexadecimal digits", "0000000000000000"),
+    segment("trigger", "The name of the trigger in its spec", "nightly"),
     segment("version", "The version: its first four digits or more, or `current`", "current"),
 ];
 
@@ -161,7 +165,7 @@ pub(super) const LAST_EVENT_ID: Parameter = header(
 /// The id of an event, as a regular expression.
 const EVENT_ID: &str = "^[0-9]+-[0-9]+$";
 pub(super) const OF_EVENTS: &[Parameter] = &[
-    query("kind", Form::SomeOf(&EVENT_KINDS), "Only events of these kinds"),
+    query("kind", Form::SomeOf(ALL_EVENT_KINDS), "Only events of these kinds"),
     query("request", Form::Text, "Only events of this request and its jobs"),
     query("process", Form::Text, "Only events of this LRP and its instances"),
     query("node", Form::From(0), "Only events of this node, and of work that it gets, runs or loses"),

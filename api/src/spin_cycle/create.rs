@@ -26,7 +26,8 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     ops::requests::create::check_open(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
     let idempotency = headers::idempotency(head, body)?;
-    let (drawn, Committed { reply, index }) = build_and_store(api, head, (&kind, &args), idempotency).await?;
+    let (drawn, Committed { reply, index }) =
+        build_and_store(api, head, (&kind, &args), None, idempotency).await?;
     // A repeat with the same idempotency key gets the request that the first call created.
     let CommandOutput::RequestCreated { id, .. } = reply? else {
         unreachable!("a creation is answered as one")

@@ -65,6 +65,9 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::Workflow(_)
             | InputError::Members(_)
             | InputError::Receptor(_)
+            | InputError::HookRefused
+            | InputError::SecretInUse { .. }
+            | InputError::SecretMissing { .. }
             | InputError::Closed(_) => false,
         },
         ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => true,
@@ -73,6 +76,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         | ApiError::Create(_)
         | ApiError::Read(_)
         | ApiError::Archive(_)
+        | ApiError::Secret(_)
         | ApiError::Output(_)
         | ApiError::Backup(_) => false,
     };

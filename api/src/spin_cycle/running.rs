@@ -21,6 +21,7 @@ use crate::{
     http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
     ops::requests::shapes,
 };
+use capstan_model::workflow::{chain::JobPlace, job::is_child};
 
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;
@@ -32,13 +33,16 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, 
     let wanted: Vec<&LiveRequest> = state
         .requests
         .in_state(RequestState::Running)
-        .filter(|live| only.as_ref().is_none_or(|only| live.id().to_string() == **only))
+        .filter(|live| only.as_ref().is_none_or(|only| live.root().to_string() == **only))
         .collect();
-    let statuses = statuses(api, &wanted, only.is_some()).await;
+    let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;
     let mut status = RunningStatus { jobs: Vec::new(), requests: BTreeMap::new() };
     for live in wanted {
-        let shown = live.jobs().filter(|(_, job)| job.phase.is_active());
-        status.jobs.extend(shown.map(|(spec, job)| job_status(live, spec, job, &statuses)));
+        let jobs = live.chain().places().zip(live.jobs());
+        let shown = jobs.filter(|(_, (spec, job))| job.phase.is_active() && !is_child(&spec.job_type));
+        status.jobs.extend(shown.map(|(place, (spec, job))| job_status(live, place, spec, job, &statuses)));
+        // The jobs of a child count as those of its root.
+        let live = state.requests.get(&live.root()).unwrap_or(live);
         let mut summary = shapes::summary(&live.summary(), &state.nodes);
         summary.jr_url = String::new();
         status.requests.insert(live.id().to_string(), summary);
@@ -57,7 +61,13 @@ async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Sta
     reported.into_iter().map(|job| ((job.request, job.job), job.status)).collect()
 }
 
-fn job_status(live: &LiveRequest, spec: &JobSpec, job: &Job, statuses: &Statuses) -> JobStatus {
+fn job_status(
+    live: &LiveRequest,
+    place: JobPlace,
+    spec: &JobSpec,
+    job: &Job,
+    statuses: &Statuses,
+) -> JobStatus {
     let begun = live.progress.started_at.unwrap_or(live.progress.created_at);
     let (started_at, status) = match job.phase {
         Phase::Running { since } => (since, statuses.get(&(live.id(), spec.id)).map_or("", String::as_str)),
@@ -65,10 +75,11 @@ fn job_status(live: &LiveRequest, spec: &JobSpec, job: &Job, statuses: &Statuses
         Phase::Awaiting { since } => (since, "(waiting for approval)"),
         _ if live.control.paused.is_some() => (begun, "(paused)"),
         Phase::RetryWait { .. } => (begun, "(retry sleep) "),
+        _ if live.terms.lock(place).is_some() => (begun, "(waiting for a lock)"),
         _ => (begun, "(waiting for a slot)"),
     };
     JobStatus {
-        request_id: live.id().to_string(),
+        request_id: live.root().to_string(),
         job_id: spec.id.to_string(),
         kind: spec.job_type.to_string(),
         name: spec.name.to_string(),

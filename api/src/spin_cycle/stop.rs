@@ -31,7 +31,7 @@ pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Res
     let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
     let Committed { mut reply, index } =
-        cluster.propose(Command::StopRequest(StopRequest { request }), options).await?;
+        cluster.propose(Command::StopRequest(StopRequest { request, force: false }), options).await?;
     if capstan_model::mutant!("stop-of-ended-refused") {
         reply = Ok(reply?);
     }

@@ -126,7 +126,7 @@ async fn approvals(reading: &Reading) -> (Counted<Approval>, Option<String>) {
     // Without specs, only callers with an admin role may decide.
     let specs = reading.api.specs_in_use(state).await.ok().map(|in_use| in_use.specs);
     let first = page.approvals.into_iter().map(|awaited| {
-        let acl = specs.as_ref().and_then(|specs| acl_of(specs, &awaited.request_type));
+        let acl = specs.as_ref().and_then(|specs| acl_of(specs, &awaited.request_type, state.auth.policy()));
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
         Approval {
             refused: reading.refusal(Operation::Start, acl.as_ref()),

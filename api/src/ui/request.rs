@@ -59,7 +59,9 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     let read = archive::read(reading.view.clone(), move |view| Rows::read(view, request, &wanted)).await?;
     let Some(rows) = read else { return gone(reading, request).await };
     let specs = reading.api.specs_in_use(reading.view.state()).await;
-    let acl = specs.ok().and_then(|in_use| acl_of(&in_use.specs, &rows.detail.kind));
+    let acl = specs
+        .ok()
+        .and_then(|in_use| acl_of(&in_use.specs, &rows.detail.kind, reading.view.state().auth.policy()));
     let outputs = Outputs { reading, request };
     let (statuses, ends, job_output, outputs) = tokio::join!(
         statuses(reading, request),

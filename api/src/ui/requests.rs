@@ -78,7 +78,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
 async fn startable(reading: &Reading) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(reading.view.state()).await?.specs;
     let startable = ops::requests::types::entries(&specs).into_iter().map(|entry| {
-        let acl = acl_of(&specs, &entry.name);
+        let acl = acl_of(&specs, &entry.name, reading.view.state().auth.policy());
         Startable { entry, refused: reading.refusal(Operation::Start, acl.as_ref()) }
     });
     Ok(ui::start_page(&startable.collect::<Vec<_>>()))

@@ -46,7 +46,11 @@ pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, 
         return Ok(start::unknown(request_type, near));
     };
     let declared = offered.swap_remove(at).args;
-    let may_start = missing_role(reading, Operation::Start, acl_of(&in_use.specs, request_type).as_ref());
+    let may_start = missing_role(
+        reading,
+        Operation::Start,
+        acl_of(&in_use.specs, request_type, reading.view.state().auth.policy()).as_ref(),
+    );
     let from = query::first(&reading.query, "from").and_then(|id| id.parse::<RequestId>().ok());
     let (given, mut wrong) = match from {
         Some(from) => (args_of(reading, from).await?, HashMap::new()),

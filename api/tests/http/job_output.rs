@@ -80,6 +80,7 @@ async fn finish(node: &TestNode, id: TryId, end: TryEnd, stdout: &str) {
         started_at: Timestamp(1),
         finished_at: Timestamp(2),
         job_data: JsonMap::default(),
+        skipped: false,
     };
     let finish = Command::FinishTry(Box::new(FinishTry { id, report }));
     node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

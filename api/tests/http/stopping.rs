@@ -81,6 +81,7 @@ async fn end_as_stopped(node: &TestNode) {
         started_at: Timestamp::ZERO,
         finished_at: Timestamp::ZERO,
         job_data: JsonMap::default(),
+        skipped: false,
     };
     let finish = Command::FinishTry(Box::new(FinishTry { id: running.id, report }));
     node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

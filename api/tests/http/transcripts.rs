@@ -324,6 +324,7 @@ impl Script {
             started_at: Timestamp(1_000_000_000),
             finished_at: Timestamp(2_000_000_000),
             job_data: JsonMap::default(),
+            skipped: false,
         };
         let finish = FinishTry { id: id.ok_or("no such job runs")?, report };
         self.propose(Proposal::FinishTry(Box::new(finish)))?;

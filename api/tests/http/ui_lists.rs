@@ -74,6 +74,7 @@ async fn end_with_a_failure(node: &TestNode) -> JobId {
             started_at: Timestamp(1_000_000_000),
             finished_at: Timestamp(2_000_000_000),
             job_data: JsonMap::default(),
+            skipped: false,
         };
         let finish = Command::FinishTry(Box::new(FinishTry { id, report }));
         node.cluster.propose(finish, ProposeOptions::progress()).await.unwrap().reply.unwrap();

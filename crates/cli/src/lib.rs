@@ -39,6 +39,8 @@ pub mod ports;
 mod proxy;
 mod reference;
 mod request;
+mod run;
+mod secret;
 mod settings;
 mod spec;
 mod task;
@@ -46,6 +48,7 @@ mod task;
 mod testing;
 mod text;
 mod token;
+mod trigger;
 mod ui;
 mod variable;
 
@@ -61,6 +64,9 @@ use ports::SpecTools;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    /// Run a file in the steps format, or one command, and show its output
+    #[command(after_help = EXIT_CODES)]
+    Run(CalledAlone<run::Run>),
     /// Read and write variables, the cluster's named values
     #[command(after_help = EXIT_CODES)]
     Variable(Called<variable::VariableCommand>),
@@ -76,6 +82,12 @@ pub enum Command {
     /// Start, follow and control requests
     #[command(after_help = EXIT_CODES)]
     Request(Called<request::RequestCommand>),
+    /// Show, pause and run the schedules, webhooks and other triggers of requests
+    #[command(after_help = EXIT_CODES)]
+    Trigger(Called<trigger::TriggerCommand>),
+    /// Set and list secrets, which processes get and nobody can read
+    #[command(after_help = EXIT_CODES)]
+    Secret(Called<secret::SecretCommand>),
     /// List jobs that wait for approval
     #[command(after_help = EXIT_CODES)]
     Approval(Called<approval::ApprovalCommand>),
@@ -177,6 +189,9 @@ pub fn describe(command: &ReferenceCommand, definitions: clap::Command) -> ExitC
 
 async fn execute(command: Command, tools: &dyn SpecTools, console: &mut Console) -> Result<(), Failure> {
     match command {
+        Command::Run(called) => run::run(called.command, &called.options, tools, console).await,
+        Command::Trigger(called) => trigger::run(called.command, &called.options, console).await,
+        Command::Secret(called) => secret::run(called.command, &called.options, console).await,
         Command::Variable(called) => variable::run(called.command, &called.options, console).await,
         Command::Cluster(called) => {
             cluster::run(called.command, &called.options.for_all_nodes().await, console).await

@@ -22,6 +22,28 @@ pub trait SpecTools: Send + Sync {
     /// # Errors
     /// A message: the directory cannot be used.
     fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>>;
+
+    /// The JSON Schema of an LRP's manifest, as the node's API describes it.
+    fn manifest_schema(&self) -> serde_json::Value {
+        serde_json::Value::Bool(true)
+    }
+
+    /// Starts a temporary node with the plugins of this directory.
+    ///
+    /// # Errors
+    /// A message: the node cannot be started.
+    fn local_node(&self, _jobs: Option<&Path>) -> Result<Box<dyn LocalNode>, String> {
+        Err("this program has no node".to_owned())
+    }
+}
+
+/// A node that ends when it is dropped.
+pub trait LocalNode {
+    /// `host:port` of its HTTP API.
+    fn address(&self) -> &str;
+
+    /// The reason why it has ended; `None` while it runs.
+    fn failure(&mut self) -> Option<String>;
 }
 
 #[derive(Debug, Default)]

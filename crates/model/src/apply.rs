@@ -30,6 +30,7 @@ use crate::{
     time::Timestamp,
     variables, workflow,
 };
+use crate::{secrets, triggers};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Applied {
@@ -73,7 +74,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         }
         Command::FinishTry(finish) => workflow::handle::finish_try(state, at, finish).map(of_workflow),
         Command::StartRetry(start) => workflow::handle::start_retry(state, at, start).map(of_workflow),
-        Command::StopRequest(stop) => workflow::handle::stop_request(state, at, stop).map(of_workflow),
+        Command::StopRequest(stop) => workflow::stop::stop_request(state, at, stop).map(of_workflow),
         Command::NodeLost { incarnation, term } => done(nodes::lose(state, *incarnation, *term)),
         Command::TakeOver => Ok(of_workflow((CommandOutput::Done, workflow::handle::take_over(state, at)))),
         Command::DrainNode { node } => done(nodes::drain(state, *node, true)),
@@ -103,6 +104,12 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::Auth(command) => auth::handle(&state.auth, at, command)
             .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
+        Command::StartChild(start) => workflow::children::start_child(state, at, start).map(of_workflow),
+        Command::Secrets(command) => done(
+            secrets::handle(&state.secrets, at, command)
+                .map(|event| event.map(Event::Secrets).into_iter().collect()),
+        ),
+        Command::Trigger(command) => triggers::handle(state, at, command),
         Command::Release => Ok(new_cluster::release(state, at)),
         Command::ReportBudget { incarnation, bytes_max } => {
             done(nodes::report_budget(state, *incarnation, *bytes_max))
@@ -164,6 +171,8 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::SpecsDropped { .. }
         | Event::VersionRaised { .. }
         | Event::Members(_)
+        | Event::Secrets(_)
+        | Event::Trigger(_)
         | Event::NewCluster { .. } => vec![],
     }
 }

@@ -19,6 +19,7 @@ use crate::{
     state::State,
     task::command::TaskCommand,
 };
+use crate::{secrets::SecretsCommand, triggers::TriggerCommand};
 
 const MIB: u64 = 1024 * 1024;
 /// The memory that a node needs beside State: write buffers and caches of RocksDB, the log's cache, stacks.
@@ -211,6 +212,8 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
         Command::PutVariable { name, value, .. } => {
             state.variables.get(name).is_none_or(|old| old.value.len() < value.len())
         }
+        Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
+        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
         Command::PushSpecs(push) => {
             let bytes: usize = push.files.iter().map(|file| file.text.len()).sum();
             !events.is_empty() && bytes as u64 > state.specs.current_bytes()

@@ -25,6 +25,7 @@ use crate::{
         StartRetry, StopRequest,
     },
 };
+use crate::{secrets::SecretsCommand, triggers::TriggerCommand, workflow::command::StartChild};
 
 /// The most commands in one entry.
 pub const BATCH_COMMANDS_MAX: usize = 1_024;
@@ -131,6 +132,10 @@ pub enum Command {
         incarnation: Incarnation,
         bytes_max: u64,
     },
+    /// Delegates a running try to a child request.
+    StartChild(Box<StartChild>),
+    Secrets(SecretsCommand),
+    Trigger(TriggerCommand),
 }
 
 /// A condition that a variable must meet for a write.
@@ -337,6 +342,7 @@ impl Command {
             | Self::TrimEvents { .. }
             | Self::TrimRequests(_)
             | Self::ReportBudget { .. }
+            | Self::StartChild(_)
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -351,7 +357,9 @@ impl Command {
             | Self::UndrainNode { .. }
             | Self::PushSpecs(_)
             | Self::RevertSpecs(_)
+            | Self::Secrets(_)
             | Self::Release => false,
+            Self::Trigger(command) => command.has_natural_key(),
             Self::Lrp(command) => command.has_natural_key(),
             Self::Task(command) => command.has_natural_key(),
             Self::Auth(command) => command.has_natural_key(),
@@ -398,7 +406,9 @@ impl Command {
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
             Self::Release => versions::MEMBERS,
-            Self::ReportBudget { .. } => versions::BUDGETS,
+            Self::ReportBudget { .. } | Self::StartChild(_) | Self::Secrets(_) | Self::Trigger(_) => {
+                versions::BUDGETS
+            }
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::{
     time::Timestamp,
     workflow::event::WorkflowEvent,
 };
+use crate::{secrets::SecretsEvent, triggers::TriggerEvent};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
@@ -97,4 +98,6 @@ pub enum Event {
         /// In log time.
         at: Timestamp,
     },
+    Secrets(SecretsEvent),
+    Trigger(TriggerEvent),
 }

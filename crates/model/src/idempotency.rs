@@ -128,7 +128,10 @@ impl IdempotencyKeys {
             Err(Rejection::TooMany { .. }
                 | Rejection::StateFull(_)
                 | Rejection::Bug { .. }
-                | Rejection::BuiltFromOtherSpecs { .. })
+                | Rejection::BuiltFromOtherSpecs { .. }
+                | Rejection::SecretsChanged
+                | Rejection::WebhookTooFast { .. }
+                | Rejection::TriggerPaused { .. })
         );
         if is_retryable {
             return;

@@ -114,6 +114,14 @@ impl From<VariableName> for SmolStr {
     }
 }
 
+impl JobId {
+    /// Ids that ascend with their numbers, up to 62^4.
+    pub fn numbered(number: u32) -> Self {
+        const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        Self([3, 2, 1, 0].map(|power| DIGITS[(number / 62_u32.pow(power) % 62) as usize]))
+    }
+}
+
 const XID_DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
 
 impl RequestId {

@@ -52,6 +52,7 @@ fn check_content(state: &State) -> Result<(), Violation> {
         .map_err(|found| violation("live requests agree with their chains, indexes and owners", found))?;
     spec_store::check(state)
         .map_err(|found| violation("versions of specs agree with their texts and their requests", found))?;
+    state.secrets.check().map_err(|found| violation("members keep the key of each secret", found))?;
     task::check(&state.tasks).map_err(|found| violation("tasks agree with their indexes", found))?;
     auth::check(&state.auth).map_err(|found| violation("tokens and policy keep their bounds", found))?;
     members::check(state).map_err(|found| violation("members agree with their keys and nodes", found))?;

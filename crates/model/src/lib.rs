@@ -22,14 +22,14 @@
 //!
 //! * Input: [`command`]. Output: [`reply`], [`rejection`], [`event`], [`rows`]. Their bytes: [`encoding`].
 //! * State: [`state`], and its parts [`cluster`], [`nodes`], [`session`], [`idempotency`], [`settings`],
-//!   [`variables`], [`spec_store`], [`workflow`], [`lrp`], [`task`] and [`auth`], each with its handlers, its
+//!   [`variables`], [`spec_store`], [`workflow`], [`lrp`], [`task`], [`auth`], [`secrets`] and [`triggers`], each with its handlers, its
 //!   `evolve` and its rows in one place.
 //! * The members of the cluster: [`members`]. The formats that they may use: [`versions`]. A cluster with the
 //!   content of another one: [`new_cluster`].
 //! * The most memory that State may take: [`budget`].
 //! * Placement of instances and tasks: [`auction`].
 //! * Text and YAML from users' files: [`text_file`].
-//! * Request specs and their linter: [`spec`]. Finished requests, read from rows: [`archive`]. Public events,
+//! * Request specs and their linter: [`spec`]. The steps format at run time: [`steps`]. Finished requests, read from rows: [`archive`]. Public events,
 //!   read from rows: [`history`].
 //! * Invariants: [`invariant`].
 
@@ -136,14 +136,17 @@ pub mod probes;
 pub mod rejection;
 pub mod reply;
 pub mod rows;
+pub mod secrets;
 pub mod session;
 pub mod settings;
 pub mod spec;
 pub mod spec_store;
 pub mod state;
+pub mod steps;
 pub mod task;
 pub mod text_file;
 pub mod time;
+pub mod triggers;
 pub mod variables;
 pub mod versions;
 pub mod workflow;

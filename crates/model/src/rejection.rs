@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::secrets::SecretName;
 use crate::{
     auth::{Denied, NotAuthenticated, token::TokenId},
     budget::Overrun,
@@ -12,6 +13,7 @@ use crate::{
     },
     spec_store::SpecsId,
 };
+use std::sync::Arc;
 
 /// The reason why a command was refused; the same on every node. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -265,6 +267,20 @@ pub enum Rejection {
     /// The caller's own recent keys fill the table of idempotency keys.
     #[error("you sent more idempotency keys in the last minute than the cluster can remember")]
     KeysTooFast,
+    #[error("there is no secret {name}: set it with capstan secret put {name}")]
+    NoSuchSecret { name: SecretName },
+    /// The value was encrypted for another revision or key. The sender encrypts it again.
+    #[error("the secret or the key of secrets changed meanwhile: try again")]
+    SecretsChanged,
+    #[error("there is no trigger {name}: capstan trigger ls lists them")]
+    NoSuchTrigger { name: Arc<str> },
+    /// Its start has happened, or its time has not come.
+    #[error("trigger {name} is not due")]
+    TriggerNotDue { name: Arc<str> },
+    #[error("trigger {name} is paused: resume it with capstan trigger resume {name}")]
+    TriggerPaused { name: Arc<str> },
+    #[error("webhook {name} had {} calls in this minute, its limit", crate::triggers::WEBHOOK_CALLS_MAX)]
+    WebhookTooFast { name: Arc<str> },
 }
 
 /// Refuses a text that is too long.

@@ -104,6 +104,16 @@ pub enum Table {
     Authority = 0x35,
     /// By token id: the parent of a session or a code.
     TokenOrigin = 0x36,
+    /// By name: an encrypted value.
+    Secret = 0x37,
+    /// One row: the ids of the keys of secrets.
+    SecretKeys = 0x38,
+    /// One row: the specs that declared the triggers, and the number of the next pending one.
+    Triggers = 0x39,
+    /// By name.
+    Trigger = 0x3a,
+    /// By its number: an end that has yet to start the request of a trigger.
+    PendingTrigger = 0x3b,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -120,6 +130,8 @@ pub enum Table {
     FinishedData = 0x86,
     /// By request, job, try: the result and the times of an ended try, without its output.
     Try = 0x87,
+    /// By root, first job: a child request, live or finished.
+    Child = 0x88,
     /// Index: creation time, request.
     ByCreation = 0x90,
     /// Index: type, creation time, request.
@@ -146,7 +158,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 56] = [
+    const ALL: [Self; 62] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -185,6 +197,11 @@ impl Table {
         Self::SpecText,
         Self::Authority,
         Self::TokenOrigin,
+        Self::Secret,
+        Self::SecretKeys,
+        Self::Triggers,
+        Self::Trigger,
+        Self::PendingTrigger,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,
@@ -193,6 +210,7 @@ impl Table {
         Self::Decision,
         Self::FinishedData,
         Self::Try,
+        Self::Child,
         Self::ByCreation,
         Self::ByType,
         Self::ByUser,

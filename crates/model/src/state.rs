@@ -31,6 +31,7 @@ use crate::{
     versions,
     workflow::{LiveRequests, event::WorkflowEvent},
 };
+use crate::{secrets::Secrets, triggers::Triggers};
 
 /// The replicated state. Only [`crate::apply`] changes it.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -63,6 +64,8 @@ pub struct State {
     pub specs: SpecStore,
     /// The members, invitations and the certificate authority.
     pub members: Members,
+    pub secrets: Secrets,
+    pub triggers: Triggers,
     /// The range of public events that are kept as rows.
     pub history: History,
     /// The range of finished requests that are kept as rows.
@@ -257,6 +260,10 @@ impl State {
             Table::Member | Table::Invitation | Table::Authority => {
                 self.members.load_row(table, key, value)?;
             }
+            Table::Secret | Table::SecretKeys => self.secrets.load_row(table, key, value)?,
+            Table::Triggers | Table::Trigger | Table::PendingTrigger => {
+                self.triggers.load_row(table, key, value)?;
+            }
             Table::Store
             | Table::FinishedRequest
             | Table::FinishedChain
@@ -266,6 +273,7 @@ impl State {
             | Table::Decision
             | Table::FinishedData
             | Table::Try
+            | Table::Child
             | Table::ByCreation
             | Table::ByType
             | Table::ByUser
@@ -306,10 +314,12 @@ impl State {
             Event::SettingChanged(setting) => self.settings.evolve(*setting, sink),
             Event::Workflow(event) => {
                 self.requests.evolve(event, sink);
-                if let WorkflowEvent::RequestEnded { request, .. } = event {
+                if let WorkflowEvent::RequestEnded { request, is_child: false, .. } = event {
                     self.archive.record(*request, sink);
                 }
             }
+            Event::Secrets(event) => self.secrets.evolve(event, sink),
+            Event::Trigger(event) => self.triggers.evolve(event, sink),
             Event::Lrp(event) => self.lrps.evolve(event, sink),
             Event::Task(event) => self.tasks.evolve(event, sink),
             Event::Auth(event) => self.auth.evolve(event, sink),
@@ -348,6 +358,8 @@ impl State {
         self.auth.dump(sink);
         self.specs.dump(sink);
         self.members.dump(sink);
+        self.secrets.dump(sink);
+        self.triggers.dump(sink);
         History::default().replace_with(&self.history, sink);
         Archive::default().replace_with(&self.archive, sink);
     }

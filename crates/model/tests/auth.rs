@@ -242,7 +242,7 @@ fn a_session_has_the_rights_of_its_token_until_that_is_revoked() {
 fn an_acl_travels_with_the_command_and_is_checked_again() {
     let mut world = World::guarded();
     world.make_token(2, "ann", &["deploy"], None).unwrap();
-    let stop = || Command::StopRequest(StopRequest { request: RequestId([7; 12]) });
+    let stop = || Command::StopRequest(StopRequest { request: RequestId([7; 12]), force: false });
     let acl = |stop| {
         let entry = AclEntry { role: "deploy".into(), admin: false, start: true, stop };
         Some(Acl(vec![entry]))

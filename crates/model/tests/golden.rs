@@ -101,6 +101,9 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Lrp(_)
         | Command::Task(_)
         | Command::Auth(_)
+        | Command::StartChild(_)
+        | Command::Secrets(_)
+        | Command::Trigger(_)
         | Command::Members(_) => None,
         Command::NodeLost { .. } => Some(Command::TakeOver),
         Command::TakeOver => Some(Command::DrainNode { node: NodeId(300) }),
@@ -149,6 +152,7 @@ fn sample_trim() -> TrimRequests {
             retry_of: Some(RequestId([0xee; 12])),
         }],
         part: Some(TrimmedLogs { request: RequestId([0xcd; 12]), logs }),
+        children: Vec::new(),
     }
 }
 
@@ -287,7 +291,13 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
             largest: Part::ALL.map(|part| (part, 1)).into(),
         }),
         Rejection::StateFull(_) => Rejection::KeysTooFast,
-        Rejection::KeysTooFast => return None,
+        Rejection::KeysTooFast => Rejection::NoSuchSecret { name: "shop/db".parse().unwrap() },
+        Rejection::NoSuchSecret { .. } => Rejection::SecretsChanged,
+        Rejection::SecretsChanged => Rejection::NoSuchTrigger { name: "a/b".into() },
+        Rejection::NoSuchTrigger { .. } => Rejection::TriggerNotDue { name: "a/b".into() },
+        Rejection::TriggerNotDue { .. } => Rejection::TriggerPaused { name: "a/b".into() },
+        Rejection::TriggerPaused { .. } => Rejection::WebhookTooFast { name: "a/b".into() },
+        Rejection::WebhookTooFast { .. } => return None,
     })
 }
 

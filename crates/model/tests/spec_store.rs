@@ -79,7 +79,7 @@ impl World {
     }
 
     fn stop(&mut self, request: RequestId) -> Reply {
-        self.apply(Command::StopRequest(StopRequest { request }))
+        self.apply(Command::StopRequest(StopRequest { request, force: false }))
     }
 
     fn texts(&self) -> usize {

@@ -317,6 +317,8 @@ fn describe_event(event: &Event) -> String {
         Event::SpecsPushed { version, .. } => format!("specs at {}", version.id.short()),
         Event::SpecsDropped { number } => format!("version {number} of the specs dropped"),
         Event::VersionRaised { to } => format!("cluster raised to version {to}"),
+        Event::Secrets(event) => format!("{event:?}"),
+        Event::Trigger(event) => format!("{event:?}"),
         Event::Members(event) => format!("{event:?}"),
         Event::NewCluster { cluster, .. } => format!("cluster {} founded with this content", cluster.id),
         Event::BudgetReported { node, bytes_max } => format!("node {node} holds {bytes_max} bytes"),

@@ -86,7 +86,7 @@ fn commands() -> Vec<Command> {
         Command::CreateRequest(create(1)),
         Command::FinishTry(Box::new(FinishTry { id, report: full_report() })),
         Command::StartRetry(StartRetry { id }),
-        Command::StopRequest(StopRequest { request: id.request }),
+        Command::StopRequest(StopRequest { request: id.request, force: false }),
     ]
 }
 
@@ -118,10 +118,10 @@ fn rows() -> Vec<(Bytes, Bytes)> {
     apply(finish(1, "0006", report(TryEnd::Failed)));
     apply(Command::CreateRequest(create(2)));
     apply(Command::CreateRequest(create(3)));
-    apply(Command::StopRequest(StopRequest { request: request(2) }));
+    apply(Command::StopRequest(StopRequest { request: request(2), force: false }));
     apply(finish(2, "0004", report(TryEnd::Stopped)));
     apply(Command::CreateRequest(create(4)));
-    apply(Command::StopRequest(StopRequest { request: request(4) }));
+    apply(Command::StopRequest(StopRequest { request: request(4), force: false }));
     apply(Command::CreateRequest(create_expanded(5)));
     apply(finish(5, "0016", report(TryEnd::Failed)));
     apply(finish(5, "0017", report(TryEnd::Complete)));

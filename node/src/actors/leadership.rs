@@ -4,6 +4,7 @@
 
 use actix::{Actor, Addr};
 
+use super::scheduler::{self, Scheduler};
 use super::{
     Tools,
     auctioneer::{Auctioneer, AuctioneerMessage},
@@ -21,6 +22,7 @@ struct LeaderActors {
     auctioneer: Addr<Auctioneer>,
     converger: Addr<Converger>,
     resolver: Addr<Resolver>,
+    scheduler: Addr<Scheduler>,
     steward: Addr<Steward>,
 }
 
@@ -33,6 +35,7 @@ impl LeaderActors {
             auctioneer: Auctioneer::new(tools.clone(), changes.clone()).start(),
             converger: Converger::new(tools.clone(), changes.clone()).start(),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
+            scheduler: Scheduler::new(tools.clone()).start(),
             steward: Steward::new(term, tools.clone()).start(),
         }
     }
@@ -43,6 +46,7 @@ impl LeaderActors {
         self.auctioneer.do_send(AuctioneerMessage::TermEnded);
         self.converger.do_send(ConvergerMessage::TermEnded);
         self.resolver.do_send(ResolverMessage::TermEnded);
+        self.scheduler.do_send(scheduler::TermEnded);
         self.steward.do_send(StewardMessage::TermEnded);
     }
 }

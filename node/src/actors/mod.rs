@@ -4,7 +4,7 @@
 //! * On every node: [`owner`] has a [`request`] actor for each request with work for this node. A request
 //!   actor has a [`sequence`] actor for each sequence with running tries or waiting retries. On a cell,
 //!   `cell` runs the instances and tasks. `budget` reports how much state the node can hold.
-//! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], [`resolver`] and [`steward`],
+//! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], [`resolver`], [`scheduler`] and [`steward`],
 //!   started by `leadership`.
 //! * For all of them: `tools`; `alarm`, which ends them together; `mailbox` and `state_changes`, which wake
 //!   them; `log_clock`; `proposals`.
@@ -22,6 +22,7 @@ pub mod owner;
 mod proposals;
 pub mod request;
 pub mod resolver;
+pub mod scheduler;
 pub mod sequence;
 mod state_changes;
 pub mod steward;

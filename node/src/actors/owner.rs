@@ -101,6 +101,9 @@ impl Owner {
                 }
             }
             ChangedRequests::All => {
+                self.tools.executor.keep_workspaces(&|id| {
+                    requests.get(&id).is_some_and(|live| live.progress.owner == Some(me))
+                });
                 let owned = requests.owned_by(me).map(LiveRequest::id);
                 let all: BTreeSet<RequestId> = self.requests.keys().copied().chain(owned).collect();
                 for id in all {

@@ -1,9 +1,10 @@
 //! Starts the tries of one sequence, reports their ends, and proposes its retries when they are due.
 //!
-//! * `plan`: chooses the next steps, a pure function; `report`: the reports; `retry`: the retries; `waits`:
+//! * `plan`: chooses the next steps, a pure function; `prepare`: steps and secrets; `report`: the reports; `retry`: the retries; `waits`:
 //!   the timers.
 
 mod plan;
+pub(crate) mod prepare;
 mod report;
 mod retry;
 mod waits;
@@ -28,6 +29,7 @@ use capstan_model::{
 use tokio::time::Instant;
 use tracing::{Span, error_span};
 
+use self::prepare::Prepared;
 use self::{
     plan::{HeldView, SequenceAction, plan},
     waits::{Wait, Waits},
@@ -38,6 +40,8 @@ use crate::{
     jobs::{Run, RunInput},
     traces::ids::{self, TRACEPARENT},
 };
+use capstan_model::workflow::trace::TraceParent;
+use tracing::Instrument;
 
 /// The time from SIGTERM to SIGKILL.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -54,6 +58,10 @@ pub enum SequenceMessage {
     /// Anything may have changed. Only these jobs have tries to run or retries to start.
     AnythingChanged(Vec<JobId>),
     Ended(TryKey, Arc<Outcome>),
+    /// `None` if the state no longer wanted the try.
+    Prepared(TryKey, Option<Prepared>),
+    /// The child of a try cannot be created, for this reason.
+    ChildRefused(TryKey, String),
     StartAnswered(TryKey, Result<Started, StartRefused>),
     /// The report of a try is committed, or refused for good.
     Reported(TryKey),
@@ -85,10 +93,13 @@ struct Held {
     id: TryId,
     span: Span,
     stream_bytes_max: usize,
+    trace_parent: Option<TraceParent>,
     stage: Stage,
 }
 
 enum Stage {
+    /// Its work is being prepared.
+    Preparing,
     /// The executor runs it.
     Process { stopping: bool },
     /// This actor waits for its time to pass. The wait began at this wall clock time.
@@ -156,7 +167,13 @@ impl Sequence {
         let key = TryKey::from(&running.id);
         let span = self.span_of(key);
         tracing::debug!(parent: &span, name = &*running.spec.name, "starting");
-        let hold = |stage| Held { id: running.id, span, stream_bytes_max: running.stream_bytes_max, stage };
+        let hold = |stage| Held {
+            id: running.id,
+            span,
+            stream_bytes_max: running.stream_bytes_max,
+            trace_parent: running.trace_parent,
+            stage,
+        };
         let Some(job_type) = self.tools.jobs.get(&running.spec.job_type) else {
             let reason =
                 format!("no job type {} on node {}", running.spec.job_type, running.id.incarnation.node);
@@ -177,24 +194,56 @@ impl Sequence {
             ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.look(&[key.job], ctx));
             return;
         }
-        let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: running.job.data.to_arc() };
-        match job_type.run(input) {
+        let held = hold(Stage::Preparing);
+        if prepare::is_needed(running) {
+            let (tools, id, actor) = (self.tools.clone(), running.id, ctx.address());
+            // The number of running tries bounds these messages.
+            let prepare = async move {
+                actor.do_send(SequenceMessage::Prepared(key, prepare::prepare(&tools, id).await));
+            };
+            actix::spawn(prepare.instrument(held.span.clone()));
+            self.held.insert(key, held);
+            return;
+        }
+        let run = job_type.run(RunInput {
+            key,
+            bytes: running.spec.bytes.clone(),
+            job_data: running.job.data.to_arc(),
+        });
+        self.held.insert(key, held);
+        self.run(key, run, ctx);
+    }
+
+    fn prepared(&mut self, key: TryKey, prepared: Option<Prepared>, ctx: &mut Context<Self>) {
+        // A stop may have come first.
+        if !matches!(self.held.get(&key), Some(Held { stage: Stage::Preparing, .. })) {
+            return;
+        }
+        match prepared {
+            Some(Prepared::Run(run)) => self.run(key, run, ctx),
+            Some(Prepared::Child(start)) => self.delegate(key, start, ctx),
+            None => drop(self.held.remove(&key)),
+        }
+        self.end_waits(ctx);
+    }
+
+    fn run(&mut self, key: TryKey, run: Run, ctx: &mut Context<Self>) {
+        let Some(held) = self.held.get_mut(&key) else { return };
+        match run {
             Run::Process(mut spec) => {
                 if self.tools.executor.is_traced() {
-                    spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, running.trace_parent)));
+                    spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, held.trace_parent)));
                 }
-                self.held.insert(key, hold(Stage::Process { stopping: false }));
+                held.stage = Stage::Process { stopping: false };
                 self.start_process(key, spec, ctx);
             }
             Run::Timer { duration, status: _ } => {
-                let began = self.tools.clock.wall();
-                let end = self.waits.begin(duration, Wait::Try(key));
-                self.held.insert(key, hold(Stage::Timer { began, end }));
+                held.stage = Stage::Timer {
+                    began: self.tools.clock.wall(),
+                    end: self.waits.begin(duration, Wait::Try(key)),
+                };
             }
-            Run::Done(outcome) => {
-                self.held.insert(key, hold(Stage::Reporting));
-                self.ended(key, outcome, ctx);
-            }
+            Run::Done(outcome) => self.ended(key, outcome, ctx),
         }
     }
 
@@ -263,6 +312,10 @@ impl Sequence {
                 let outcome = Outcome::plain(TryEnd::Stopped, *began, self.tools.clock.wall());
                 self.ended(key, outcome, ctx);
             }
+            Stage::Preparing => {
+                let now = self.tools.clock.wall();
+                self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
+            }
             Stage::Reporting => {}
         }
     }
@@ -308,6 +361,8 @@ impl Handler<SequenceMessage> for Sequence {
                     self.ended(key, outcome, ctx);
                 }
             }
+            SequenceMessage::Prepared(key, prepared) => self.prepared(key, prepared, ctx),
+            SequenceMessage::ChildRefused(key, reason) => self.ended(key, Outcome::refused(reason), ctx),
             SequenceMessage::StartAnswered(key, answer) => self.start_answered(key, answer, ctx),
             SequenceMessage::Reported(key) => self.look(&[key.job], ctx),
             SequenceMessage::Woken(key) => {

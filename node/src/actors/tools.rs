@@ -11,6 +11,7 @@ use capstan_raft_store::{
 
 use super::alarm::Alarm;
 use crate::{callbacks::Callbacks, cell::CellTools, executor::Executor, jobs::JobTypes};
+use capstan_api::{SpecsInUse, ports::SecretKeys};
 
 /// Makes a backup before a change that cannot be undone.
 pub trait BackupFirst: Send + Sync {
@@ -23,6 +24,9 @@ pub struct Tools {
     pub cluster: ClusterHandle,
     pub executor: Arc<dyn Executor>,
     pub jobs: JobTypes,
+    /// For child requests and triggers.
+    pub specs: Arc<SpecsInUse>,
+    pub secret_keys: Arc<dyn SecretKeys>,
     /// For waits, and for the times in reports.
     pub clock: Arc<dyn Clock>,
     /// `None` if this node is not a cell.

@@ -8,7 +8,7 @@
 use std::{
     fs::{self, File, Permissions},
     io::{self, Write},
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::Path,
 };
 
@@ -144,13 +144,23 @@ pub(crate) fn remove(data: &Path, name: &str) -> io::Result<()> {
 }
 
 /// Writes a file so that a crash leaves all of it or nothing.
-fn write(data: &Path, name: &str, text: &str) -> io::Result<()> {
+pub(crate) fn write(data: &Path, name: &str, text: &str) -> io::Result<()> {
+    write_with_mode(data, name, text, 0o644)
+}
+
+/// Like [`write()`], for a file that only the node's user may read.
+pub(crate) fn write_private(data: &Path, name: &str, text: &str) -> io::Result<()> {
+    write_with_mode(data, name, text, 0o600)
+}
+
+fn write_with_mode(data: &Path, name: &str, text: &str, mode: u32) -> io::Result<()> {
     let new = format!("{name}.new");
     // `capstan isolate` writes as root, in a directory where work may have left a symlink.
     remove(data, &new)?;
     let new = data.join(new);
-    let mut file = File::create_new(&new)?;
-    file.set_permissions(Permissions::from_mode(0o644))?;
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(&new)?;
+    // The umask may have removed bits.
+    file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, data.join(name))?;

@@ -36,6 +36,8 @@ use super::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started, outcome::Context, result_file,
 };
+use capstan_model::{ids::RequestId, workflow::command::TryEnd};
+use tokio::sync::OnceCell;
 
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
@@ -70,10 +72,13 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Known {
     node: NodeId,
-    calls: BTreeMap<ProcessKey, oneshot::Sender<Arc<Outcome>>>,
+    /// Each with whether its scratch folder stays.
+    calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
     /// Every process that has not ended, with the words for its outcome.
     started: BTreeMap<ProcessKey, Origin>,
     ended: BTreeMap<ProcessKey, Arc<Outcome>>,
+    /// A workspace is the scratch folder of a call that has ended.
+    workspaces: BTreeMap<RequestId, Arc<OnceCell<ProcessKey>>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -231,25 +236,44 @@ impl Executor for HostExecutor {
 
     fn call(
         &self,
-        mut spec: StartSpec,
+        spec: StartSpec,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>> {
+        Arc::clone(&self.shared).call(spec, deadline, false).map(|called| Ok(called?.1)).boxed()
+    }
+
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>> {
         let shared = Arc::clone(&self.shared);
+        let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
         async move {
-            let key = ProcessKey::Call(shared.calls.fetch_add(1, Ordering::Relaxed));
-            (spec.key, spec.deadline) = (key, Some(deadline));
-            let (sender, receiver) = oneshot::channel();
-            shared.known().calls.insert(key, sender);
-            if let Err(refused) = Arc::clone(&shared).start(spec).await {
-                shared.known().calls.remove(&key);
-                return Err(refused);
-            }
-            receiver.await.map_err(|_| match shared.client.is_gone() {
-                true => StartRefused::Gone(GuardianGone),
-                false => StartRefused::NotBegun,
-            })
+            // Only a process can make a directory that belongs to the user of the work.
+            let make = async || {
+                let call = Arc::clone(&shared).call(
+                    StartSpec::new(ProcessKey::Call(0), "true"),
+                    Duration::from_secs(10),
+                    true,
+                );
+                let (key, outcome) = call.await.map_err(|refused| refused.to_string())?;
+                if outcome.end == TryEnd::Complete {
+                    return Ok(key);
+                }
+                shared.discard(key);
+                Err(format!("cannot make the workspace: {}", outcome.error))
+            };
+            let folder = scratch::folder(shared.jobs_in(), cell.get_or_try_init(make).await?);
+            std::path::absolute(folder)
+                .map(|path| path.display().to_string())
+                .map_err(|error| error.to_string())
         }
         .boxed()
+    }
+
+    fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
+        // One that a caller still holds may not have its folder yet.
+        let is_over =
+            |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
+        let ended: Vec<_> = self.shared.known().workspaces.extract_if(.., is_over).collect();
+        ended.iter().filter_map(|(_, cell)| cell.get()).for_each(|key| self.shared.discard(*key));
     }
 
     fn renew_lease(&self, until: BootTime) {
@@ -265,6 +289,27 @@ impl Shared {
     async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
         self.known().node = incarnation.node;
         self.client.begin(incarnation, keeps).await
+    }
+
+    /// With `keeps_folder`, the caller has to [discard](Self::discard) the key.
+    async fn call(
+        self: Arc<Self>,
+        mut spec: StartSpec,
+        deadline: Duration,
+        keeps_folder: bool,
+    ) -> Result<(ProcessKey, Arc<Outcome>), StartRefused> {
+        let key = ProcessKey::Call(self.calls.fetch_add(1, Ordering::Relaxed));
+        (spec.key, spec.deadline) = (key, Some(deadline));
+        let (sender, receiver) = oneshot::channel();
+        self.known().calls.insert(key, (sender, keeps_folder));
+        if let Err(refused) = Arc::clone(&self).start(spec).await {
+            self.known().calls.remove(&key);
+            return Err(refused);
+        }
+        receiver.await.map(|outcome| (key, outcome)).map_err(|_| match self.client.is_gone() {
+            true => StartRefused::Gone(GuardianGone),
+            false => StartRefused::NotBegun,
+        })
     }
 
     /// The directory that holds the scratch folders.
@@ -321,6 +366,7 @@ impl Shared {
             known.calls.clear();
             known.started.clear();
             known.ended.clear();
+            known.workspaces.clear();
         }
         let (root, client) = (scratch::root(self.jobs_in()), self.client.clone());
         let removed = spawn_blocking(move || {
@@ -354,8 +400,10 @@ impl Shared {
             }
             ProcessKey::Call(_) => {
                 // The caller may be gone.
-                let _ = call.map(|waiting| waiting.send(outcome));
-                self.discard(key);
+                if call.is_none_or(|(waiting, keeps_folder)| waiting.send(outcome).is_err() || !keeps_folder)
+                {
+                    self.discard(key);
+                }
             }
         }
     }

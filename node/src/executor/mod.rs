@@ -9,6 +9,7 @@ pub mod lease;
 pub mod outcome;
 pub mod result_file;
 
+use capstan_model::ids::RequestId;
 use std::{sync::Arc, time::Duration};
 
 pub use capstan_guardian::{
@@ -63,6 +64,12 @@ pub trait Executor: Send + Sync {
         spec: StartSpec,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>>;
+
+    /// The directory that the steps of a request share. The first call makes it. It ends with the incarnation.
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>>;
+
+    /// Removes the workspaces of other requests than these.
+    fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool);
 
     /// Allows jobs to run until this moment. When the lease ends, all of them get SIGKILL. Before the first
     /// call, jobs need no lease. An earlier moment than the known one has no effect.

@@ -40,6 +40,8 @@ pub struct Outcome {
     pub job_data: JsonMap,
     /// The answer of a `create` call.
     pub created: CreateOutput,
+    /// Whether the `if` of a step was false.
+    pub skipped: bool,
 }
 
 /// The words for the error of an outcome.
@@ -65,14 +67,23 @@ impl Outcome {
             finished_at,
             job_data: JsonMap::new(),
             created: CreateOutput::default(),
+            skipped: false,
         }
     }
 
     /// The end of a try that cannot start, because the job cannot be made from its stored bytes. It has no
     /// times, as in Spin Cycle.
     pub fn unmade(error: &str) -> Self {
-        let error = bounded(format!("problem creating job runner: {error}"));
-        Self { exit: 1, error, ..Self::plain(TryEnd::Failed, Timestamp::ZERO, Timestamp::ZERO) }
+        Self::refused(format!("problem creating job runner: {error}"))
+    }
+
+    /// The end of a try that cannot start for this reason. It is not retried.
+    pub fn refused(reason: String) -> Self {
+        Self {
+            exit: 1,
+            error: bounded(reason),
+            ..Self::plain(TryEnd::Failed, Timestamp::ZERO, Timestamp::ZERO)
+        }
     }
 
     /// The state in the result file decides. Without one, the exit status does. A process that the guardian
@@ -122,6 +133,7 @@ impl Outcome {
             started_at: self.started_at,
             finished_at: self.finished_at,
             job_data: self.job_data.clone(),
+            skipped: self.skipped,
         }
     }
 
@@ -184,7 +196,7 @@ fn exit_of(context: &Context<'_>, end: End) -> (i64, String) {
     }
 }
 
-fn signal_text(number: i32) -> String {
+pub(crate) fn signal_text(number: i32) -> String {
     let known = match Signal::try_from(number) {
         Ok(Signal::SIGHUP) => "hangup",
         Ok(Signal::SIGINT) => "interrupt",

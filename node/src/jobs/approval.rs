@@ -14,8 +14,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 
 use super::{Description, JobType, Run, RunInput, optional_text_arg};
 use crate::executor::Outcome;
-
-const MESSAGE_BYTES_MAX: usize = 4 * 1024;
+use capstan_model::workflow::approval::MESSAGE_BYTES_MAX;
 
 /// Its optional arg `message` is a text for the caller who decides.
 #[derive(Debug, Clone, Copy)]

@@ -13,6 +13,7 @@ pub mod noop;
 pub mod plugin;
 pub mod shell_command;
 pub mod sleep;
+pub mod step;
 
 use std::{borrow::Cow, collections::BTreeMap, process::ExitCode, sync::Arc, time::Duration};
 
@@ -30,6 +31,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::executor::{Outcome, StartSpec, TryKey};
+use capstan_model::steps;
 
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;
@@ -104,6 +106,9 @@ impl JobTypes {
         types.add(Arc::new(sleep::Sleep));
         types.add(Arc::new(shell_command::ShellCommand));
         types.add(Arc::new(http_request::HttpRequest));
+        for name in [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST] {
+            types.add(Arc::new(step::StepType(name)));
+        }
         types.reach_lrps(watch::channel(lrp::Surface::default()).1);
         types
     }
@@ -180,6 +185,7 @@ fn quoted(text: &str) -> Value {
 pub fn run_process(argument: &str) -> Option<ExitCode> {
     match argument {
         http_request::ARGUMENT => Some(http_request::call::main()),
+        step::ARGUMENT => Some(step::launcher::main()),
         lrp::ARGUMENT => Some(lrp::process::main()),
         _ => None,
     }

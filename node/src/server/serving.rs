@@ -32,6 +32,7 @@ use super::{
     systemd::{Systemd, Vital},
     work,
 };
+use crate::keyring::{KeyFile, Keyring};
 use crate::{
     actors::{Alarm, BackupFirst, Tools, liveness},
     callbacks::HttpCallbacks,
@@ -81,6 +82,7 @@ struct Answers {
     outputs: Outputs,
     job_outputs: JobOutputs,
     usages: Usages,
+    keyring: Keyring,
     /// Gets the API once this node serves callers.
     api: Arc<OnceLock<Api>>,
 }
@@ -98,12 +100,17 @@ impl Prepared {
         let (config, cluster) = (&node.config, &node.cluster);
         cluster.begin_reports();
         tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.executor) as _));
-        let answers = answer_peers(&node, peer_listener, store_service);
+        let keys = Box::new(KeyFile::of(&config.data));
+        let keyring =
+            Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
+        let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+        tokio::spawn(keyring.clone().follow());
+        let answers = answer_peers(&node, peer_listener, store_service, keyring.clone());
         // This must begin before the first job starts.
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
-        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone()));
+        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone(), keyring));
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
         vital.send_replace(Some(Vital { cluster: cluster.clone(), actors: pulse, data }));
@@ -129,7 +136,12 @@ impl Prepared {
 }
 
 /// Begins to answer the other nodes.
-fn answer_peers(node: &OpenNode, listener: TcpListener, store: Arc<dyn PeerService>) -> Answers {
+fn answer_peers(
+    node: &OpenNode,
+    listener: TcpListener,
+    store: Arc<dyn PeerService>,
+    keyring: Keyring,
+) -> Answers {
     let statuses = Statuses {
         cluster: node.cluster.clone(),
         executor: Arc::clone(&node.executor) as _,
@@ -158,10 +170,11 @@ fn answer_peers(node: &OpenNode, listener: TcpListener, store: Arc<dyn PeerServi
         outputs: outputs.clone(),
         job_outputs: job_outputs.clone(),
         usages: usages.clone(),
+        keyring: keyring.clone(),
         api: Arc::clone(&api),
     };
     node.net.serve(listener, Arc::new(answers));
-    Answers { statuses, outputs, job_outputs, usages, api }
+    Answers { statuses, outputs, job_outputs, usages, keyring, api }
 }
 
 fn handlers_transport(node: &OpenNode) -> Arc<dyn Transport> {
@@ -169,13 +182,15 @@ fn handlers_transport(node: &OpenNode) -> Arc<dyn Transport> {
 }
 
 /// The dependencies of the actors.
-fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>) -> Tools {
+fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>, keyring: Keyring) -> Tools {
     let config = &node.config;
     Tools {
         alarm: Alarm::default(),
         cluster: node.cluster.clone(),
         executor: Arc::clone(&node.executor) as _,
         jobs: node.job_types.clone(),
+        specs: Arc::default(),
+        secret_keys: Arc::new(keyring),
         clock: Arc::new(SystemClock),
         cell,
         callbacks: Arc::new(HttpCallbacks::default()),
@@ -210,6 +225,7 @@ fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -
         log_lines: Arc::new(shown.log_lines.clone()),
         configuration: config.settings.without_secrets(),
         authorities: Arc::new(RealAuthorities),
+        secret_keys: Arc::new(answers.keyring),
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,

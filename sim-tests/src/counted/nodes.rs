@@ -127,6 +127,8 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         cluster: parts.cluster.clone(),
         executor: Arc::new(SimExecutor::without_guardian()),
         jobs: jobs.clone(),
+        specs: Arc::default(),
+        secret_keys: Arc::clone(&parts.secret_keys),
         clock: Arc::clone(&parts.clock),
         cell: None,
         callbacks: Arc::new(HttpCallbacks::default()),

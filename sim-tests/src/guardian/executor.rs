@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::{Stage, StartAnswer};
-use capstan_model::ids::Incarnation;
+use capstan_model::ids::{Incarnation, RequestId};
 use capstan_node::executor::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started,
@@ -138,6 +138,12 @@ impl Executor for SimExecutor {
         // No job type of the simulator is a plugin.
         ready(Err(StartRefused::NotBegun)).boxed()
     }
+
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>> {
+        ready(Ok(format!("/workspaces/{request}"))).boxed()
+    }
+
+    fn keep_workspaces(&self, _is_kept: &dyn Fn(RequestId) -> bool) {}
 
     fn renew_lease(&self, until: BootTime) {
         self.line.tell(Message::ValidUntil(until));

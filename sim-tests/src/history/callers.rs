@@ -405,6 +405,7 @@ mod tests {
         assert!(callers.execute(&token(1, &["deploy"], None), AT).is_ok());
         let stop = Command::StopRequest(capstan_model::workflow::command::StopRequest {
             request: "9m4e2mr0ui3e8a215n4g".parse().expect("an xid"),
+            force: false,
         });
         let entry = |role: &str, start, stop| AclEntry { role: role.into(), admin: false, start, stop };
         let may = |entries: Vec<AclEntry>| callers.may(Some(&author(1, Some(Acl(entries)))), &stop, AT);

@@ -140,11 +140,14 @@ impl NodeParts {
             checks: check_permits(),
             shutdown: Default::default(),
         };
+        let api_parts = api::parts(&handle, Arc::clone(&self.clock) as _, Arc::clone(&entropy) as _);
         let tools = Tools {
             alarm: Alarm::default(),
             cluster: handle.clone(),
             executor,
             jobs: job_types.clone(),
+            specs: Arc::default(),
+            secret_keys: Arc::clone(&api_parts.secret_keys),
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
             callbacks: Arc::new(Owners { entropy: Arc::clone(&entropy) }),
@@ -162,7 +165,7 @@ impl NodeParts {
             workflows: Arc::new(FixedSpecs(directory.specs)),
             job_types: Arc::new(job_types),
             authorities,
-            ..api::parts(&handle, self.clock, entropy)
+            ..api_parts
         });
         self.machines
             .handles

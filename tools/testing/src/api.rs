@@ -1,5 +1,8 @@
 //! The HTTP API over a store, without the rest of a node.
 
+use capstan_api::ports::SecretKeys;
+use capstan_model::secrets::{Key, KeyId};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -42,9 +45,32 @@ pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn En
         log_lines: Arc::clone(&idle) as _,
         configuration: Default::default(),
         authorities: idle,
+        secret_keys: Arc::new(FixedKeys::default()),
         clock,
         entropy,
         heartbeat_after: HEARTBEAT_AFTER,
+    }
+}
+
+/// The keys of secrets for nodes without a keyring. All nodes know the first thousand.
+#[derive(Default)]
+pub struct FixedKeys(AtomicU16);
+
+impl FixedKeys {
+    fn key(number: u16) -> Key {
+        Key([number.to_be_bytes(); 16].concat().try_into().expect("16 pairs are 32 bytes"))
+    }
+}
+
+impl SecretKeys for FixedKeys {
+    fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, String>> {
+        Box::pin(std::future::ready(
+            (0..1_000).map(Self::key).find(|key| key.id() == id).ok_or(format!("there is no key {id}")),
+        ))
+    }
+
+    fn create(&self) -> BoxFuture<'static, Result<Key, String>> {
+        Box::pin(std::future::ready(Ok(Self::key(self.0.fetch_add(1, Ordering::Relaxed)))))
     }
 }
 

@@ -48,9 +48,10 @@ pub(crate) async fn decide(
     // The command names a try, so apply refuses it if another try waits by then. A decision about a job that
     // does not wait is proposed too, because a repeat with the same idempotency key must get the first
     // answer.
-    let newest = live.and_then(|live| live.job(named)).map_or(TryNo(0), |(_, job)| job.try_no);
+    let holder = view.state().requests.holder(request, named);
+    let newest = holder.and_then(|live| live.job(named)).map_or(TryNo(0), |(_, job)| job.try_no);
     let command = Command::DecideApproval(DecideApproval {
-        request,
+        request: holder.map_or(request, LiveRequest::id),
         job: named,
         try_no: try_no.map_or(newest, TryNo),
         approved,
@@ -70,7 +71,7 @@ pub(super) fn stale_try(state: &State, request: RequestId, job: JobId, named: Tr
 
 /// The waiting approvals, by id, name and try.
 fn awaiting(state: &State, request: RequestId) -> Vec<String> {
-    let awaiting = state.requests.get(&request).into_iter().flat_map(LiveRequest::awaiting);
+    let awaiting = state.requests.family(request).flat_map(LiveRequest::awaiting);
     awaiting
         .map(|awaited| format!("{} ({}, try {})", awaited.spec.id, awaited.spec.name, awaited.try_no))
         .collect()

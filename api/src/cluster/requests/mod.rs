@@ -6,6 +6,8 @@ pub(crate) mod dry_run;
 pub(crate) mod output;
 pub(crate) mod pause;
 pub(crate) mod retry;
+pub(crate) mod run;
+pub(crate) mod scheduled;
 
 mod plan;
 
@@ -25,6 +27,8 @@ use crate::{
     },
     ops::requests::detail,
 };
+use capstan_raft_store::handle::Committed;
+use http::{HeaderValue, header::LOCATION};
 
 /// Reads a part of a request; `None` for an unknown request.
 type Find<T> = fn(&View, RequestId) -> Result<Option<T>, LoadError>;
@@ -39,6 +43,22 @@ pub(crate) async fn get<T: Serialize + Send + 'static>(
     let request = request_id(id)?;
     let view = read::view(&api.parts.cluster, head).await?;
     respond_with(view, request, StatusCode::OK, find).await
+}
+
+/// Responds with the request that a command has created.
+pub(super) async fn created(api: &Context, committed: Committed) -> Result<Response, ApiError> {
+    let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
+        unreachable!("a creation is answered as one")
+    };
+    let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
+    let mut response = show(view, id, StatusCode::CREATED).await?;
+    let location = HeaderValue::try_from(location(id)).expect("a path of ids is legal in a header");
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
+}
+
+pub(super) fn location(id: RequestId) -> String {
+    format!("/cluster/v1/requests/{id}")
 }
 
 /// Responds with a request.
@@ -68,7 +88,9 @@ async fn change(
     let committed = api.parts.cluster.propose(command, options).await?;
     let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
     match committed.reply {
-        Ok(CommandOutput::Done) => show(view, request, StatusCode::OK).await,
+        Ok(CommandOutput::Done | CommandOutput::RequestStopping { .. }) => {
+            show(view, request, StatusCode::OK).await
+        }
         Ok(other) => unreachable!("a change of a request is answered with nothing, not {other:?}"),
         Err(Rejection::NotAwaiting { job, .. } | Rejection::NoSuchJob { job, .. }) => {
             Err(InputError::from(approval::not_awaiting(view.state(), request, &job.to_string())).into())

@@ -1,4 +1,4 @@
-//! `PUT /cluster/v1/requests/{id}/pause` and `/resume`. A repeated pause changes nothing.
+//! `PUT /cluster/v1/requests/{id}/pause`, `/resume` and `/force-stop`. A repeated pause changes nothing.
 
 use capstan_model::{
     auth::Operation,
@@ -16,6 +16,7 @@ use crate::{
         response::Response,
     },
 };
+use capstan_model::workflow::command::StopRequest;
 
 /// Pauses or resumes a request for a caller who may stop it.
 pub(crate) async fn pause(
@@ -33,4 +34,12 @@ pub(crate) async fn pause(
     };
     let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
     change(api, options, request, command).await
+}
+
+/// Stops a request without its `finally`.
+pub(crate) async fn force_stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
+    let request = request_id(id)?;
+    let acl = auth::requests::may_change(api, head, Operation::Stop, request).await?;
+    let options = auth::options_for(head, headers::idempotency(head, b"")?, acl);
+    change(api, options, request, Command::StopRequest(StopRequest { request, force: true })).await
 }

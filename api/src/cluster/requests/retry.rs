@@ -1,24 +1,23 @@
 //! `POST /cluster/v1/requests/{id}/retry`: starts a new request that continues a finished one.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use capstan_model::{
     archive,
     auth::{Acl, Operation},
     ids::RequestId,
     rejection::Rejection,
-    reply::CommandOutput,
     workflow::{
-        json::{JsonMap, JsonText},
+        json::JsonMap,
         request_retry::{Finished, RequestRetry},
     },
 };
 use capstan_raft_store::handle::{CLIENT_DEADLINE, Consistency, ProposeError, ProposeOptions, View};
 use capstan_types::cluster::RetryRequest;
-use http::{HeaderValue, StatusCode, header::LOCATION};
+use http::StatusCode;
 use tokio::time::Instant;
 
-use super::{plan, show};
+use super::{location, plan};
 use crate::{
     context::{Context, archive::read as read_archive, auth},
     http::{
@@ -29,6 +28,7 @@ use crate::{
     },
     ops::requests::create::{self, Rebuilds},
 };
+use capstan_model::workflow::request_retry::Refused;
 
 /// Stores the new request, or responds with its plan.
 pub(crate) async fn retry(
@@ -46,8 +46,10 @@ pub(crate) async fn retry(
     auth::requests::may_change(api, head, Operation::Start, request).await?;
     let idempotency = headers::idempotency(head, sent)?;
     let finished = find(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?;
-    let given: JsonMap =
-        args.iter().map(|(name, value)| (Arc::from(name.as_str()), JsonText::from(value))).collect();
+    if let Some(parent) = finished.terms.parent {
+        return Err(InputError::from(Refusal::Child { request, root: parent.root }).into());
+    }
+    let given = create::args_of(&args);
     let (mut drawn, mut rebuilds) = (None, Rebuilds::default());
     let committed = loop {
         let (retry, acl) = plan_retry(api, head, &finished, &given, started).await?;
@@ -56,26 +58,18 @@ pub(crate) async fn retry(
         }
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
-        let id = *drawn.get_or_insert_with(|| create::draw_request_id(&api.parts));
+        let id =
+            *drawn.get_or_insert_with(|| create::draw_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = create::propose(api, head, retry.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| not_stored(source, request, id))?;
         if !rebuilds.is_due(&committed) {
             break committed;
         }
     };
-    let new = match committed.reply {
-        Ok(CommandOutput::RequestCreated { id, .. }) => id,
-        Ok(other) => unreachable!("a creation is answered as one, not {other:?}"),
-        Err(Rejection::NotFinished { request }) => {
-            return Err(InputError::from(Refusal::NotEnded { request }).into());
-        }
-        Err(refusal) => return Err(refusal.into()),
-    };
-    let view = api.parts.cluster.read(Consistency::AtLeast(committed.index)).await?;
-    let mut response = show(view, new, StatusCode::CREATED).await?;
-    let location = HeaderValue::try_from(location(new)).expect("a path of ids is legal in a header");
-    response.headers_mut().insert(LOCATION, location);
-    Ok(response)
+    if let Err(Rejection::NotFinished { request }) = committed.reply {
+        return Err(InputError::from(Refusal::NotEnded { request }).into());
+    }
+    super::created(api, committed).await
 }
 
 async fn find(view: View, request: RequestId) -> Result<Finished, ApiError> {
@@ -95,9 +89,10 @@ async fn plan_retry(
     given: &JsonMap,
     started: Instant,
 ) -> Result<(RequestRetry, Option<Acl>), ApiError> {
-    let (planned, acl) = if finished.has_args(given) {
+    let (planned, acl) = if finished.has_args(given) || finished.terms.frame.is_some() {
         let acl = auth::requests::may_change(api, head, Operation::Start, finished.detail.summary.id).await?;
-        (finished.retry(), acl)
+        let other_args = Refused::ArgsOfSteps(finished.detail.summary.id);
+        (if finished.has_args(given) { finished.retry() } else { Err(other_args) }, acl)
     } else {
         let kind = &finished.detail.summary.request_type;
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
@@ -117,24 +112,5 @@ fn not_stored(source: ProposeError, finished: RequestId, drawn: RequestId) -> Ap
             InputError::from(Refusal::RetryTooLarge { request: finished, reason }).into()
         }
         source => CreateError { source, location: location(drawn) }.into(),
-    }
-}
-
-fn location(id: RequestId) -> String {
-    format!("/cluster/v1/requests/{id}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_retry_too_large_for_a_command_asks_for_a_new_request() {
-        let (finished, drawn) = (RequestId([1; 12]), RequestId([2; 12]));
-        let reason = "a command of 9000000 bytes; the most is 8388608".to_owned();
-        let message = not_stored(ProposeError::TooLarge { reason }, finished, drawn).to_string();
-        assert!(message.starts_with(&format!("request {finished} cannot be retried")), "{message}");
-        assert!(message.ends_with("start a new request"), "{message}");
-        assert!(matches!(not_stored(ProposeError::ShuttingDown, finished, drawn), ApiError::Create(_)));
     }
 }

@@ -16,6 +16,7 @@ use crate::{
         request::Head,
     },
 };
+use capstan_model::{auth::AuthPolicy, workflow::terms::Terms};
 
 /// Checks that the caller may start a request. Returns the ACL, so that apply can check it again. A type
 /// without a spec passes here, and is refused when the request is built.
@@ -28,7 +29,7 @@ pub(crate) fn may_start(
     specs: &Specs,
     request_type: &str,
 ) -> Result<Option<Acl>, InputError> {
-    match acl_of(specs, request_type) {
+    match acl_of(specs, request_type, api.parts.cluster.view().state().auth.policy()) {
         Some(acl) => decide(api, head, Operation::Start, Some(acl)),
         None => Ok(None),
     }
@@ -53,13 +54,15 @@ pub(crate) async fn may_change(
     if !policy.required && !policy.strict && specs.sequences().all(|spec| spec.acl.is_empty()) {
         return Ok(None);
     }
-    let request_type = match type_in(view, request).await? {
+    let request_type = match type_in(view.clone(), request).await? {
         Some(known) => Some(known),
         // This node may not have applied the request yet.
         None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
     };
-    let request_type = request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
-    Ok(decide(api, head, operation, acl_of(&specs, &request_type))?)
+    let (request_type, is_ad_hoc) =
+        request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
+    let acl = if is_ad_hoc { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
+    Ok(decide(api, head, operation, acl)?)
 }
 
 fn decide(
@@ -74,16 +77,24 @@ fn decide(
 }
 
 /// The ACL of a type of request; `None` without a spec.
-pub(crate) fn acl_of(specs: &Specs, request_type: &str) -> Option<Acl> {
+pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> Option<Acl> {
     let spec = specs.sequence(request_type).filter(|spec| spec.is_request);
-    spec.map(|spec| Acl::of(&spec.acl))
+    spec.map(|spec| Acl::of_request(spec, policy))
 }
 
-async fn type_in(view: View, request: RequestId) -> Result<Option<Arc<str>>, ApiError> {
-    if let Some(live) = view.state().requests.get(&request) {
-        return Ok(Some(live.summary().request_type));
+/// The type of a request, and whether it came with its file. A child has the rights of its root.
+async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, bool)>, ApiError> {
+    let of = |request_type: &Arc<str>, terms: &Terms| {
+        (request_type.clone(), terms.frame.as_ref().is_some_and(|frame| frame.is_ad_hoc))
+    };
+    let requests = &view.state().requests;
+    if let Some(root) = requests.get(&request).and_then(|live| requests.get(&live.root())) {
+        return Ok(Some(of(&root.created.request_type, &root.terms)));
     }
-    let finished =
-        archive::read(view, move |view| capstan_model::archive::finished_request(view, request)).await?;
-    Ok(finished.map(|detail| detail.summary.request_type))
+    let find = move |view: &View| {
+        let terms = capstan_model::archive::terms(view.state(), view, request)?;
+        Ok(capstan_model::archive::finished_request(view, request)?
+            .map(|detail| of(&detail.summary.request_type, &terms)))
+    };
+    Ok(archive::read(view, find).await?)
 }

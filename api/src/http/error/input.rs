@@ -168,4 +168,11 @@ pub(crate) enum InputError {
     Members(#[from] members::Refusal),
     #[error(transparent)]
     Receptor(#[from] lrps::Refusal),
+    /// The response is the same for a webhook that does not exist.
+    #[error("no webhook accepts this call")]
+    HookRefused,
+    #[error("secret {name} is used by {}: remove it there first", users.join(", "))]
+    SecretInUse { name: String, users: Vec<String> },
+    #[error("{user} names the secret {name}, which does not exist: set it with capstan secret put {name}")]
+    SecretMissing { name: String, user: String },
 }

@@ -24,6 +24,7 @@ use crate::http::{
     request_id::{self, HttpRequestId},
     response::Response,
 };
+use capstan_model::secrets::SecretName;
 
 pub(crate) use self::input::InputError;
 
@@ -48,6 +49,8 @@ pub(crate) enum ApiError {
     Output(#[from] OutputError),
     #[error(transparent)]
     Backup(#[from] BackupFailure),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -160,6 +163,18 @@ impl ApiError {
             None => message,
         }
     }
+}
+
+/// Why a secret cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    #[error("there is no secret {0}: set it with capstan secret put {0}")]
+    Missing(SecretName),
+    /// Another attempt may succeed.
+    #[error("the key of the secrets is not available: {0}")]
+    NoKey(String),
+    #[error("secret {0} cannot be decrypted: set it again with capstan secret put {0}")]
+    Damaged(SecretName),
 }
 
 /// Why output could not be read.

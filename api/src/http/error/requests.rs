@@ -47,6 +47,12 @@ pub(crate) enum Refusal {
     },
     #[error(transparent)]
     Retry(#[from] request_retry::Refused),
+    #[error("request {request} is a part of request {root}: name that one")]
+    Child { request: RequestId, root: RequestId },
+    #[error(
+        "{what} needs cluster version 4, because older nodes would ignore it: upgrade all nodes, and run capstan cluster finalize"
+    )]
+    NeedsVersion { what: String },
 }
 
 fn waiting(awaiting: &[String]) -> String {

@@ -17,6 +17,7 @@ use capstan_raft_store::{
 };
 use http::StatusCode;
 
+use super::SecretError;
 use super::{ApiError, ArchiveError, CreateError, InputError, lrps, members, requests};
 use crate::http::{
     browsers,
@@ -46,6 +47,7 @@ const NO_SUCH_LRP: Row = (StatusCode::NOT_FOUND, "no_such_lrp");
 const NO_SUCH_LRP_VERSION: Row = (StatusCode::NOT_FOUND, "no_such_version");
 const NO_SUCH_NODE: Row = (StatusCode::NOT_FOUND, "no_such_node");
 const NO_SUCH_REQUEST: Row = (StatusCode::NOT_FOUND, "no_such_request");
+const NO_SUCH_SECRET: Row = (StatusCode::NOT_FOUND, "no_such_secret");
 const NO_SUCH_SPECS: Row = (StatusCode::NOT_FOUND, "no_such_specs");
 const NO_SUCH_TASK: Row = (StatusCode::NOT_FOUND, "no_such_task");
 const NO_SUCH_VARIABLE: Row = (StatusCode::NOT_FOUND, "no_such_variable");
@@ -114,7 +116,12 @@ impl ApiError {
                 // Not 401, which a browser may respond with a prompt for a password.
                 InputError::NoSuchCode => (S::NOT_FOUND, "no_such_code"),
                 InputError::NoSession => (S::CONFLICT, "no_session"),
+                InputError::HookRefused => UNAUTHENTICATED,
+                InputError::SecretInUse { .. } => (S::CONFLICT, "secret_in_use"),
+                InputError::SecretMissing { .. } => (S::BAD_REQUEST, "secret_missing"),
                 InputError::Workflow(e) => match e {
+                    RequestRefusal::Child { .. } => (S::CONFLICT, "child_request"),
+                    RequestRefusal::NeedsVersion { .. } => (S::CONFLICT, "version_held"),
                     RequestRefusal::Ended { .. } => (S::CONFLICT, "ended"),
                     RequestRefusal::NotEnded { .. } => NOT_ENDED,
                     RequestRefusal::NotAwaiting { .. } => NOT_AWAITING,
@@ -217,6 +224,12 @@ impl ApiError {
                 Rejection::LrpVersionChanged { .. } => (S::PRECONDITION_FAILED, "version_changed"),
                 Rejection::NoSuchLrpVersion { .. } => NO_SUCH_LRP_VERSION,
                 Rejection::NoEarlierLrpVersion { .. } => (S::CONFLICT, "no_earlier_version"),
+                Rejection::NoSuchSecret { .. } => NO_SUCH_SECRET,
+                Rejection::SecretsChanged => (S::CONFLICT, "secrets_changed"),
+                Rejection::NoSuchTrigger { .. } => (S::NOT_FOUND, "no_such_trigger"),
+                Rejection::TriggerNotDue { .. } => (S::CONFLICT, "nothing_due"),
+                Rejection::TriggerPaused { .. } => (S::CONFLICT, "trigger_paused"),
+                Rejection::WebhookTooFast { .. } => (S::TOO_MANY_REQUESTS, "too_many_calls"),
                 Rejection::NothingToPromote { .. } => (S::CONFLICT, "nothing_to_promote"),
             },
             Self::Propose(e) | Self::Create(CreateError { source: e, .. }) => match e {
@@ -240,6 +253,11 @@ impl ApiError {
             Self::Archive(ArchiveError::Row(_) | ArchiveError::Task(_)) => {
                 (S::INTERNAL_SERVER_ERROR, "archive")
             }
+            Self::Secret(e) => match e {
+                SecretError::Missing(_) => NO_SUCH_SECRET,
+                SecretError::NoKey(_) => (S::SERVICE_UNAVAILABLE, "no_secret_key"),
+                SecretError::Damaged(_) => (S::CONFLICT, "secret_damaged"),
+            },
             Self::Output(e) => match e {
                 OutputError::Unreachable { .. } => (S::SERVICE_UNAVAILABLE, "cell_unreachable"),
                 OutputError::Unreadable { .. } => (S::INTERNAL_SERVER_ERROR, "output"),

@@ -6,9 +6,10 @@ use capstan_model::{
     lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
 };
-use capstan_types::cluster::EVENT_KINDS;
+use capstan_types::cluster::ALL_EVENT_KINDS;
 
 use crate::http::{error::InputError, query};
+use capstan_model::history::TriggerNews;
 
 /// Selects events. Every filter that is given must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,9 +25,9 @@ pub(crate) struct EventFilter {
     pub(crate) since: Option<Timestamp>,
 }
 
-/// The wanted kinds, by their place in [`EVENT_KINDS`]. The default is all.
+/// The wanted kinds, by their place in [`ALL_EVENT_KINDS`]. The default is all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Kinds([bool; EVENT_KINDS.len()]);
+pub(crate) struct Kinds([bool; ALL_EVENT_KINDS.len()]);
 
 impl EventFilter {
     /// Reads the parameters `kind`, `request`, `process`, `node` and `since`. `kind` may be repeated, and may
@@ -66,16 +67,16 @@ impl EventFilter {
 
 impl Default for Kinds {
     fn default() -> Self {
-        Self([true; EVENT_KINDS.len()])
+        Self([true; ALL_EVENT_KINDS.len()])
     }
 }
 
 impl Kinds {
     fn of(query: &str) -> Result<Self, InputError> {
-        let mut wanted = [false; EVENT_KINDS.len()];
+        let mut wanted = [false; ALL_EVENT_KINDS.len()];
         for (_, list) in query::parameters(query).filter(|(name, _)| name == "kind") {
             for kind in list.split(',') {
-                let place = EVENT_KINDS.iter().position(|known| *known == kind);
+                let place = ALL_EVENT_KINDS.iter().position(|known| *known == kind);
                 wanted[place.ok_or_else(|| unknown(kind))?] = true;
             }
         }
@@ -89,15 +90,17 @@ impl Kinds {
             PublicEvent::Node(_) => "node",
             PublicEvent::Variable(_) => "variable",
             PublicEvent::Task(_) => "task",
+            PublicEvent::Trigger(_) => "trigger",
+            PublicEvent::Secret(_) => "secret",
             PublicEvent::Lrp(LrpEvent::Updated(_)) => "lrp_update",
             PublicEvent::Lrp(_) => "lrp",
         };
-        EVENT_KINDS.iter().zip(self.0).any(|(known, wanted)| wanted && *known == kind)
+        ALL_EVENT_KINDS.iter().zip(self.0).any(|(known, wanted)| wanted && *known == kind)
     }
 }
 
 fn unknown(kind: &str) -> InputError {
-    query::refused("kind", kind, &format!("is none of {}", EVENT_KINDS.join(", ")))
+    query::refused("kind", kind, &format!("is none of {}", ALL_EVENT_KINDS.join(", ")))
 }
 
 fn request_of(event: &PublicEvent) -> Option<RequestId> {
@@ -114,7 +117,13 @@ fn request_of(event: &PublicEvent) -> Option<RequestId> {
         PublicEvent::Job(
             JobNews::Started(job) | JobNews::Ended { job, .. } | JobNews::Decided { job, .. },
         ) => Some(job.request),
-        PublicEvent::Node(_) | PublicEvent::Variable(_) | PublicEvent::Task(_) | PublicEvent::Lrp(_) => None,
+        PublicEvent::Trigger(TriggerNews::Fired { request, .. }) => Some(*request),
+        PublicEvent::Trigger(_)
+        | PublicEvent::Secret(_)
+        | PublicEvent::Node(_)
+        | PublicEvent::Variable(_)
+        | PublicEvent::Task(_)
+        | PublicEvent::Lrp(_) => None,
     }
 }
 
@@ -155,6 +164,8 @@ fn names_node(event: &PublicEvent, node: NodeId) -> bool {
         | PublicEvent::Job(_)
         | PublicEvent::Variable(_)
         | PublicEvent::Task(_)
+        | PublicEvent::Trigger(_)
+        | PublicEvent::Secret(_)
         | PublicEvent::Lrp(_) => false,
     }
 }
@@ -179,11 +190,11 @@ mod tests {
     fn kinds_are_named_or_all_of_them() {
         let of = |query: &str| {
             let kinds = EventFilter::of(query).unwrap().kinds;
-            let wanted = EVENT_KINDS.into_iter().zip(kinds.0).filter(|(_, wanted)| *wanted);
+            let wanted = ALL_EVENT_KINDS.iter().copied().zip(kinds.0).filter(|(_, wanted)| *wanted);
             wanted.map(|(kind, _)| kind).collect::<Vec<_>>()
         };
-        assert_eq!(of(""), EVENT_KINDS);
-        assert_eq!(of("x=y"), EVENT_KINDS);
+        assert_eq!(of(""), ALL_EVENT_KINDS);
+        assert_eq!(of("x=y"), ALL_EVENT_KINDS);
         assert_eq!(of("kind=job"), ["job"]);
         assert_eq!(of("kind=lrp,request&kind=node"), ["request", "node", "lrp"]);
         for query in ["kind", "kind=", "kind=jobs", "kind=Job", "kind=job,"] {

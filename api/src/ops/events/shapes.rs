@@ -26,6 +26,8 @@ use crate::{
     http::times::utc,
     ops::{events::Frame, lrps::shapes::cell_id},
 };
+use capstan_model::history::{SecretNews, TriggerNews};
+use capstan_types::cluster::{SecretEvent, TriggerEvent};
 
 /// An event as streams and lists show it.
 pub(crate) fn shown(recorded: &Recorded) -> Option<Frame> {
@@ -38,6 +40,10 @@ pub(crate) fn shown(recorded: &Recorded) -> Option<Frame> {
         PublicEvent::Node(news) => of_node(at, *news),
         PublicEvent::Variable(news) => of_variable(at, news),
         PublicEvent::Task(news) => of_task(at, news),
+        PublicEvent::Trigger(news) => of_trigger(at, news),
+        PublicEvent::Secret(SecretNews { name, revision }) => {
+            frame("secret_changed", &SecretEvent { at, name: name.to_string(), revision: *revision })
+        }
     })
 }
 
@@ -113,6 +119,25 @@ fn of_variable(at: UtcTime, news: &VariableNews) -> Frame {
         VariableNews::Deleted { name } => {
             let name = name.as_str().to_owned();
             frame("variable_deleted", &VariableEvent { at, name, revision: None })
+        }
+    }
+}
+
+fn of_trigger(at: UtcTime, news: &TriggerNews) -> Frame {
+    let bare = |trigger: &str| TriggerEvent {
+        at,
+        trigger: trigger.to_owned(),
+        request_id: None,
+        count: None,
+        reason: None,
+    };
+    match news {
+        TriggerNews::Fired { trigger, request } => {
+            frame("trigger_fired", &TriggerEvent { request_id: Some(request.to_string()), ..bare(trigger) })
+        }
+        TriggerNews::Missed { trigger, missed } => {
+            let (count, reason) = (Some(missed.count), Some(missed.reason.to_string()));
+            frame("trigger_missed", &TriggerEvent { count, reason, ..bare(trigger) })
         }
     }
 }

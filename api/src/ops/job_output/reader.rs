@@ -86,7 +86,7 @@ impl Reader {
         let (request, job, try_no) = (self.request, self.job, self.try_no);
         match tries::stage(view.state(), request, job, try_no) {
             Stage::ToCome => Ok(Looked::Open),
-            Stage::Running { node } => Ok(self.look_at_node(node, view, to).await?),
+            Stage::Running { node, holder } => Ok(self.look_at_node((node, holder), view, to).await?),
             Stage::Ended => {
                 let find = move |view: &View| model::log_of_try(view, request, job, try_no);
                 let Some(log) = archive::read(view.clone(), find).await? else { return Ok(Looked::Never) };
@@ -99,7 +99,7 @@ impl Reader {
 
     async fn look_at_node(
         &mut self,
-        node: NodeId,
+        (node, holder): (NodeId, RequestId),
         view: &View,
         to: &mut Vec<JobOutputLine>,
     ) -> Result<Looked, OutputError> {
@@ -111,7 +111,7 @@ impl Reader {
             return Ok(Looked::Open);
         }
         let selection = ReadJobOutput {
-            request: self.request,
+            request: holder,
             job: self.job,
             try_no: self.try_no,
             after: self.lines.place(),

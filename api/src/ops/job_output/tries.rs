@@ -25,6 +25,8 @@ pub(crate) enum Stage {
     ToCome,
     Running {
         node: NodeId,
+        /// The request with the job: the named one, or a child of it.
+        holder: RequestId,
     },
     /// The archive has it. If the request has ended, the try may never have begun.
     Ended,
@@ -33,15 +35,15 @@ pub(crate) enum Stage {
 }
 
 pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo) -> Stage {
-    let Some(live) = state.requests.get(&request) else { return Stage::Ended };
+    let Some(live) = state.requests.holder(request, job) else { return Stage::Ended };
     let Some(place) = live.chain().place(job) else { return Stage::Never };
     let current = live.job_at(place);
     match (try_no.cmp(&current.try_no), current.phase) {
         (Ordering::Equal, phase) if phase.runs() => match live.progress.owner {
-            Some(owner) => Stage::Running { node: owner.node },
+            Some(owner) => Stage::Running { node: owner.node, holder: live.id() },
             None => Stage::ToCome,
         },
-        (Ordering::Equal, Phase::Awaiting { .. }) => Stage::ToCome,
+        (Ordering::Equal, Phase::Awaiting { .. } | Phase::Delegated { .. }) => Stage::ToCome,
         (Ordering::Less | Ordering::Equal, _) => Stage::Ended,
         (Ordering::Greater, _) if live.has_ended(place) => Stage::Never,
         (Ordering::Greater, _) => Stage::ToCome,
@@ -69,15 +71,14 @@ pub(crate) async fn find(
 
 async fn newest(view: &View, request: RequestId, job: JobId) -> Result<TryNo, ApiError> {
     let no_such_job = move || InputError::NoSuchJobLog { id: request.to_string(), job: job.to_string() };
-    if let Some(live) = view.state().requests.get(&request) {
-        let (_, current) = live.job(job).ok_or_else(no_such_job)?;
+    if let Some((_, current)) = view.state().requests.holder(request, job).and_then(|live| live.job(job)) {
         return Ok(current.try_no);
     }
     let found = archive::read(view.clone(), move |view| {
         if let Some(log) = model::newest_job_log(view, request, job)? {
             return Ok(Ok(log.try_no));
         }
-        Ok(match model::finished_request(view, request)? {
+        Ok(match model::request(view.state(), view, model::holder(view, request, job)?)? {
             Some(detail) if detail.created.chain.place(job).is_some() => Ok(TryNo(0)),
             Some(_) => Err(no_such_job()),
             None => Err(no_such_request(&request.to_string())),

@@ -15,7 +15,10 @@ pub(crate) fn pending(state: &State, after: Option<&str>, limit: usize) -> Appro
     let mut rest = state.requests.awaiting_after(after).peekable();
     let page: Vec<_> = rest.by_ref().take(limit).collect();
     let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());
-    let approvals = page.iter().map(|(_, live, awaited)| shown(live, awaited)).collect();
+    let approvals = page
+        .iter()
+        .map(|(_, live, awaited)| shown(state.requests.get(&live.root()).unwrap_or(live), awaited))
+        .collect();
     ApprovalList { approvals, next }
 }
 

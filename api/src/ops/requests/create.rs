@@ -22,6 +22,7 @@ use capstan_raft_store::{
 };
 use tokio::time::{Instant, timeout_at};
 
+use crate::context::ports::JobTypes;
 use crate::{
     context::{Context, Parts, auth, specs_in_use::Versioned},
     http::{
@@ -30,6 +31,8 @@ use crate::{
     },
     ops::requests::create_body::{self, NewRequest},
 };
+use capstan_model::{time::Timestamp, workflow::graph::BuildError};
+use capstan_raft_store::ports::Clock;
 
 /// The path of a request.
 pub(crate) fn location(id: RequestId) -> String {
@@ -71,6 +74,7 @@ pub(crate) async fn build_and_store(
     api: &Context,
     head: &Head<'_>,
     (kind, args): (&str, &JsonMap),
+    not_before: Option<Timestamp>,
     idempotency: Option<Idempotency>,
 ) -> Result<(RequestId, Committed), ApiError> {
     let started = Instant::now();
@@ -79,10 +83,11 @@ pub(crate) async fn build_and_store(
     loop {
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
         let acl = auth::requests::may_start(api, head, &in_use.specs, kind)?;
-        let built = build_in_time(&api.parts, in_use, (kind, args), started).await?;
+        let mut built = build_in_time(&api.parts, in_use, (kind, args), started).await?;
+        built.terms.not_before = not_before;
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
-        let id = *drawn.get_or_insert_with(|| draw_request_id(&api.parts));
+        let id = *drawn.get_or_insert_with(|| draw_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
         if !rebuilds.is_due(&committed) {
@@ -140,30 +145,47 @@ pub(crate) async fn build_in_time(
 ) -> Result<Built, InputError> {
     let wait_max = CREATE_WAIT_MAX;
     let Versioned { specs, version } = in_use;
-    let built = timeout_at(started + wait_max, build(parts, specs, kind, args)).await;
+    let has_outline = parts.cluster.view().state().allows(versions::MEMBERS);
+    let built = build(&*parts.job_types, &parts.entropy, specs, (kind, args), has_outline);
+    let built = timeout_at(started + wait_max, built).await;
     let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
     Ok(Built { specs: version, ..built })
 }
 
-async fn build(parts: &Parts, specs: Arc<Specs>, kind: &str, args: &JsonMap) -> Result<Built, InputError> {
-    let entropy = Arc::clone(&parts.entropy);
+/// Builds a request. `has_outline` needs [`versions::MEMBERS`].
+///
+/// # Errors
+/// The args or a job type refuse it.
+pub async fn build(
+    job_types: &dyn JobTypes,
+    entropy: &Arc<dyn Entropy>,
+    specs: Arc<Specs>,
+    (kind, args): (&str, &JsonMap),
+    has_outline: bool,
+) -> Result<Built, BuildError> {
+    let entropy = Arc::clone(entropy);
     let mut builder = Builder::new(specs, kind, args, move || draw_job_id(&*entropy));
-    if parts.cluster.view().state().allows(versions::MEMBERS) {
+    if has_outline {
         builder = builder.with_outline();
     }
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {
-            BuildProgress::Need(calls) => created = parts.job_types.create(calls).await,
+            BuildProgress::Need(calls) => created = job_types.create(calls).await,
             BuildProgress::Done(built) => return Ok(*built),
-            BuildProgress::Refused(refusal) => return Err(refusal.into()),
+            BuildProgress::Refused(refusal) => return Err(refusal),
         }
     }
 }
 
-pub(crate) fn draw_request_id(parts: &Parts) -> RequestId {
-    let unix_secs = u32::try_from(parts.clock.wall().as_secs()).unwrap_or(u32::MAX);
-    RequestId::from_parts(unix_secs, parts.entropy.u64().to_be_bytes())
+pub fn draw_request_id(clock: &dyn Clock, entropy: &dyn Entropy) -> RequestId {
+    let unix_secs = u32::try_from(clock.wall().as_secs()).unwrap_or(u32::MAX);
+    RequestId::from_parts(unix_secs, entropy.u64().to_be_bytes())
+}
+
+/// The args in a JSON body.
+pub(crate) fn args_of(args: &serde_json::Map<String, serde_json::Value>) -> JsonMap {
+    args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()
 }
 
 fn draw_job_id(entropy: &dyn Entropy) -> JobId {

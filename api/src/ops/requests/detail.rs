@@ -13,14 +13,18 @@ use capstan_model::{
 use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
 
 use crate::http::times::utc;
+use capstan_model::workflow::{LiveRequests, outline::Waits};
 
-/// `live` is `None` once the request has ended.
 pub(crate) fn detail(
     detail: &view::RequestDetail,
     extras: &Extras,
-    live: Option<&LiveRequest>,
+    requests: &LiveRequests,
 ) -> RequestDetail {
     let summary = &detail.summary;
+    let live = requests.get(&summary.id);
+    let turn = |live: &LiveRequest| {
+        live.starts_at().map(Waits::Start).or_else(|| Some(Waits::Limit(live.awaited_limit()?.name.clone())))
+    };
     // A pause ends with its request.
     let paused = extras.control.paused.as_ref().filter(|_| live.is_some());
     let retry_of = extras.terms.retry_of.as_ref();
@@ -42,11 +46,15 @@ pub(crate) fn detail(
         paused: paused.map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
         retry_of: retry_of.map(|retry_of| retry_of.request.to_string()),
         retried_by: extras.retried_by.iter().map(ToString::to_string).collect(),
-        awaiting: live
-            .into_iter()
+        awaiting: requests
+            .family(summary.id)
             .flat_map(LiveRequest::awaiting)
             .map(|awaited| awaiting(&awaited))
             .collect(),
+        trigger: extras.terms.origin.as_ref().and_then(|origin| Some(origin.triggers.last()?.to_string())),
+        priority: extras.terms.priority,
+        waits: live.and_then(turn).map(|wait| super::outline::of_wait(wait, None, requests)),
+        closing: live.is_some_and(|live| live.control.is_closing),
         decisions: extras.decisions.iter().map(decision).collect(),
         jobs: detail.created.chain.in_order().into_iter().map(|place| job(detail, extras, place)).collect(),
     }

@@ -7,6 +7,7 @@ pub(crate) mod detail;
 pub(crate) mod filters;
 pub(crate) mod outline;
 pub(crate) mod shapes;
+mod steps;
 pub(crate) mod tries;
 pub(crate) mod types;
 
@@ -18,5 +19,5 @@ use capstan_types::cluster::RequestDetail;
 pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
     let extras = archive::extras(view.state(), view, request)?;
-    Ok(Some(detail::detail(&detail, &extras, view.state().requests.get(&request))))
+    Ok(Some(detail::detail(&detail, &extras, &view.state().requests)))
 }

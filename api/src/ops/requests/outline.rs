@@ -18,26 +18,47 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::{JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
 
+use super::steps;
 use crate::{http::times::utc, ops::requests::shapes::values};
+use capstan_model::workflow::LiveRequests;
+use capstan_model::workflow::job::Mark;
 
 /// Groups inside this many others are shown without their steps: readers of JSON bound its depth.
 const DEPTH_MAX: usize = 32;
 
 /// The outline of a request. `None` for an unknown request.
 pub(crate) fn outline(view: &View, request: RequestId) -> Result<Option<RequestOutline>, LoadError> {
+    let terms = archive::terms(view.state(), view, request)?;
+    if terms.frame.is_some() {
+        return steps::outline(view, request, &terms).map(Some);
+    }
+    of_chain(view, request)
+}
+
+/// The outline of one request, without its children.
+pub(super) fn of_chain(view: &View, request: RequestId) -> Result<Option<RequestOutline>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
-    let live = view.state().requests.get(&request);
-    Ok(Some(shown(&detail.created.chain, &detail.jobs, live)))
+    let requests = &view.state().requests;
+    Ok(Some(shown(&detail.created.chain, &detail.jobs, requests.get(&request), requests)))
 }
 
 /// The outline of a request that was not started.
 pub(crate) fn outline_of_plan(built: &Built) -> RequestOutline {
-    let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0) };
-    shown(&built.chain, &vec![pending; built.chain.len()], None)
+    let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0), mark: None };
+    let outline = shown(&built.chain, &vec![pending; built.chain.len()], None, &LiveRequests::default());
+    match &built.terms.frame {
+        Some(frame) => steps::of_plan(frame, outline),
+        None => outline,
+    }
 }
 
 /// `jobs` has the state of each job by its place in the chain.
-fn shown(chain: &ValidChain, jobs: &[FinishedJob], live: Option<&LiveRequest>) -> RequestOutline {
+fn shown(
+    chain: &ValidChain,
+    jobs: &[FinishedJob],
+    live: Option<&LiveRequest>,
+    requests: &LiveRequests,
+) -> RequestOutline {
     let outline = Outline::of(chain);
     let mut waits = live.map_or_else(Vec::new, |live| outline.waits(live));
     waits.resize(outline.steps.len(), None);
@@ -46,7 +67,7 @@ fn shown(chain: &ValidChain, jobs: &[FinishedJob], live: Option<&LiveRequest>) -
         let depth = step.group.map_or(0, |group| depths[group] + 1);
         depths.push(depth);
     }
-    let items = Items { chain, jobs, outline: &outline };
+    let items = Items { chain, jobs, outline: &outline, requests };
     // The steps of each group, the last one first. A group comes before its steps, so the loop runs
     // backwards.
     let mut inside = vec![RequestOutline::default(); outline.steps.len()];
@@ -77,6 +98,7 @@ struct Items<'a> {
     chain: &'a ValidChain,
     jobs: &'a [FinishedJob],
     outline: &'a Outline,
+    requests: &'a LiveRequests,
 }
 
 impl Items<'_> {
@@ -87,7 +109,12 @@ impl Items<'_> {
         let (kind, state, try_no) = match step.kind {
             StepKind::Job => {
                 let job = self.job(step.first);
-                (OutlineKind::Job, job.state.name(), job.try_no.0)
+                let state = match job.mark {
+                    Some(Mark::Failed) => JobState::Failed,
+                    Some(Mark::Stopped) => JobState::Stopped,
+                    Some(Mark::Skipped) | None => job.state,
+                };
+                (OutlineKind::Job, state.name(), job.try_no.0)
             }
             StepKind::Sequence => (OutlineKind::Sequence, self.group_state(step, &counts), 0),
             StepKind::Repeat => (OutlineKind::Repeat, self.group_state(step, &counts), 0),
@@ -101,9 +128,13 @@ impl Items<'_> {
             after: step.after.iter().map(|at| self.id(&self.outline.steps[*at])).collect(),
             state: state.to_owned(),
             try_no,
-            waits: wait.filter(|_| step.kind == StepKind::Job).map(|wait| self.wait(wait)),
+            waits: wait
+                .filter(|_| step.kind == StepKind::Job)
+                .map(|wait| of_wait(wait, Some(self.outline), self.requests)),
             counts,
             parallel: step.parallel,
+            skipped: self.job(step.first).mark == Some(Mark::Skipped),
+            continued: self.job(step.first).mark > Some(Mark::Skipped),
             items,
         }
     }
@@ -133,18 +164,28 @@ impl Items<'_> {
         };
         state.name()
     }
+}
 
-    fn wait(&self, wait: Waits) -> JobWait {
-        let name = |at: &usize| self.outline.steps[*at].name.to_string();
-        let (reason, jobs, until) = match wait {
-            Waits::Steps(steps) => (WaitReason::Jobs, steps.iter().map(name).collect(), None),
-            Waits::Slot => (WaitReason::Slot, Vec::new(), None),
-            Waits::Parallel => (WaitReason::Parallel, Vec::new(), None),
-            Waits::Retry { until } => (WaitReason::Retry, Vec::new(), until.map(utc)),
-            Waits::Approval => (WaitReason::Approval, Vec::new(), None),
-            Waits::Owner => (WaitReason::Node, Vec::new(), None),
-            Waits::Pause => (WaitReason::Pause, Vec::new(), None),
-        };
-        JobWait { reason, jobs, until }
+/// `outline` has the steps that the reason names.
+pub(super) fn of_wait(wait: Waits, outline: Option<&Outline>, requests: &LiveRequests) -> JobWait {
+    const HOLDERS_MAX: usize = 10;
+    let held = |reason, name: &str, holders: &mut dyn Iterator<Item = RequestId>| {
+        let holders = holders.take(HOLDERS_MAX).map(|id| id.to_string()).collect();
+        JobWait { lock: Some(name.to_owned()), holders, ..JobWait::new(reason) }
+    };
+    match wait {
+        Waits::Steps(steps) => {
+            let jobs = steps.iter().filter_map(|at| Some(outline?.steps[*at].name.to_string())).collect();
+            JobWait { jobs, ..JobWait::new(WaitReason::Jobs) }
+        }
+        Waits::Slot => JobWait::new(WaitReason::Slot),
+        Waits::Parallel => JobWait::new(WaitReason::Parallel),
+        Waits::Retry { until } => JobWait { until: until.map(utc), ..JobWait::new(WaitReason::Retry) },
+        Waits::Approval => JobWait::new(WaitReason::Approval),
+        Waits::Owner => JobWait::new(WaitReason::Node),
+        Waits::Pause => JobWait::new(WaitReason::Pause),
+        Waits::Lock(name) => held(WaitReason::Lock, &name, &mut requests.lock_holders(&name)),
+        Waits::Limit(name) => held(WaitReason::Limit, &name, &mut requests.limit_holders(&name)),
+        Waits::Start(at) => JobWait { until: Some(utc(at)), ..JobWait::new(WaitReason::Start) },
     }
 }

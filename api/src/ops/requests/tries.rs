@@ -26,5 +26,6 @@ fn shown(tried: &Try) -> JobTry {
         node: tried.node.map(|node| node.0),
         started_at: utc(tried.started_at),
         finished_at: tried.finished_at.map(utc),
+        outputs: super::shapes::values(&tried.outputs),
     }
 }

@@ -2,7 +2,7 @@
 
 use capstan_client::{
     EventQuery, ReadOptions,
-    cluster::{EVENT_KINDS, PastEvent},
+    cluster::{ALL_EVENT_KINDS, PastEvent},
     spin_cycle::UtcTime,
     words::events::Sentence,
 };
@@ -28,7 +28,7 @@ pub struct Ls {
     #[arg(long, value_name = "WHEN", value_parser = when::parse, conflicts_with = "before")]
     around: Option<When>,
     /// Only events of these kinds, separated by commas
-    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(EVENT_KINDS))]
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(ALL_EVENT_KINDS))]
     kind: Vec<String>,
     /// Only events of the request with this id, and of its jobs
     #[arg(long, value_name = "ID")]

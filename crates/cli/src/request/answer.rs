@@ -20,7 +20,7 @@ const SEVERAL_LINES: &str = "it has several lines, and this terminal does not ma
 const CONTROL: &str = "it has a control character, such as an arrow key";
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum PromptInput {
+pub(crate) enum PromptInput {
     Text(String),
     /// The input ended before a line did.
     End,
@@ -31,7 +31,7 @@ pub(super) enum PromptInput {
 }
 
 /// Reads one answer. `shown` gets the typed text, if the terminal does not show it by itself.
-pub(super) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> io::Result<PromptInput> {
+pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> io::Result<PromptInput> {
     let mut line = Line::default();
     let mut chunk = [0; CHUNK_BYTES];
     loop {

@@ -14,6 +14,18 @@ pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<S
     if let Some(specs) = &request.specs {
         fact("specs", format!("version {}", short(specs)));
     }
+    if let Some(trigger) = &request.trigger {
+        fact("trigger", escape::line(trigger));
+    }
+    if let Some(priority) = request.priority {
+        fact("priority", priority.to_string());
+    }
+    if let Some(waits) = request.waits.as_ref().and_then(|waits| waits.turn(now)) {
+        fact("pending", escape::line(&waits));
+    }
+    if request.closing {
+        fact("stopped", "the steps of finally still run; --force stops them too".to_owned());
+    }
     if let Some(timeout) = &request.timeout {
         let until = match (request.timed_out_at, request.deadline) {
             (Some(at), _) => format!(", ran out {}", when(at, now)),

@@ -21,16 +21,21 @@ use super::{
     about_request,
     log::{self, Log},
 };
+use crate::text::escape;
 use crate::{console::Console, failure::Failure, options::Output};
+use capstan_client::spin_cycle::State;
+use std::collections::BTreeSet;
 
-/// The time between two looks at the running jobs.
+/// The time between two looks at the running jobs doubles from the first value to the second.
+const LOOK_FIRST: Duration = Duration::from_millis(15);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The log may be large. The pause before the next read is this many times as long as the last read.
 const LOG_PAUSE: u32 = 10;
 /// The most streams at a time. The output of further tries appears when they end.
 const STREAMS_MAX: usize = 64;
 /// The statuses of jobs that do not run now.
-const WAITING: [&str; 4] = ["(waiting for a slot)", "(retry sleep) ", "(paused)", "(waiting for approval)"];
+const WAITING: [&str; 5] =
+    ["(waiting for a slot)", "(waiting for a lock)", "(retry sleep) ", "(paused)", "(waiting for approval)"];
 
 /// The id of a job, and the number of its try.
 type Key = (String, u64);
@@ -82,6 +87,8 @@ struct Follower<'a> {
     is_log_old: bool,
     /// The earliest time to read the log again.
     log_at: Instant,
+    /// The reasons to wait that were shown.
+    waits: BTreeSet<String>,
 }
 
 pub(super) async fn run(
@@ -100,9 +107,10 @@ pub(super) async fn run(
         running: (0, Vec::new()),
         is_log_old: false,
         log_at: Instant::now(),
+        waits: BTreeSet::new(),
     };
     follower.show_ended(console).await?;
-    let (mut look_at, mut is_over) = (Instant::now(), false);
+    let (mut look_at, mut pause, mut is_over) = (Instant::now(), LOOK_FIRST, false);
     loop {
         console.flush()?;
         tokio::select! {
@@ -113,7 +121,8 @@ pub(super) async fn run(
                     Err(failure) if failure.is_unavailable() => false,
                     looked => looked?,
                 };
-                look_at = Instant::now() + LOOK_EVERY;
+                look_at = Instant::now() + pause;
+                pause = (pause * 2).min(LOOK_EVERY);
             }
             // The request has ended, and so have all streams.
             else => break,
@@ -134,10 +143,26 @@ impl Follower<'_> {
             let runs = !WAITING.contains(&&*job.status);
             if runs && self.log.has_job(&job.job_id, &job.name) {
                 self.follow(job).await?;
+            } else if self.log.is_run && job.status == "(waiting for approval)" {
+                self.note_wait(
+                    format!(
+                        "{} waits for approval\nnext: capstan request approve {id}",
+                        escape::line(&job.name)
+                    ),
+                    console,
+                )?;
+            } else if self.log.is_run && job.status == "(waiting for a lock)" {
+                self.note_wait(format!("{} waits for its lock", escape::line(&job.name)), console)?;
             }
         }
         let Some(request) = status.requests.get(id) else {
             let request = self.client.request(id, ReadOptions::default()).await.map_err(about_request)?;
+            if self.log.is_run && request.state == State::Pending {
+                let waits = self.client.request_detail(id, ReadOptions::default()).await?.waits;
+                if let Some(reason) = waits.and_then(|waits| waits.turn((console.now)())) {
+                    self.note_wait(format!("the request {}", escape::line(&reason)), console)?;
+                }
+            }
             return Ok(request.state.is_final());
         };
         let tries: Vec<Key> = status.jobs.iter().map(|job| (job.job_id.clone(), job.try_no)).collect();
@@ -148,6 +173,15 @@ impl Follower<'_> {
             self.show_ended(console).await?;
         }
         Ok(false)
+    }
+
+    /// Says once why nothing happens.
+    fn note_wait(&mut self, reason: String, console: &mut Console) -> Result<(), Failure> {
+        if !self.waits.contains(&reason) {
+            console.note(&reason)?;
+            self.waits.insert(reason);
+        }
+        Ok(())
     }
 
     async fn follow(&mut self, job: &JobStatus) -> Result<(), Failure> {

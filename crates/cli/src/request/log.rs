@@ -14,6 +14,7 @@ use crate::{
     options::{CallOptions, Output},
     text::{escape, time::duration},
 };
+use capstan_model::workflow::job::is_child;
 
 #[derive(Debug, clap::Args)]
 pub struct Log {
@@ -30,9 +31,16 @@ pub struct Log {
     /// Show noops too, which mark the start and the end of sequences
     #[arg(long)]
     all: bool,
+    /// Whether this is the output of `capstan run`.
+    #[arg(skip)]
+    pub(super) is_run: bool,
 }
 
 impl Log {
+    pub(super) fn of_steps(id: &str) -> Self {
+        Self { id: id.to_owned(), job: None, job_flag: None, follow: true, all: false, is_run: true }
+    }
+
     /// The id or the name of the job to show; `None` for all jobs.
     fn only(&self) -> Option<&str> {
         self.job.as_deref().or(self.job_flag.as_deref())
@@ -42,9 +50,9 @@ impl Log {
         self.only().is_none_or(|only| only == id || only == name)
     }
 
-    /// Whether the command leaves out this try, because it is a `noop` without a problem.
+    /// Whether the command leaves out this try, because it is a `noop` or a group without a problem.
     pub(super) fn hides(&self, entry: &JobLogEntry) -> bool {
-        let is_uneventful = entry.kind == "noop" && entry.state == State::Complete;
+        let is_uneventful = (entry.kind == "noop" || is_child(&entry.kind)) && entry.state == State::Complete;
         is_uneventful && !self.all && self.only().is_none()
     }
 }

@@ -1,6 +1,6 @@
 //! `capstan request`: start, follow and control requests.
 
-mod answer;
+pub(crate) mod answer;
 mod decide;
 mod detail;
 mod export;
@@ -27,6 +27,8 @@ mod wait;
 use capstan_client::CallError;
 
 use crate::{console::Console, failure::Failure, options::CallOptions};
+use crate::{failure::Exit, options::Output};
+use capstan_client::{Client, ReadOptions, cluster::RequestDetail, spin_cycle::State};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RequestCommand {
@@ -82,6 +84,51 @@ pub(crate) async fn run(
         RequestCommand::Reject(decision) => decide::run(decision, false, options, console).await,
         RequestCommand::Retry(retry) => retry::run(retry, options, console).await,
     }
+}
+
+/// Shows the output of a request's steps until it ends, then its result. A temporary node ends with the
+/// command, so there is no next step.
+pub(crate) async fn follow_to_end(
+    client: &Client,
+    id: &str,
+    is_temporary: bool,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    follow::run(&log::Log::of_steps(id), client, options.output, console).await?;
+    let mut request = client.request(id, ReadOptions::default()).await?;
+    if options.output == Output::Table {
+        outline::recount(client, &mut request).await?;
+        console.note(&wait::summary(&request, console))?;
+        if request.state != State::Complete && !is_temporary {
+            console.note(&format!("next: capstan request show {id}"))?;
+        }
+    }
+    if request.state == State::Complete { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
+}
+
+/// Names a new request, or waits for its end.
+pub(crate) async fn started(
+    client: &Client,
+    request: &RequestDetail,
+    wait: bool,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let waits = request.waits.as_ref().and_then(|waits| waits.turn((console.now)()));
+    let line = waits.map_or_else(
+        || format!("started {} request {}", request.kind, request.id),
+        |waits| format!("{} request {} {waits}", request.kind, request.id),
+    );
+    if wait {
+        console.note(&line)?;
+        return wait::until_ended(client, &request.id, options, console).await;
+    }
+    if options.output == Output::Json {
+        return Ok(console.json(request)?);
+    }
+    console.line(line)?;
+    Ok(console.note(&format!("next: capstan request wait {}", request.id))?)
 }
 
 fn about_request(error: CallError) -> Failure {

@@ -140,10 +140,15 @@ impl Rows<'_> {
         let live = self.running.get(item.id.as_str()).copied();
         let since = live.and_then(|live| u64::try_from(live.started_at).ok()).map(UtcTime::from_unix_nanos);
         let failed = self.failed.get(&item.id).filter(|_| item.state == State::Fail.name());
-        let tries_max = self.chain.jobs.get(&item.id).map_or(1, |job| job.retry + 1);
+        // The chain lacks the jobs of child requests.
+        let tries_max =
+            self.chain.jobs.get(&item.id).map(|job| format!(" of {}", job.retry + 1)).unwrap_or_default();
         let try_no = live.map(|live| live.try_no).or(failed.map(|failed| failed.try_no.into()));
         let status = match (live, failed, &item.waits) {
+            _ if item.skipped => "skipped".to_owned(),
+            (_, _, Some(wait)) if wait.lock.is_some() => self.reason(wait),
             (Some(live), ..) if !live.status.is_empty() => live.status.clone(),
+            (_, Some(failed), _) if item.continued => format!("continued after {}", failure(failed)),
             (_, Some(failed), _) => failure(failed),
             (_, _, Some(wait)) => self.reason(wait),
             _ => String::new(),
@@ -153,7 +158,7 @@ impl Rows<'_> {
             Cell::text(name),
             Cell::text(&item.called),
             Cell::text(&item.state).shaded(shade(&item.state)),
-            Cell::maybe(try_no.map(|try_no| format!("{try_no} of {tries_max}"))),
+            Cell::maybe(try_no.map(|try_no| format!("{try_no}{tries_max}"))),
             Cell::maybe(since.and_then(|since| between(since, self.now)).map(duration)),
             Cell::text(status),
         ]);
@@ -215,7 +220,9 @@ impl Rows<'_> {
             WaitReason::Approval => "waits for approval".to_owned(),
             WaitReason::Node => "waits for a node".to_owned(),
             WaitReason::Pause => "the request is paused".to_owned(),
-            WaitReason::Unknown => "waits".to_owned(),
+            WaitReason::Lock | WaitReason::Limit | WaitReason::Start | WaitReason::Unknown => {
+                wait.turn(self.now).unwrap_or_else(|| "waits".to_owned())
+            }
         }
     }
 }

@@ -10,6 +10,8 @@ use crate::{
     options::{CallOptions, Output},
     text::arg,
 };
+use capstan_client::cluster::ScheduleRequest;
+use capstan_client::spin_cycle::UtcTime;
 
 #[derive(Debug, clap::Args)]
 pub struct Start {
@@ -25,6 +27,9 @@ pub struct Start {
     /// Show the jobs and start nothing; plugins create their jobs as for a start
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
+    /// Start at this time instead of now: '2026-12-20 02:00' in the zone of this machine, RFC 3339, or +2h
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "dry_run")]
+    at: Option<jiff::ZonedDateTime>,
 }
 
 pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -35,6 +40,12 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         prompt::complete(entry, &mut args, console)?;
     }
     suggest::check(&start.name, &args, &offered)?;
+    if let Some(at) = start.at {
+        console.note(&format!("the time is {}", at.strftime("%Y-%m-%d %H:%M:%S %Z (%:z)")))?;
+        let at = UtcTime::from_unix_nanos(u64::try_from(at.timestamp().as_nanosecond()).unwrap_or_default());
+        let request = client.schedule_request(&ScheduleRequest { kind: start.name, args, at }).await?;
+        return super::started(&client, &request, start.wait, options, console).await;
+    }
     let create = CreateRequest { kind: start.name, args: (!args.is_empty()).then_some(args) };
     if start.dry_run {
         let plan = client.dry_run(&create).await?;
@@ -53,4 +64,16 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         }
     }
     Ok(())
+}
+
+fn parse_time(text: &str) -> Result<jiff::ZonedDateTime, String> {
+    let zone = jiff::tz::TimeZone::system();
+    let moment = match text.strip_prefix('+') {
+        Some(wait) => humantime::parse_duration(wait)
+            .ok()
+            .and_then(|wait| jiff::Timestamp::now().checked_add(wait).ok()),
+        None => text.parse().ok().or_else(|| zone.to_timestamp(text.parse().ok()?).ok()),
+    };
+    let moment = moment.ok_or("expected '2026-12-20 02:00', 2026-12-20T02:00:00+01:00 or +2h")?;
+    Ok(jiff::ZonedDateTime::new(moment, zone))
 }

@@ -13,10 +13,19 @@ use crate::{
 pub struct Stop {
     /// Id of the request
     id: String,
+    /// Skip the steps of `finally`, or stop them too
+    #[arg(long)]
+    force: bool,
 }
 
 pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
+    if stop.force {
+        match client.force_stop_request(&stop.id).await {
+            Err(error) if error.code() != Some("ended") => return Err(about_request(error)),
+            Ok(_) | Err(_) => {}
+        }
+    }
     client.stop_request(&stop.id).await.map_err(about_request)?;
     let mut request = client.request(&stop.id, ReadOptions::default()).await.map_err(about_request)?;
     request.job_chain = None;

@@ -20,6 +20,7 @@ use crate::{
         time::{between, duration},
     },
 };
+use capstan_model::workflow::job::is_child;
 
 #[derive(Debug, clap::Args)]
 pub struct Wait {
@@ -187,7 +188,7 @@ impl Progress {
     }
 }
 
-fn summary(request: &Request, console: &Console) -> String {
+pub(super) fn summary(request: &Request, console: &Console) -> String {
     let took = request.started_at.zip(request.finished_at).and_then(|(start, end)| between(start, end));
     let took = took.map_or(Cow::Borrowed("never ran"), |took| Cow::Owned(duration(took)));
     let state = console.painted(shade_of(request.state), request.state.name());
@@ -200,8 +201,13 @@ fn failed_jobs(log: &[JobLogEntry]) -> Vec<String> {
     let newest = |entry: &JobLogEntry| {
         log.iter().filter(|other| other.job_id == entry.job_id).all(|other| other.try_no <= entry.try_no)
     };
-    let failed = log.iter().filter(|entry| entry.state == State::Fail && newest(entry));
+    let mut failed: Vec<_> = log.iter().filter(|entry| entry.state == State::Fail && newest(entry)).collect();
+    // A group only repeats the errors of its steps.
+    if failed.iter().any(|entry| !is_child(&entry.kind)) {
+        failed.retain(|entry| !is_child(&entry.kind));
+    }
     failed
+        .into_iter()
         .flat_map(|entry| {
             let why =
                 if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };

@@ -17,10 +17,11 @@ use crate::{
     ports::{SpecFiles, SpecTools},
     text::{escape, quoted_path},
 };
+use capstan_model::time::Timestamp;
 
 #[derive(Debug, clap::Args)]
 pub struct Lint {
-    /// Directory with the specs
+    /// Directory with the specs, or one file
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Treat warnings as errors
@@ -56,12 +57,27 @@ pub(super) async fn run(
         Output::Table => show(&verdict.shown, console)?,
     }
     note_passed_over(&passed_over, console)?;
+    note_schedules(&linted, console)?;
     console.note(&verdict.summary(&linted, options))?;
     if verdict.is_ok { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
+/// Shows the next times of the first schedules, so that authors can check them.
+fn note_schedules(linted: &Linted, console: &mut Console) -> Result<(), Failure> {
+    let now = Timestamp(u64::try_from((console.now)().unix_nanos()).unwrap_or_default());
+    let triggers = linted.built().flat_map(|sequence| &sequence.options.triggers);
+    for (name, schedule) in
+        triggers.filter_map(|trigger| Some((&trigger.name, trigger.when.schedule()?))).take(20)
+    {
+        let times = std::iter::successors(schedule.after(now), |at| schedule.after(*at)).take(5);
+        let times: Vec<String> = times.map(|at| schedule.show(at)).collect();
+        console.note(&escape::line(&format!("{name} starts at: {}", times.join(", "))))?;
+    }
+    Ok(())
+}
+
 /// The job types of the specs. Without a jobs directory, those of plugins are unknown.
-pub(super) async fn job_types(directory: Option<&Path>, tools: &dyn SpecTools) -> Result<JobTypes, Failure> {
+pub(crate) async fn job_types(directory: Option<&Path>, tools: &dyn SpecTools) -> Result<JobTypes, Failure> {
     let factory = tools.job_types(directory).await.map_err(no_plugins)?;
     let others = if directory.is_some() { OtherTypes::None } else { OtherTypes::Plugins };
     Ok(JobTypes { known: factory.signatures().await, others })
@@ -151,8 +167,9 @@ fn nothing_there(directory: &Path) -> Finding {
         at: None,
         sequence: None,
         node: None,
-        message: "no request specs: expected files named *.yaml or *.yml with a mapping 'sequences'"
-            .to_owned(),
+        message:
+            "no request specs: expected files named *.yaml or *.yml with a mapping 'sequences' or 'steps'"
+                .to_owned(),
     }
 }
 
@@ -175,7 +192,11 @@ pub(super) fn show(findings: &[&Finding], console: &mut Console) -> Result<(), F
             }
             for (number, finding) in of_level.into_iter().enumerate() {
                 let place = finding.at.map(|at| format!("{}:{} ", at.line, at.column)).unwrap_or_default();
-                let node = finding.node.as_ref().map(|node| format!("node {node}: ")).unwrap_or_default();
+                let node = finding
+                    .node
+                    .as_ref()
+                    .map(|node| format!("{} {node}: ", finding.kind_of_node()))
+                    .unwrap_or_default();
                 let text = format!("{place}{node}{} [{}]", finding.message, finding.rule);
                 console.line(format!("    {}. {}", number + 1, escape::line(&text)))?;
             }

@@ -3,10 +3,11 @@
 mod cluster;
 mod diff;
 mod graph;
-mod lint;
+pub(crate) mod lint;
 mod ls;
 mod push;
 mod revert;
+mod schema;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,8 @@ pub enum SpecCommand {
     Diff(diff::Diff),
     /// Return to an older version of the cluster's specs
     Revert(revert::Revert),
+    /// Print a JSON Schema for editors
+    Schema(schema::Schema),
 }
 
 pub(crate) async fn run(
@@ -57,6 +60,7 @@ pub(crate) async fn run(
         SpecCommand::Ls(ls) => ls::run(&ls, options, console).await,
         SpecCommand::Show(show) => show::run(&show, options, console).await,
         SpecCommand::Diff(diff) => diff::run(&diff, options, tools, console).await,
+        SpecCommand::Schema(schema) => schema::run(schema, tools, console),
         SpecCommand::Revert(revert) => revert::run(&revert, options, console).await,
     }
 }

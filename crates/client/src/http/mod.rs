@@ -15,6 +15,7 @@ mod lines;
 mod members;
 mod opened;
 mod overview;
+mod pipelines;
 mod receptor;
 mod requests;
 mod settings;

@@ -11,7 +11,7 @@ use crate::{
 /// Selects past events. The default is the newest of all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventQuery {
-    /// Only events of these kinds, which are among [`crate::cluster::EVENT_KINDS`]; empty for all.
+    /// Only events of these kinds, which are among [`crate::cluster::ALL_EVENT_KINDS`]; empty for all.
     pub kinds: Vec<String>,
     /// Only events of the request with this id, and of its jobs.
     pub request: Option<String>,

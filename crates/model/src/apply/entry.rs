@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
+use crate::reply::CommandOutput;
 use crate::{
     auth::Author,
     budget, cluster,
@@ -15,6 +16,10 @@ use crate::{
     rows::RowSink,
     state::State,
     time::Timestamp,
+};
+use crate::{
+    auth::Credential,
+    triggers::{self, TriggerCommand},
 };
 
 pub(super) struct Run<'a, D> {
@@ -101,6 +106,15 @@ where
         self.take(events);
         if let Some(author) = author {
             self.state.auth.record(at, author, command, &mut self.sink);
+        } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
+            && answer != CommandOutput::Done
+        {
+            let author = Author {
+                name: format!("trigger {}", fire.trigger).into(),
+                credential: Credential::None,
+                acl: None,
+            };
+            self.state.auth.record(at, &author, command, &mut self.sink);
         }
         Ok(answer)
     }
@@ -109,9 +123,11 @@ where
     fn take(&mut self, events: Vec<Event>) {
         let at = self.state.log_time;
         for event in events {
+            let triggered = triggers::follow(self.state, &event);
             self.change(&event);
             let consequences = consequences(self.state, at, &event);
             self.record(event);
+            self.trigger(triggered);
             for event in consequences {
                 self.evolve(event);
             }
@@ -119,8 +135,18 @@ where
     }
 
     fn evolve(&mut self, event: Event) {
+        let triggered = triggers::follow(self.state, &event);
         self.change(&event);
         self.record(event);
+        self.trigger(triggered);
+    }
+
+    /// Applies the events of triggers. They trigger nothing themselves, or a full queue would never rest.
+    fn trigger(&mut self, events: Vec<Event>) {
+        for event in events {
+            self.change(&event);
+            self.record(event);
+        }
     }
 
     /// Applies an event to State, and notes the request that it changes.

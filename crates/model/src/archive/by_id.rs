@@ -5,6 +5,7 @@ use std::{cmp::Reverse, ops::RangeInclusive};
 use bytes::Bytes;
 
 use super::summary;
+use crate::workflow::FinishedRow;
 use crate::{
     ids::RequestId,
     rows::{self, KeyReader, LoadError, RowReader, Table},
@@ -25,11 +26,22 @@ pub fn requests_by_id(
         let mut parts = KeyReader::new(key);
         let id = RequestId(parts.fixed()?);
         parts.end()?;
-        Ok(summary(id, rows::decode_archive(key, value)?.1))
+        let (_, row): (_, FinishedRow) = rows::decode_archive(key, value)?;
+        Ok(row.root.is_none().then(|| summary(id, row)))
     };
-    let mut found: Vec<RequestSummary> =
-        rows.scan_back(&from, &to.end(), limit).iter().map(finished).collect::<Result<_, LoadError>>()?;
-    found.extend(state.requests.with_ids(ids).take(limit).map(LiveRequest::summary));
+    let mut found: Vec<RequestSummary> = rows
+        .scan_back(&from, &to.end(), limit)
+        .iter()
+        .filter_map(|row| finished(row).transpose())
+        .collect::<Result<_, LoadError>>()?;
+    found.extend(
+        state
+            .requests
+            .with_ids(ids)
+            .filter(|live| live.terms.parent.is_none())
+            .take(limit)
+            .map(LiveRequest::summary),
+    );
     found.sort_by_key(|summary| Reverse(summary.id));
     found.truncate(limit);
     Ok(found)

@@ -45,7 +45,9 @@ pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extr
             (row.terms, row.control)
         }
     };
-    Ok(Extras { terms, control, decisions: decisions(rows, id)?, retried_by: retried_by(rows, id)? })
+    let members = if terms.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
+    let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
+    Ok(Extras { terms, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
 }
 
 /// The newest retries of a finished request, by id. An id begins with the time of creation.
@@ -84,4 +86,12 @@ pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<
     let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
     let data = data.map_or_else(|| FinishedData::Kept(JobData::default()), FinishedData::from);
     Ok(Some(Finished { detail, terms, data }))
+}
+
+/// The terms of a request, live or finished; empty for an unknown one.
+pub fn terms(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<Terms>, LoadError> {
+    match state.requests.get(&id) {
+        Some(live) => Ok(live.terms.clone()),
+        None => Ok(get::<FinishedTermsRow>(rows, Table::FinishedTerms, id)?.unwrap_or_default().terms),
+    }
 }

@@ -38,7 +38,8 @@ impl Filter {
     /// Whether it matches a live request at or after its first place.
     pub(super) fn matches_live(&self, live: &LiveRequest) -> bool {
         let created = &live.created;
-        self.request_type.as_deref().is_none_or(|wanted| wanted == &*created.request_type)
+        live.terms.parent.is_none()
+            && self.request_type.as_deref().is_none_or(|wanted| wanted == &*created.request_type)
             && self.user.as_deref().is_none_or(|wanted| wanted.to_lowercase() == created.user.to_lowercase())
             && (self.states.is_empty() || self.states.contains(&live.state()))
             && self.matches_args(&created.args)

@@ -4,11 +4,12 @@
 //! A view's State and its rows have the same index, so a request is in exactly one of them.
 //!
 //! `find` makes lists from index rows. `index_list` reads them, and `sorted` combines them for a [`Filter`].
-//! `by_id` finds requests by their ids. [`Archive`] is the part of the archive in State. `trim` removes
+//! `by_id` finds requests by their ids, and `family` their children, whose logs and tries count as their own. [`Archive`] is the part of the archive in State. `trim` removes
 //! requests beyond the limits in the settings.
 
 mod by_id;
 mod extras;
+mod family;
 mod filter;
 mod find;
 mod index_list;
@@ -42,7 +43,8 @@ use crate::{
 pub(crate) use self::trim::trim;
 pub use self::{
     by_id::{is_retried, requests_by_id},
-    extras::{Extras, extras, finished_for_retry},
+    extras::{Extras, extras, finished_for_retry, terms},
+    family::{descendants, earlier_child, holder},
     filter::Filter,
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},
@@ -115,8 +117,12 @@ pub(crate) fn lifetime(
 
 /// The logs of the tries of a request, live or finished, by job and then by try.
 pub fn job_logs(rows: &dyn RowReader, request: RequestId) -> Result<Vec<JobLog>, LoadError> {
-    let prefix = finished_key(Table::JobLog, request);
-    Scan::new(rows, &prefix, &prefix.clone().end()).map(|(key, value)| job_log(&key, &value)).collect()
+    let of_member = |member| {
+        let prefix = finished_key(Table::JobLog, member);
+        Scan::new(rows, &prefix, &prefix.clone().end())
+            .map(|(key, value)| Ok(JobLog { request, ..job_log(&key, &value)? }))
+    };
+    family::members(rows, request)?.into_iter().flat_map(of_member).collect()
 }
 
 /// The log of one try; `None` if it has not ended.
@@ -126,8 +132,8 @@ pub fn log_of_try(
     job: JobId,
     try_no: TryNo,
 ) -> Result<Option<JobLog>, LoadError> {
-    let key = job_log_key(request, job).u32(try_no.0);
-    rows.get(&key).map(|value| job_log(&key, &value)).transpose()
+    let key = job_log_key(holder(rows, request, job)?, job).u32(try_no.0);
+    rows.get(&key).map(|value| Ok(JobLog { request, ..job_log(&key, &value)? })).transpose()
 }
 
 /// The log of a job's newest try.
@@ -136,9 +142,9 @@ pub fn newest_job_log(
     request: RequestId,
     job: JobId,
 ) -> Result<Option<JobLog>, LoadError> {
-    let prefix = job_log_key(request, job);
+    let prefix = job_log_key(holder(rows, request, job)?, job);
     let newest = rows.scan_back(&prefix, &prefix.clone().end(), 1);
-    newest.first().map(|(key, value)| job_log(key, value)).transpose()
+    newest.first().map(|(key, value)| Ok(JobLog { request, ..job_log(key, value)? })).transpose()
 }
 
 /// The main row of a finished request.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{JobLog, Scan, finished_row, job_logs};
+use crate::workflow::{job::is_child, json::JsonMap};
 use crate::{
     ids::{JobId, NodeId, RequestId, TryNo},
     rows::{self, KeyReader, LoadError, RowReader, Table},
@@ -33,6 +34,8 @@ pub struct Try {
     pub started_at: Timestamp,
     /// `None` while it runs.
     pub finished_at: Option<Timestamp>,
+    /// The outputs of a step that later steps read. Long values are cut.
+    pub outputs: JsonMap,
 }
 
 /// The tries of a request, live or finished, by their start. `None` for an unknown request.
@@ -47,14 +50,17 @@ pub fn tries(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Optio
             None => return Ok(None),
         },
     };
-    let mut tries: Vec<Try> = results(rows, id)?.into_iter().map(of_row).collect();
+    let mut tries: Vec<Try> = Vec::new();
+    for member in super::family::members(rows, id)? {
+        tries.extend(results(rows, member)?.into_iter().map(of_row));
+    }
     if tries.is_empty() && !live.is_some_and(|live| live.chain().is_labelled()) {
         // An older request, whose tries have only their logs.
         let is_shown = |log: &JobLog| !is_noop(&log.job_type) || log.state != JobState::Complete;
         let logs = job_logs(rows, id)?.into_iter().filter(is_shown);
         tries = logs.map(|log| of_log(&log, created_at)).collect();
     }
-    tries.extend(live.into_iter().flat_map(running));
+    tries.extend(state.requests.family(id).flat_map(running));
     tries.sort_by_key(|tried| (tried.started_at, tried.job, tried.try_no));
     Ok(Some(tries))
 }
@@ -73,8 +79,8 @@ pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId,
 }
 
 fn of_row((job, try_no, row): (JobId, TryNo, TryRow)) -> Try {
-    let TryRow { state, exit, error, node, started_at, finished_at } = row;
-    Try { job, try_no, state, exit, error, node, started_at, finished_at: Some(finished_at) }
+    let TryRow { state, exit, error, node, started_at, finished_at, outputs } = row;
+    Try { job, try_no, state, exit, error, node, started_at, finished_at: Some(finished_at), outputs }
 }
 
 fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
@@ -89,6 +95,7 @@ fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
         node: None,
         started_at: time(log.started_at),
         finished_at: Some(time(log.finished_at)),
+        outputs: JsonMap::new(),
     }
 }
 
@@ -101,9 +108,10 @@ fn running(live: &LiveRequest) -> impl Iterator<Item = Try> {
             state: JobState::Running,
             exit: 0,
             error: Arc::default(),
-            node: owner.filter(|_| !is_approval(&spec.job_type)),
+            node: owner.filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
             started_at: job.phase.since()?,
             finished_at: None,
+            outputs: JsonMap::new(),
         })
     })
 }

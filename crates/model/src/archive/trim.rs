@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::family;
 use super::{created, extras::decisions, finished_jobs, finished_row, get, range::end_key, tries};
+use crate::encoding::added;
 use crate::{
     event::Event,
     ids::{JobId, RequestId, TryNo},
@@ -17,6 +19,7 @@ use crate::{
         ArgTerm, FinishedTermsRow, Indexed, finished_key, job_log_key, request::RequestState, retries_key,
     },
 };
+use bytes::Bytes;
 
 /// The limit of rows that one command removes. A log and the rows beside it count as one. A request with more
 /// logs is removed in several steps, its last logs together with its other rows.
@@ -37,6 +40,9 @@ pub struct TrimRequests {
     pub whole: Vec<Trimmed>,
     /// Logs of the next request, if it has too many to be removed at once.
     pub part: Option<TrimmedLogs>,
+    /// The keys of rows of children. Children are removed before their root.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub children: Vec<Bytes>,
 }
 
 /// The rows of a request to remove.
@@ -160,7 +166,7 @@ pub fn trim_requests_to(
     }
     let archive = state.archive;
     let (first, mut logs_removed) = (archive.first(), archive.logs_removed());
-    let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None };
+    let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None, children: vec![] };
     let too_many = archive.count().saturating_sub(count_max);
     let mut room = TRIMMED_ROWS_MAX;
     for number in first..archive.next() {
@@ -170,6 +176,14 @@ pub fn trim_requests_to(
             break;
         }
         let mut trimmed = oldest.all(rows)?;
+        if trimmed.has_terms {
+            let children = family::keys(rows, oldest.id, room)?;
+            room -= children.len();
+            trim.children.extend(children);
+            if room == 0 {
+                break;
+            }
+        }
         trimmed.logs.drain(..usize::try_from(logs_removed).unwrap_or(usize::MAX).min(trimmed.logs.len()));
         if trimmed.rows() > room {
             // Only a request that is too large for a command of its own is split.
@@ -183,7 +197,7 @@ pub fn trim_requests_to(
         trim.whole.push(trimmed);
         logs_removed = 0;
     }
-    Ok((!trim.whole.is_empty() || trim.part.is_some()).then_some(trim))
+    Ok((!trim.whole.is_empty() || trim.part.is_some() || !trim.children.is_empty()).then_some(trim))
 }
 
 /// A finished request, by its number.
@@ -248,10 +262,16 @@ pub(crate) fn trim(state: &State, trim: &TrimRequests) -> Result<Vec<Event>, Rej
         return Err(Rejection::TooMany { what, count_max: state.archive.count() });
     }
     let rows = trim.whole.iter().map(Trimmed::rows).sum::<usize>()
-        + trim.part.as_ref().map_or(0, |part| part.logs.len());
+        + trim.part.as_ref().map_or(0, |part| part.logs.len())
+        + trim.children.len();
     if rows > TRIMMED_ROWS_MAX {
         let what = "rows that one command removes".to_owned();
         return Err(Rejection::TooMany { what, count_max: TRIMMED_ROWS_MAX as u64 });
+    }
+    if !trim.children.iter().all(|key| family::is_key(key)) {
+        return Err(Rejection::Undecodable {
+            message: "a row to remove is not that of a request".to_owned(),
+        });
     }
     let part = trim.part.iter().map(|part| &part.request);
     let mut ids = trim.whole.iter().map(|whole| &whole.indexed.id).chain(part);

@@ -5,7 +5,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::{
+    AuthPolicy, Operation,
+    operation::{OPERATOR, roles_that_grant},
+};
 use crate::spec::AclRule;
+use crate::spec::Sequence;
 
 /// The ACL of a spec. Without entries the spec has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +34,27 @@ pub enum AclOperation {
 }
 
 impl Acl {
+    /// The ACL of a request type. One in the steps format is for operators, unless its spec says otherwise.
+    pub fn of_request(spec: &Sequence, policy: &AuthPolicy) -> Self {
+        let is_for_operators =
+            spec.frame.is_some() && spec.acl.is_empty() && policy.required && !policy.strict;
+        if is_for_operators { Self::of_roles(&[OPERATOR]) } else { Self::of(&spec.acl) }
+    }
+
+    /// The ACL of a request that came with its file. It can run any program, and so can an LRP.
+    pub fn of_ad_hoc(policy: &AuthPolicy) -> Option<Self> {
+        policy.required.then(|| Self::of_roles(roles_that_grant(Operation::WriteLrps)))
+    }
+
+    fn of_roles(roles: &[&str]) -> Self {
+        Self(
+            roles
+                .iter()
+                .map(|role| AclEntry { role: (*role).into(), admin: true, start: true, stop: true })
+                .collect(),
+        )
+    }
+
     /// The ACL that a spec declares.
     pub fn of(rules: &[AclRule]) -> Self {
         let entry = |rule: &AclRule| {

@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{AuthCommand, acl::AclOperation};
+use crate::triggers::TriggerCommand;
 use crate::{
     command::Command, lrp::command::LrpCommand, members::MembersCommand, task::command::TaskCommand,
 };
@@ -36,16 +37,18 @@ pub enum Operation {
     WriteSpecs,
     /// Reading the healthy endpoints of LRPs. The role `read` grants this too.
     Endpoints,
+    /// Setting, deleting and rotating secrets. No operation reads one.
+    WriteSecrets,
 }
 
 /// The role that may read everything.
 const READER: &str = "reader";
 /// The role that may do everything except administer and push specs, which could grant it more.
-const OPERATOR: &str = "operator";
+pub(super) const OPERATOR: &str = "operator";
 
 impl Operation {
     /// In the order of the documentation.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::ReadRequests,
         Self::Start,
         Self::Stop,
@@ -54,6 +57,7 @@ impl Operation {
         Self::Endpoints,
         Self::WriteVariables,
         Self::WriteLrps,
+        Self::WriteSecrets,
         Self::WriteCluster,
         Self::WriteSpecs,
         Self::Administer,
@@ -73,6 +77,7 @@ impl Operation {
             Self::Administer => "auth:admin",
             Self::WriteSpecs => "specs:write",
             Self::Endpoints => "endpoints",
+            Self::WriteSecrets => "secrets:write",
         }
     }
 
@@ -93,6 +98,7 @@ impl Operation {
             | Self::WriteCluster
             | Self::WriteSpecs
             | Self::Administer
+            | Self::WriteSecrets
             | Self::Endpoints => None,
         }
     }
@@ -115,12 +121,18 @@ impl Operation {
             Command::Auth(command) => return of_auth(command),
             Command::Members(command) => return of_members(command),
             Command::Release => Self::Administer,
+            Command::Secrets(_) => Self::WriteSecrets,
+            Command::Trigger(
+                TriggerCommand::Fire(_) | TriggerCommand::Pause { .. } | TriggerCommand::Resume { .. },
+            ) => Self::Start,
             Command::FoundCluster { .. }
             | Command::NodeJoined(_)
             | Command::FinishTry(_)
             | Command::StartRetry(_)
             | Command::NodeLost { .. }
             | Command::TakeOver
+            | Command::StartChild(_)
+            | Command::Trigger(TriggerCommand::Declare { .. })
             | Command::ReportBudget { .. }
             | Command::NodeLeaving { .. }
             | Command::EndSuspended { .. }
@@ -205,6 +217,7 @@ pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
         Operation::WriteVariables => &[OPERATOR, "variables:write"],
         Operation::WriteLrps => &[OPERATOR, "lrps:write"],
         Operation::WriteCluster => &[OPERATOR, "cluster:write"],
+        Operation::WriteSecrets => &[OPERATOR, "secrets:write"],
         Operation::WriteSpecs => &["specs:write"],
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     task::command::TaskCommand,
     workflow::command::CreateWithTerms,
 };
+use crate::{secrets::SecretsCommand, triggers::TriggerCommand};
 
 /// Empty if only the cluster itself proposes the command. The audit stores the text.
 pub(crate) fn subject(command: &Command) -> String {
@@ -42,7 +43,20 @@ pub(crate) fn subject(command: &Command) -> String {
         Command::Auth(command) => of_auth(command),
         Command::Members(command) => of_members(command),
         Command::Release => "released the cluster".to_owned(),
+        Command::Secrets(SecretsCommand::Put { name, .. }) => format!("set secret {name}"),
+        Command::Secrets(SecretsCommand::Delete { name }) => format!("removed secret {name}"),
+        Command::Secrets(SecretsCommand::UseKey { key, .. }) => format!("made key {key} the key of secrets"),
+        Command::Secrets(SecretsCommand::Reseal { name, .. }) => format!("encrypted secret {name} again"),
+        Command::Secrets(SecretsCommand::RetireKeys) => "retired unused keys of secrets".to_owned(),
+        Command::Trigger(TriggerCommand::Fire(fire)) => match &fire.request {
+            Ok(request) => format!("started request {} ({})", request.create.id, request.create.request_type),
+            Err(reason) => format!("did not start trigger {}: {reason}", fire.trigger),
+        },
+        Command::Trigger(TriggerCommand::Pause { trigger, .. }) => format!("paused trigger {trigger}"),
+        Command::Trigger(TriggerCommand::Resume { trigger, .. }) => format!("resumed trigger {trigger}"),
         Command::FoundCluster { .. }
+        | Command::StartChild(_)
+        | Command::Trigger(TriggerCommand::Declare { .. })
         | Command::NodeJoined(_)
         | Command::FinishTry(_)
         | Command::StartRetry(_)

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::SecretNews;
 use super::{
     JobNews, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, TaskNews, TaskState, VariableNews,
 };
+use crate::secrets::{KeyId, SecretsCommand};
 use crate::{
     auth::audit,
     command::{Command, Condition},
@@ -74,11 +76,17 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
         },
         // If jobs were running, the request ended in a later entry, for which the audit names no caller.
         PublicEvent::Request(RequestNews::Ended { request, state: RequestState::Stopped }) => {
-            Command::StopRequest(StopRequest { request: *request })
+            Command::StopRequest(StopRequest { request: *request, force: false })
         }
         PublicEvent::Lrp(event) => Command::Lrp(of_lrp(event)?),
         PublicEvent::Task(news) => Command::Task(of_task(news)?),
-        PublicEvent::Request(_) | PublicEvent::Job(_) => return None,
+        PublicEvent::Secret(SecretNews { name, revision }) => Command::Secrets(match *revision {
+            Some(revision) => {
+                SecretsCommand::Put { name: name.clone(), revision, key: KeyId(0), sealed: Bytes::new() }
+            }
+            None => SecretsCommand::Delete { name: name.clone() },
+        }),
+        PublicEvent::Request(_) | PublicEvent::Job(_) | PublicEvent::Trigger(_) => return None,
     })
 }
 

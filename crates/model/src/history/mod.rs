@@ -24,8 +24,8 @@ pub use self::{
     cause::Causes,
     find::{EventPlace, FoundEvents, find_events, first_since, range_of_request},
     public::{
-        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, RequestNews, TaskHead, TaskNews, TaskState,
-        VariableNews,
+        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, RequestNews, SecretNews, TaskHead, TaskNews,
+        TaskState, TriggerNews, VariableNews,
     },
     read::{Recorded, events_from, first_after},
     trim::{TRIMMED_MAX, trim_below},

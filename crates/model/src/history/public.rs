@@ -12,6 +12,10 @@ use crate::{
     task::{Phase, Task, TaskEvent},
     workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState},
 };
+use crate::{
+    secrets::{SecretName, SecretsEvent},
+    triggers::{Missed, TriggerEvent},
+};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublicEvent {
@@ -22,6 +26,8 @@ pub enum PublicEvent {
     Job(JobNews),
     Node(NodeNews),
     Variable(VariableNews),
+    Trigger(TriggerNews),
+    Secret(SecretNews),
 }
 
 /// An event of a task. A released variant must never change; new ones go at the end.
@@ -157,6 +163,21 @@ pub enum VariableNews {
     Deleted { name: VariableName },
 }
 
+/// An event of a trigger. A released variant must never change; new ones go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TriggerNews {
+    Fired { trigger: Arc<str>, request: RequestId },
+    Missed { trigger: Arc<str>, missed: Missed },
+}
+
+/// A secret was set or deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretNews {
+    pub name: SecretName,
+    /// `None` if it was deleted.
+    pub revision: Option<u64>,
+}
+
 impl PublicEvent {
     /// The public form of an event; `None` if it is not public. `state` already includes the event.
     pub(super) fn of(event: &Event, state: &State) -> Option<Self> {
@@ -179,7 +200,19 @@ impl PublicEvent {
                 Self::Variable(VariableNews::Set { name: name.clone(), revision: *revision })
             }
             Event::VariableDeleted { name } => Self::Variable(VariableNews::Deleted { name: name.clone() }),
+            Event::Trigger(TriggerEvent::Fired { name, request }) => {
+                Self::Trigger(TriggerNews::Fired { trigger: name.clone(), request: *request })
+            }
+            Event::Trigger(TriggerEvent::Missed { name, missed, .. }) => {
+                Self::Trigger(TriggerNews::Missed { trigger: name.clone(), missed: missed.clone() })
+            }
+            Event::Secrets(SecretsEvent::Put { name, secret }) => {
+                Self::Secret(SecretNews { name: name.clone(), revision: Some(secret.revision) })
+            }
+            Event::Secrets(SecretsEvent::Deleted { name }) => Self::Secret(SecretNews { name: name.clone(), revision: None }),
             Event::Lrp(_)
+            | Event::Trigger(_)
+            | Event::Secrets(_)
             | Event::ClusterFounded(_)
             | Event::BudgetReported { .. }
             | Event::SessionEnded { .. }
@@ -223,7 +256,18 @@ fn is_public(event: &LrpEvent) -> bool {
     }
 }
 
+/// A child request has no events of its own, and those of its jobs name its root.
 fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
+    let is_of_child = match event {
+        WorkflowEvent::TryStarted { .. }
+        | WorkflowEvent::TryEnded(_)
+        | WorkflowEvent::ApprovalDecided { .. } => false,
+        WorkflowEvent::RequestEnded { is_child, .. } => *is_child,
+        _ => state.requests.get(&event.request()).is_some_and(|live| live.terms.parent.is_some()),
+    };
+    if is_of_child {
+        return None;
+    }
     Some(match event {
         WorkflowEvent::RequestCreated { request, .. } => PublicEvent::Request(RequestNews::Created {
             request: request.id,
@@ -264,6 +308,12 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
             })
         }
         WorkflowEvent::JobReady { .. }
+        | WorkflowEvent::RequestDue { .. }
+        | WorkflowEvent::RequestAdmitted { .. }
+        | WorkflowEvent::RequestClosing { .. }
+        | WorkflowEvent::TryDelegated { .. }
+        | WorkflowEvent::FamilyGrew { .. }
+        | WorkflowEvent::ChildRejected { .. }
         | WorkflowEvent::TryOverdue { .. }
         | WorkflowEvent::ExpansionsAdmitted { .. }
         | WorkflowEvent::ParallelClosed { .. }
@@ -279,7 +329,7 @@ impl JobTry {
         let live =
             state.requests.get(&request).expect("a request is live as long as a job of it starts or ends");
         let spec = live.chain().job(place);
-        Self { request, job: spec.id, name: spec.name.clone(), try_no }
+        Self { request: live.root(), job: spec.id, name: spec.name.clone(), try_no }
     }
 }
 

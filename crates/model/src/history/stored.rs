@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews};
+use super::{SecretNews, TriggerNews};
 use crate::lrp::{
     actual::{Actual, ActualKey, Presence},
     definition::Definition,
@@ -41,6 +42,8 @@ pub(super) enum StoredEvent {
         before: u32,
         after: u32,
     },
+    Trigger(TriggerNews),
+    Secret(SecretNews),
 }
 
 /// The parts of a desired LRP that most changes leave as they are.
@@ -65,6 +68,8 @@ impl From<PublicEvent> for StoredEvent {
             PublicEvent::Job(news) => Self::Job(news),
             PublicEvent::Node(news) => Self::Node(news),
             PublicEvent::Variable(news) => Self::Variable(news),
+            PublicEvent::Trigger(news) => Self::Trigger(news),
+            PublicEvent::Secret(news) => Self::Secret(news),
         }
     }
 }
@@ -161,6 +166,8 @@ impl From<StoredEvent> for PublicEvent {
             StoredEvent::Job(news) => return Self::Job(news),
             StoredEvent::Node(news) => return Self::Node(news),
             StoredEvent::Variable(news) => return Self::Variable(news),
+            StoredEvent::Trigger(news) => return Self::Trigger(news),
+            StoredEvent::Secret(news) => return Self::Secret(news),
         })
     }
 }

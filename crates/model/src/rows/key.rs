@@ -6,6 +6,11 @@ use super::{LoadError, Table};
 pub struct Key(Vec<u8>);
 
 impl Key {
+    /// A whole key, as a scan returned it.
+    pub(crate) fn of_bytes(key: &[u8]) -> Self {
+        Self(key.to_vec())
+    }
+
     /// The key of a table's only row, or the start of a longer one.
     pub fn new(table: Table) -> Self {
         let mut bytes = Vec::with_capacity(32);

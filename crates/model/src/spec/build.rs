@@ -29,17 +29,22 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
         }
     }
     setters::record(&mut nodes);
+    for node in &mut nodes {
+        node.lock = sequence.options.locks.get(&node.name).cloned();
+        node.secrets = sequence.options.secrets.get(&node.name).cloned();
+    }
     Sequence {
-        name: sequence.name.clone(),
         is_request: body.request == Some(true),
         args: build_args(body),
         acl: items(body.acl.as_ref()).map(build_rule).collect(),
         timeout: body.timeout.as_ref().and_then(timing_checks::wait),
         nodes,
+        options: sequence.options.request.clone(),
+        ..Sequence::empty(sequence.name.clone())
     }
 }
 
-fn build_args(body: &grammar::Sequence) -> Vec<Arg> {
+pub(super) fn build_args(body: &grammar::Sequence) -> Vec<Arg> {
     let Some(args) = &body.args else { return Vec::new() };
     let kinds = [
         (ArgKind::Required, &args.required),
@@ -52,6 +57,7 @@ fn build_args(body: &grammar::Sequence) -> Vec<Arg> {
         kind,
         default: arg.default.as_ref().map(|default| default.value.as_str().into()),
         is_list: false,
+        rules: None,
     };
     kinds
         .into_iter()
@@ -101,6 +107,8 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
         retry_wait: written_wait.or_else(|| (retry > 0).then(Wait::zero)),
         backoff: build_backoff(node),
         timeout: node.timeout.as_ref().and_then(timing_checks::wait),
+        lock: None,
+        secrets: None,
     }
 }
 

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Level, Position, grammar,
+    Level, Position, Rule, grammar,
     nearest::{did_you_mean, nearest},
+    options::Mentions,
     words::shown,
     yaml::{Marked, Text, Tree, Value},
 };
@@ -32,13 +33,19 @@ pub(super) struct Reader<'a> {
     pub(super) errors: usize,
     /// The sequence and the node being read.
     pub(super) sequence: Option<Arc<str>>,
-    node: Option<Arc<str>>,
+    pub(super) node: Option<Arc<str>>,
+    /// The level of [`Self::fail`]. In specs that an older release accepted, these keys were only warnings.
+    pub(super) strict_level: Level,
+    /// Counts the calls of [`Self::fail`].
+    pub(super) failures: usize,
+    pub(super) mentions: Mentions,
 }
 
 /// A value that does not fit the grammar.
 #[derive(Debug)]
 pub(super) struct Problem {
     pub(super) level: Level,
+    pub(super) rule: Rule,
     pub(super) at: Position,
     pub(super) sequence: Option<Arc<str>>,
     pub(super) node: Option<Arc<str>>,
@@ -60,14 +67,19 @@ pub(super) fn items<T>(list: Option<&List<T>>) -> impl Iterator<Item = &T> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(source: &'a str) -> Self {
-        Self { source, problems: Vec::new(), errors: 0, sequence: None, node: None }
+    pub(super) fn new(source: &'a str, strict_level: Level) -> Self {
+        let (problems, mentions) = Default::default();
+        Self { source, problems, errors: 0, sequence: None, node: None, strict_level, failures: 0, mentions }
     }
 
     pub(super) fn note(&mut self, level: Level, at: Position, message: String) {
+        self.note_rule(level, Rule::Parse, at, message);
+    }
+
+    pub(super) fn note_rule(&mut self, level: Level, rule: Rule, at: Position, message: String) {
         let (sequence, node) = (self.sequence.clone(), self.node.clone());
         self.errors += usize::from(level == Level::Error);
-        self.problems.push(Problem { level, at, sequence, node, message });
+        self.problems.push(Problem { level, rule, at, sequence, node, message });
     }
 
     /// Records a value of the wrong type.

@@ -30,6 +30,11 @@ pub enum Level {
 }
 
 impl Finding {
+    /// The word for [`Self::node`].
+    pub fn kind_of_node(&self) -> &'static str {
+        if self.rule >= Rule::P1 { "step" } else { "node" }
+    }
+
     pub fn is_error(&self) -> bool {
         self.level == Level::Error
     }
@@ -45,7 +50,7 @@ impl fmt::Display for Finding {
             write!(f, ": {sequence}")?;
         }
         if let Some(node) = &self.node {
-            write!(f, ": node {node}")?;
+            write!(f, ": {} {node}", self.kind_of_node())?;
         }
         write!(f, ": {} [{}]", self.message, self.rule)
     }

@@ -17,6 +17,10 @@ mapping! {
         /// Capstan's own: the time limit of its requests.
         timeout: Text = "timeout",
         nodes: Nodes<Node> = "nodes",
+        /// Capstan's own; `sequence_options` reads these three.
+        _limit: Ignored = "limit",
+        _priority: Ignored = "priority",
+        _triggers: Ignored = "triggers",
         /// Accepted and not read: a place for anchors.
         anchors: Ignored = "_",
     }
@@ -69,6 +73,10 @@ mapping! {
         timeout: Text = "timeout",
         condition: Text = "if",
         branches: Marked<Entries<Text>> = "eq",
+        /// Capstan's own; `sequence_options` reads these three.
+        _lock: Ignored = "lock",
+        _secrets: Ignored = "secrets",
+        _secret_files: Ignored = "secret_files",
     }
 }
 

@@ -95,7 +95,7 @@ fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>)
 }
 
 impl OtherTypes {
-    fn include(self, name: &str) -> bool {
+    pub(super) fn include(self, name: &str) -> bool {
         match self {
             Self::Any => true,
             Self::Plugins => !name.starts_with("lrp/"),

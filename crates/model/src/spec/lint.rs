@@ -7,7 +7,8 @@ use super::{
     finding::Findings,
     graph_checks,
     job_checks::{self, JobTypes},
-    parse,
+    mention_checks, parse,
+    parse::Source,
 };
 use crate::text_file::Malformed;
 
@@ -39,7 +40,7 @@ where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, jobs, Some(ALIAS_BYTES_MAX))
+    run(files, jobs, Source::Push)
 }
 
 /// As [`lint`], for specs that are in use already. They may be older than [`ALIAS_BYTES_MAX`], and must stay
@@ -49,32 +50,51 @@ where
     P: AsRef<str>,
     T: AsRef<str>,
 {
-    run(files, &JobTypes::default(), None)
+    run(files, &JobTypes::default(), Source::Accepted)
+}
+
+/// As [`lint`], for one file in the steps format. The others are its data. The request types that its steps
+/// start are not checked.
+pub fn lint_ad_hoc<P, T>(
+    spec: &str,
+    files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
+    jobs: &JobTypes,
+) -> Linted
+where
+    P: AsRef<str>,
+    T: AsRef<str>,
+{
+    run(files, jobs, Source::AdHoc(spec))
 }
 
 fn run<P: AsRef<str>, T: AsRef<str>>(
     files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
     jobs: &JobTypes,
-    alias_bytes_max: Option<usize>,
+    source: Source<'_>,
 ) -> Linted {
     let mut findings = Findings::default();
-    let parsed = parse::parse(files, alias_bytes_max, &mut findings);
+    let parsed = parse::parse(files, source, &mut findings);
     let passed = checks::check(&parsed, &mut findings);
     let checked = graph_checks::check(&parsed, &passed, &mut findings);
     job_checks::check(&parsed, jobs, &mut findings);
-    let sequences = parsed.sequences.values();
-    let named = |sequence: &parse::ParsedSequence| LintedSequence {
-        name: sequence.name.clone(),
-        file: sequence.file.clone(),
-    };
-    Linted {
-        findings: findings.in_order(),
-        sequences: sequences.map(named).collect(),
-        built: checked.into_iter().filter_map(|(name, built)| Some((name, built?))).collect(),
-    }
+    let of_steps = parsed.steps.iter().map(|(name, (_, built))| (name.clone(), built.clone()));
+    let built =
+        checked.into_iter().chain(of_steps).filter_map(|(name, built)| Some((name, built?))).collect();
+    mention_checks::check(&parsed, &built, (jobs, !matches!(source, Source::AdHoc(_))), &mut findings);
+    let files = parsed.sequences.iter().map(|(name, sequence)| (name, &sequence.file));
+    let files: BTreeMap<_, _> =
+        files.chain(parsed.steps.iter().map(|(name, (file, _))| (name, file))).collect();
+    let sequences =
+        files.into_iter().map(|(name, file)| LintedSequence { name: name.clone(), file: file.clone() });
+    Linted { findings: findings.in_order(), sequences: sequences.collect(), built }
 }
 
 impl Linted {
+    /// The sequences that passed every check, by name.
+    pub fn built(&self) -> impl Iterator<Item = &Sequence> {
+        self.built.values()
+    }
+
     /// Whether the specs can be used.
     pub fn is_ok(&self) -> bool {
         !self.findings.iter().any(Finding::is_error)

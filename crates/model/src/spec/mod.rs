@@ -5,6 +5,8 @@
 //! itself, check the graphs. Unlike there, errors do not stop the next phase. Later phases leave out a
 //! sequence with an error, and check its callers as far as possible without it.
 //!
+//! A file in the [`steps`] format defines one request. Both formats share `options` and `triggers`.
+//!
 //! The result of [`Specs::load`] is valid: nodes are in an order that their dependencies allow, every name
 //! resolves, and every arg that a node needs is set by a real ancestor.
 
@@ -23,16 +25,22 @@ mod grammar;
 mod graph_checks;
 mod job_checks;
 mod lint;
+mod mention_checks;
 mod nearest;
 mod node_checks;
 mod node_order;
+mod options;
 mod parse;
 mod request_list;
 mod retry_checks;
 mod rule;
 mod sequence;
+mod sequence_options;
 mod setters;
+pub mod steps;
+mod strict;
 mod timing_checks;
+mod triggers;
 mod words;
 pub mod yaml;
 
@@ -41,14 +49,16 @@ pub use self::{
     duration::{InvalidWait, Wait, unit_hint},
     finding::{Finding, Level},
     job_checks::{JobSignature, JobTypes, OtherTypes},
-    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted},
+    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc},
     nearest::{did_you_mean, nearest},
+    options::RequestOptions,
     request_list::{ListedArg, ListedRequest},
     rule::Rule,
     sequence::{AclRule, Arg, ArgKind, Condition, Node, Rename, Sequence, Work},
 };
 
 use crate::text_file::Position;
+use crate::triggers::{TriggerSpec, request_type};
 
 /// The valid specs of one load, by sequence name.
 #[derive(Debug, Clone)]
@@ -81,9 +91,7 @@ impl Specs {
     }
 
     fn new(sequences: BTreeMap<Arc<str>, Sequence>, warnings: Vec<Finding>) -> Self {
-        let (args, acl, nodes) = (Vec::new(), Vec::new(), Vec::new());
-        let noop = Sequence { name: NOOP.into(), is_request: false, args, acl, timeout: None, nodes };
-        Self { sequences, noop, warnings }
+        Self { sequences, noop: Sequence::empty(NOOP.into()), warnings }
     }
 
     /// Findings with which the specs can still be used.
@@ -94,6 +102,11 @@ impl Specs {
     /// Finds requests and other sequences.
     pub fn sequence(&self, name: &str) -> Option<&Sequence> {
         self.sequences.get(name)
+    }
+
+    /// A trigger by its name, `REQUEST/NAME`.
+    pub fn trigger(&self, name: &str) -> Option<&TriggerSpec> {
+        self.sequence(request_type(name))?.options.triggers.iter().find(|trigger| *trigger.name == *name)
     }
 
     /// The sequence that a node calls by this name: a defined one, or the built-in [`NOOP`].

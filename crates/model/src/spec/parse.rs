@@ -7,17 +7,36 @@ use super::{
     decode::{Problem, Reader},
     finding::Findings,
     grammar::Sequence,
+    options::Mentions,
+    sequence_options::{self, SequenceOptions},
+    steps::{self, Texts},
     yaml::{self, Read, Tree, Value},
 };
 use crate::text_file::{Malformed, yaml::alias_bytes};
 
 /// The content of all files.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Parsed {
     /// By name.
     pub(super) sequences: BTreeMap<Arc<str>, ParsedSequence>,
+    /// The requests in the steps format, by name, each with its file; `None` if it has mistakes.
+    pub(super) steps: BTreeMap<Arc<str>, (Arc<str>, Option<super::Sequence>)>,
+    /// By file.
+    pub(super) mentions: Vec<(Arc<str>, Mentions)>,
+    /// See [`Reader::strict_level`].
+    pub(super) strict_level: Level,
     /// The text of each file that could not be parsed; `None` for a file that could not be read at all.
     lost: Vec<Option<String>>,
+}
+
+/// Where specs come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source<'a> {
+    Push,
+    /// They are in use already, and may be older than some rules.
+    Accepted,
+    /// This file is in the steps format, and all others are its data.
+    AdHoc(&'a str),
 }
 
 /// A sequence as written, with its position.
@@ -30,6 +49,7 @@ pub(super) struct ParsedSequence {
     pub(super) body: Sequence,
     /// Whether the whole sequence fits the grammar. Otherwise later checks skip it.
     pub(super) is_whole: bool,
+    pub(super) options: SequenceOptions,
 }
 
 /// The meaning of a name in a call.
@@ -44,6 +64,15 @@ pub(super) enum Callee<'a> {
 }
 
 impl Parsed {
+    /// Whether a file defines this name, or a file with mistakes might.
+    pub(super) fn may_define(&self, name: &str) -> bool {
+        self.sequences.contains_key(name) || self.steps.contains_key(name) || !self.lost.is_empty()
+    }
+
+    fn file_of(&self, name: &str) -> Option<&Arc<str>> {
+        self.sequences.get(name).map(|first| &first.file).or_else(|| Some(&self.steps.get(name)?.0))
+    }
+
     /// Only a branch of a conditional may name the built-in sequence.
     pub(super) fn callee(&self, name: &str) -> Callee<'_> {
         match self.sequences.get(name) {
@@ -66,11 +95,10 @@ fn may_define(lost: Option<&str>, name: &str) -> bool {
 }
 
 /// Reads all files in Spin Cycle's order, folder by folder. If two sequences have the same name, the first is
-/// kept. A file that could not be read comes with the reason. A file is refused if its aliases and those of
-/// earlier files expand to more than `alias_bytes_max`.
+/// kept. A file that could not be read comes with the reason.
 pub(super) fn parse<P, T>(
     files: impl IntoIterator<Item = (P, Result<T, Malformed>)>,
-    alias_bytes_max: Option<usize>,
+    source: Source<'_>,
     findings: &mut Findings,
 ) -> Parsed
 where
@@ -79,30 +107,48 @@ where
 {
     let mut files: Vec<_> = files.into_iter().collect();
     files.sort_by(|(a, _), (b, _)| a.as_ref().split('/').cmp(b.as_ref().split('/')));
-    let mut parsed = Parsed::default();
+    let texts: Texts<'_> =
+        files.iter().filter_map(|(path, text)| Some((path.as_ref(), text.as_ref().ok()?.as_ref()))).collect();
+    let strict_level = if source == Source::Accepted { Level::Warning } else { Level::Error };
+    let (sequences, steps, mentions, lost) = Default::default();
+    let mut parsed = Parsed { sequences, steps, mentions, strict_level, lost };
     let mut expanded = 0_usize;
-    for (path, text) in files {
-        let text = text.and_then(|text| {
-            let Some(max) = alias_bytes_max else { return Ok(text) };
-            let with_file = expanded.saturating_add(alias_bytes(text.as_ref()));
-            if with_file > max {
-                let reason = format!(
-                    "with this file, the YAML aliases of all specs expand to more than {} MiB; call a sequence \
-                     instead of repeating large values",
-                    max >> 20
-                );
-                return Err(Malformed { at: None, reason });
-            }
+    let mut refused = BTreeMap::new();
+    for (path, _) in files.iter().filter(|_| source != Source::Accepted) {
+        let with_file = expanded.saturating_add(texts.get(path.as_ref()).map_or(0, |text| alias_bytes(text)));
+        if with_file > super::ALIAS_BYTES_MAX {
+            let reason = format!(
+                "with this file, the YAML aliases of all specs expand to more than {} MiB; call a sequence \
+                 instead of repeating large values",
+                super::ALIAS_BYTES_MAX >> 20
+            );
+            refused.insert(path.as_ref(), Malformed { at: None, reason });
+        } else {
             expanded = with_file;
-            Ok(text)
-        });
-        let mut file = FileFindings { findings, file: Arc::from(path.as_ref()) };
-        match text {
-            Ok(text) => parse_file(text.as_ref(), &mut parsed, &mut file),
-            Err(Malformed { at, reason }) => {
-                file.error(at, reason);
+        }
+    }
+    let texts: Texts<'_> = texts.into_iter().filter(|(path, _)| !refused.contains_key(path)).collect();
+    let listed = texts
+        .iter()
+        .flat_map(|(path, text)| steps::data_paths(path, text).into_iter().map(move |data| (data, *path)));
+    let listed: BTreeMap<String, &str> = listed.collect();
+    let is_data = |path: &str| match source {
+        Source::AdHoc(spec) => path != spec,
+        _ => {
+            let directories = path.match_indices('/').map(|(slash, _)| &path[..slash]);
+            directories.chain([path]).any(|named| listed.get(named).is_some_and(|spec| *spec != path))
+        }
+    };
+    for (path, text) in &files {
+        let path = path.as_ref();
+        let mut file = FileFindings { findings, file: Arc::from(path) };
+        match refused.get(path).or(text.as_ref().err()) {
+            Some(Malformed { at, reason }) => {
+                file.error(*at, reason.clone());
                 parsed.lost.push(None);
             }
+            None if is_data(path) => {}
+            None => parse_file(texts[path], (&texts, source), &mut parsed, &mut file),
         }
     }
     parsed
@@ -122,7 +168,12 @@ impl FileFindings<'_> {
 
     fn problem(&mut self, problem: Problem) {
         let finding = self.finding(problem.level, Some(problem.at), problem.message);
-        self.findings.push(Finding { sequence: problem.sequence, node: problem.node, ..finding });
+        self.findings.push(Finding {
+            rule: problem.rule,
+            sequence: problem.sequence,
+            node: problem.node,
+            ..finding
+        });
     }
 
     fn finding(&self, level: Level, at: Option<Position>, message: String) -> Finding {
@@ -131,44 +182,102 @@ impl FileFindings<'_> {
     }
 }
 
-fn parse_file(text: &str, parsed: &mut Parsed, findings: &mut FileFindings<'_>) {
+fn parse_file(
+    text: &str,
+    (texts, from): (&Texts<'_>, Source<'_>),
+    parsed: &mut Parsed,
+    findings: &mut FileFindings<'_>,
+) {
     let Read { tree, source, repeated, misread } = match yaml::read(text) {
         Ok(read) => read,
-        Err(malformed) => {
-            findings.error(malformed.at, malformed.reason);
+        Err(Malformed { at, reason }) => {
+            let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
+            findings
+                .error(at, reason + line.filter(|_| !text.contains("sequences:")).map_or("", quoting_hint));
             parsed.lost.push(Some(text.to_owned()));
             return;
         }
     };
-    let mut reader = Reader::new(&source);
-    for (name, tree) in sequences(&tree, &mut reader) {
+    let mut reader = Reader::new(&source, parsed.strict_level);
+    let is_steps = steps::is_steps(&tree) || matches!(from, Source::AdHoc(_));
+    let file = findings.file.clone();
+    let request = is_steps.then(|| steps::read(&mut reader, &tree, &file, texts));
+    if !is_steps {
+        read_sequences(&tree, &file, parsed, &mut reader);
+    }
+    // The reader may have reported the same repeated key already.
+    let is_reported = |at| reader.problems.iter().any(|problem| Some(problem.at) == at);
+    match repeated.filter(|repeated| !is_reported(repeated.at)) {
+        Some(repeated) if is_steps => {
+            let message = format!("key '{}' is given twice; remove one", repeated.key);
+            reader.fail(Rule::P1, repeated.at.unwrap_or_default(), message);
+        }
+        Some(repeated) => reader.repeated(repeated.at.unwrap_or_default(), &repeated.key),
+        None => {}
+    }
+    for Malformed { at, reason } in misread {
+        match is_steps {
+            true => reader.fail(Rule::Parse, at.unwrap_or_default(), reason),
+            false => reader.note(Level::Warning, at.unwrap_or_default(), reason),
+        }
+    }
+    if let Some(request) = request {
+        match parsed.file_of(&request.name) {
+            Some(first) => reader.fail(
+                Rule::P2,
+                tree.at,
+                format!("'{}' is already defined in {first}; set another 'name'", request.name),
+            ),
+            None => drop(parsed.steps.insert(
+                request.name.clone(),
+                (file.clone(), Some(request).filter(|_| reader.failures == 0)),
+            )),
+        }
+    }
+    parsed.mentions.push((file, reader.mentions));
+    for problem in reader.problems {
+        findings.problem(problem);
+    }
+}
+
+/// The remedy for a line of steps that is not YAML, or nothing.
+fn quoting_hint(line: &str) -> &'static str {
+    let value = line.split_once(": ").map_or("", |(_, value)| value.trim_start());
+    if value.contains("{{") {
+        "; write an expression as \"${{ args.NAME }}\", in quotes"
+    } else if value.starts_with(['*', '@'])
+        || value.starts_with(['[', '!', '"', '\''])
+        || value.contains(": ")
+    {
+        "; put the whole value in quotes, or after '|' on a line of its own"
+    } else {
+        ""
+    }
+}
+
+fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut Parsed, reader: &mut Reader<'_>) {
+    for (name, tree) in sequences(tree, reader) {
         let (at, name) = (name.at, Arc::<str>::from(name.value.as_str()));
-        if let Some(first) = parsed.sequences.get(&name) {
-            let message = format!("sequence '{name}' is already defined in {}", first.file);
-            reader.note(Level::Error, at, message);
+        // Specs that an older release accepted keep their meaning.
+        if parsed.strict_level == Level::Warning {
+            parsed.steps.remove(&name);
+        }
+        if let Some(first) = parsed.file_of(&name) {
+            reader.note(Level::Error, at, format!("sequence '{name}' is already defined in {first}"));
             continue;
         }
         reader.sequence = Some(name.clone());
         let before = reader.errors;
-        let body = reader.optional(tree, "sequences");
+        let body = reader.optional(tree, "sequences").unwrap_or_default();
         if matches!(tree.value, Value::Null) {
             reader.note(Level::Error, at, format!("sequence '{name}' is empty"));
         }
-        reader.sequence = None;
         let is_whole = reader.errors == before;
-        let (file, body) = (findings.file.clone(), body.unwrap_or_default());
-        parsed.sequences.insert(name.clone(), ParsedSequence { name, file, at, body, is_whole });
-    }
-    // The reader may have reported the same repeated key already.
-    let is_reported = |at| reader.problems.iter().any(|problem| Some(problem.at) == at);
-    if let Some(repeated) = repeated.filter(|repeated| !is_reported(repeated.at)) {
-        reader.repeated(repeated.at.unwrap_or_default(), &repeated.key);
-    }
-    for Malformed { at, reason } in misread {
-        reader.note(Level::Warning, at.unwrap_or_default(), reason);
-    }
-    for problem in reader.problems {
-        findings.problem(problem);
+        let options = sequence_options::read(reader, &name, tree, &body);
+        reader.sequence = None;
+        parsed
+            .sequences
+            .insert(name.clone(), ParsedSequence { name, file: file.clone(), at, body, is_whole, options });
     }
 }
 
@@ -180,7 +289,10 @@ fn sequences<'t>(file: &'t Tree, reader: &mut Reader<'_>) -> Vec<(&'t yaml::Text
         return found;
     }
     for (key, value) in reader.mapping(file, "file").unwrap_or_default() {
-        if key.value != FIELD {
+        if key.value == "jobs" && file.get(FIELD).is_none() {
+            let message = "unknown field 'jobs' is ignored; write 'steps', a mapping from names to steps";
+            reader.note(Level::Warning, key.at, message.to_owned());
+        } else if key.value != FIELD {
             reader.unknown(key, &[FIELD]);
         } else if !matches!(value.value, Value::Null) {
             found = reader.mapping(value, FIELD).unwrap_or_default();

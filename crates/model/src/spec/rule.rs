@@ -6,7 +6,7 @@ use std::fmt;
 macro_rules! rules {
     ($( $(#[$meta:meta])* $rule:ident = $name:literal, )*) => {
         /// The rule of a finding. `S1` to `S12`, `N1` to `N28` and `G1` to `G7` have the numbers of Spin
-        /// Cycle's linter; `G9`, `C1` to `C10` and `J1` to `J3` are Capstan's own. Two of Spin Cycle's rules
+        /// Cycle's linter; `G9` and those with `C`, `J` and `P` are Capstan's own. Two of Spin Cycle's rules
         /// are missing: `N4` covers `G3`, and `G8` holds by construction. `docs/spec-lint.md` lists the rules
         /// for users.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,6 +150,22 @@ rules! {
     J2 = "J2",
     /// A job sets the args that it returns.
     J3 = "J3",
+    /// Steps, triggers, limits, locks and secrets have known keys with values of the right type.
+    P1 = "P1",
+    /// Names are legal and unique.
+    P2 = "P2",
+    /// Expressions are valid, and only in places that allow them.
+    P3 = "P3",
+    /// References name args, steps and request types that exist.
+    P4 = "P4",
+    /// All users of a lock have the same `max`; a warning.
+    P5 = "P5",
+    /// A schedule and its zone are valid.
+    P6 = "P6",
+    /// The files of a spec exist and can be used.
+    P7 = "P7",
+    /// YAML does not cut a script short; a warning.
+    P8 = "P8",
 }
 
 impl fmt::Display for Rule {

@@ -9,7 +9,14 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::RequestOptions;
 use super::{Backoff, Wait};
+use crate::{
+    secrets::{JobSecrets, SecretName, SecretRefs},
+    steps::{ArgRules, Frame},
+    triggers::When,
+    workflow::locks::LockRule,
+};
 
 /// A sequence that passed every check.
 #[derive(Debug, Clone)]
@@ -24,11 +31,41 @@ pub struct Sequence {
     pub acl: Vec<AclRule>,
     /// The time limit of its requests; ignored if another sequence calls it.
     pub timeout: Option<Wait>,
-    /// Each after those it depends on, otherwise in the order of the file.
+    /// Each after those it depends on, otherwise in the order of the file. Empty in the steps format.
     pub nodes: Vec<Node>,
+    /// The steps of a file in the steps format.
+    pub frame: Option<Arc<Frame>>,
+    /// Empty if it has none.
+    pub description: Arc<str>,
+    pub options: RequestOptions,
 }
 
 impl Sequence {
+    /// A sequence that does nothing, and is not a request.
+    pub(super) fn empty(name: Arc<str>) -> Self {
+        let (args, acl, nodes, description, options) = Default::default();
+        Self { name, is_request: false, args, acl, timeout: None, nodes, frame: None, description, options }
+    }
+
+    /// The secrets that it names itself, without those of the sequences that it calls.
+    pub fn secrets(&self) -> BTreeSet<&SecretName> {
+        let of_nodes = self.nodes.iter().filter_map(|node| Some(&node.secrets.as_ref()?.refs));
+        let of_steps = self.frame.iter().flat_map(|frame| {
+            frame.all_steps().map(|step| &step.environment.secrets).chain([&frame.environment.secrets])
+        });
+        let of_hooks = self.options.triggers.iter().filter_map(|trigger| match &trigger.when {
+            When::Webhook { secret } => Some(secret),
+            When::Cron { .. } | When::After { .. } => None,
+        });
+        of_nodes.chain(of_steps).flat_map(SecretRefs::names).chain(of_hooks).collect()
+    }
+
+    /// Whether it uses anything that clusters before [`crate::versions::BUDGETS`] would ignore.
+    pub fn is_beyond_spin_cycle(&self) -> bool {
+        let has_options = |node: &Node| node.lock.is_some() || node.secrets.is_some();
+        self.frame.is_some() || !self.options.is_empty() || self.nodes.iter().any(has_options)
+    }
+
     /// The nodes on which a node depends directly or through others, by position, descending.
     pub fn ancestors(&self, node: &Node) -> impl Iterator<Item = usize> {
         let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
@@ -48,6 +85,8 @@ pub struct Arg {
     pub default: Option<Arc<str>>,
     /// Whether an `each` expands its value, in this sequence or in one that it calls.
     pub is_list: bool,
+    /// The values that it accepts; only in the steps format.
+    pub rules: Option<ArgRules>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -103,6 +142,8 @@ pub struct Node {
     pub backoff: Option<Backoff>,
     /// The time limit of a try of the job.
     pub timeout: Option<Wait>,
+    pub lock: Option<LockRule>,
+    pub secrets: Option<Arc<JobSecrets>>,
 }
 
 /// The work of a node.

@@ -146,6 +146,25 @@ fn parse(document: &str) -> Result<(Tree, Option<Repeated>), Error> {
 }
 
 impl Tree {
+    /// The entries of a mapping; none for other values.
+    pub(super) fn fields(&self) -> impl DoubleEndedIterator<Item = (&str, &Self)> {
+        let entries = if let Value::Mapping(entries) = &self.value { &entries[..] } else { &[] };
+        entries.iter().map(|(key, value)| (&*key.value, value))
+    }
+
+    /// The last value of a key of a mapping, unless it is null.
+    pub(super) fn get(&self, key: &str) -> Option<&Self> {
+        let found = self.fields().rfind(|(known, _)| *known == key);
+        found.map(|(_, value)| value).filter(|value| !matches!(value.value, Value::Null))
+    }
+
+    /// The rest of the file after the `#` of a comment that ends an unquoted scalar.
+    pub(super) fn comment_behind<'a>(&self, source: &'a str) -> Option<&'a str> {
+        let (start, end) = self.source?;
+        let is_plain = Some(source.get(start..end)?) == self.literal(source);
+        source.get(end..).filter(|_| is_plain)?.trim_start_matches([' ', '\t']).strip_prefix('#')
+    }
+
     /// A scalar's literal source; `None` for null, lists and mappings.
     pub fn literal<'a>(&'a self, source: &'a str) -> Option<&'a str> {
         match &self.value {

@@ -124,7 +124,8 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     Ok(dropped)
 }
 
-fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
+/// Refuses files that no version may have. They must be sorted by path.
+pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
     if files.len() > FILES_MAX {
         return Err(Rejection::TooMany { what: "spec files".to_owned(), count_max: FILES_MAX as u64 });
     }

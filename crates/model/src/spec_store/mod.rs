@@ -19,6 +19,7 @@ pub(crate) use self::{
 };
 pub use self::{
     command::{PushSpecs, RevertSpecs, SpecFile},
+    handle::check_files,
     version::{FileRecord, SpecsId, TextHash, VersionNumber, VersionRecord},
 };
 use crate::rows::{self, Key, KeyReader, LoadError, RowSink, Table};

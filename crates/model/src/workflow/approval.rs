@@ -28,6 +28,8 @@ use crate::{
     time::Timestamp,
 };
 
+/// The longest question of an approval, in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 4 * 1024;
 /// The longest comment, in bytes.
 pub const COMMENT_BYTES_MAX: usize = 4 * 1024;
 

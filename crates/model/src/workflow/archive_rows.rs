@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::job::{Job, Mark};
 use super::{
     archive_indexes::{ArgTerm, Indexed},
     chain::JobPlace,
@@ -14,6 +15,7 @@ use super::{
     request::{LiveRequest, RequestState},
     terms::{JobData, Terms},
 };
+use crate::encoding::added;
 use crate::{
     ids::{JobId, RequestId, TryNo},
     rows::{Key, RowSink, Table},
@@ -31,6 +33,9 @@ pub(crate) struct FinishedRow {
     pub(crate) finished_at: Timestamp,
     pub(crate) total_jobs: u32,
     pub(crate) finished_jobs: u32,
+    /// Only of a child request, which lists leave out.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) root: Option<RequestId>,
 }
 
 /// The first fields of a [`super::command::CreateRequest`], for readers that need no chain.
@@ -50,6 +55,23 @@ pub(crate) struct CreatedHead {
 pub struct FinishedJob {
     pub state: JobState,
     /// Its last try; zero if it never ran.
+    pub try_no: TryNo,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub mark: Option<Mark>,
+}
+
+impl FinishedJob {
+    pub(super) fn of(job: &Job) -> Self {
+        Self { state: job.state(), try_no: job.try_no, mark: job.mark }
+    }
+}
+
+/// A descendant of a root. Its key has the root and the id of its first job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChildRow {
+    pub id: RequestId,
+    /// The job that it runs for. Ids are unique in a family.
+    pub job: JobId,
     pub try_no: TryNo,
 }
 
@@ -123,8 +145,12 @@ pub(crate) enum FinishedDataRow {
     },
 }
 
-/// Adds a new request to the list of retries of its original.
+/// Adds a new request to the descendants of its root, or to the retries of its original.
 pub(super) fn write_created(live: &LiveRequest, sink: &mut RowSink) {
+    if let Some(parent) = live.terms.parent {
+        let key = finished_key(Table::Child, parent.root).fixed(&live.chain().jobs()[0].id.0);
+        return sink.archive(&key, &ChildRow { id: live.id(), job: parent.job_id, try_no: parent.try_no });
+    }
     if mutant!("retried-by-missed") {
         return;
     }
@@ -163,13 +189,16 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
         finished_at: at,
         total_jobs: live.total_jobs(),
         finished_jobs: live.tally().complete,
+        root: live.terms.parent.map(|parent| parent.root),
     };
-    let jobs: Vec<FinishedJob> =
-        live.jobs().map(|(_, job)| FinishedJob { state: job.state(), try_no: job.try_no }).collect();
+    let jobs: Vec<FinishedJob> = live.jobs().map(|(_, job)| FinishedJob::of(job)).collect();
     sink.archive(&finished_key(Table::FinishedRequest, created.id), &row);
     sink.archive(&finished_key(Table::FinishedChain, created.id), &**created);
     sink.archive(&finished_key(Table::FinishedJobs, created.id), &jobs);
     write_rest(live, state, sink);
+    if row.root.is_some() {
+        return;
+    }
     let indexed = Indexed {
         id: created.id,
         args: ArgTerm::all_of(&created.args),

@@ -238,6 +238,13 @@ impl ValidChain {
         order
     }
 
+    /// The same chain with consecutive ids, from a number on.
+    pub(super) fn numbered_from(&self, first: u32) -> Self {
+        let mut chain = self.clone();
+        (first..).zip(&mut chain.jobs).for_each(|(number, job)| job.id = JobId::numbered(number));
+        chain
+    }
+
     /// The one job that depends on none.
     pub fn source(&self) -> JobPlace {
         self.source

@@ -16,19 +16,49 @@ pub(crate) fn check(requests: &LiveRequests, nodes: &Nodes) -> Result<(), String
         return Err("the indexes do not follow from the requests".into());
     }
     for live in requests.iter() {
-        check_request(live, nodes).map_err(|reason| format!("request {}: {reason}", live.id()))?;
+        let checked = check_request(live, nodes).and_then(|()| check_family(requests, live));
+        checked.map_err(|reason| format!("request {}: {reason}", live.id()))?;
+    }
+    if let Some(claim) =
+        requests.indexes.limits.next().chain(requests.lock_takers(nodes).map(|(claim, _)| claim)).next()
+    {
+        return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
     for record in nodes.values() {
         let (incarnation, taken) = (record.incarnation, requests.slots_taken(record.incarnation));
         if taken > record.slots {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
-        let waits = requests.first_ready(incarnation).is_some();
+        let waits = requests.ready(incarnation).next().is_some();
         if waits && ownership::free_slots(nodes, requests, incarnation) > 0 {
             return Err(format!("a job waits although incarnation {incarnation} has a free slot"));
         }
     }
     Ok(())
+}
+
+/// Each delegated try has one live child, and each child has such a try.
+fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), String> {
+    let delegated =
+        live.chain().places().filter(|job| matches!(live.job_at(*job).phase, Phase::Delegated { .. }));
+    let delegated: Vec<_> = delegated.map(|job| (job, live.job_at(job).try_no)).collect();
+    let parents = requests.children(live.id()).filter_map(|child| child.terms.parent);
+    let mut served: Vec<_> = parents.map(|parent| (parent.job, parent.try_no)).collect();
+    served.sort_unstable();
+    if delegated != served {
+        return Err(format!("it has delegated {delegated:?}, and has children for {served:?}"));
+    }
+    match live.terms.parent.map(|parent| requests.get(&parent.request)) {
+        Some(None) => Err("it has outlived its parent".into()),
+        Some(Some(parent))
+            if parent.progress.stopped_at.is_some()
+                && live.progress.stopped_at.is_none()
+                && !live.control.is_closing =>
+        {
+            Err("the stop of its parent has not reached it".into())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
@@ -62,7 +92,7 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
             complete_parents[successor.0 as usize] += 1;
         }
     }
-    let may_start = live.progress.owner.is_some_and(|owner| ownership::may_start(nodes, owner));
+    let may_start = live.progress.owner.is_some_and(|owner| ownership::may_run(nodes, live, owner));
     for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
         if job.parents_left + complete_parents[place.0 as usize] != live.chain().parents(place) {
             return Err(format!("job {} waits for {} parents", spec.id, job.parents_left));
@@ -71,7 +101,7 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
         if is_next && live.is_failing(place) {
             return Err(format!("job {} is about to start although its sequence is failing", spec.id));
         }
-        check_phase(live, may_start, &spec.job_type, job.phase)
+        check_phase(live, may_start && live.terms.lock(place).is_none(), &spec.job_type, job.phase)
             .map_err(|reason| format!("job {}: {:?}: {reason}", spec.id, job.phase))?;
         if job.parents_left > 0 && job.phase != Phase::Pending {
             return Err(format!("job {} is {:?} before its parents are complete", spec.id, job.phase));

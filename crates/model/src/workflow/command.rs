@@ -55,6 +55,12 @@ pub struct RequestArg {
     pub value: JsonText,
 }
 
+impl RequestArg {
+    pub fn by_name(args: &[Self]) -> JsonMap {
+        args.iter().map(|arg| (arg.name.clone(), arg.value.clone())).collect()
+    }
+}
+
 /// Identifies one try and its owner, as the sender saw them. Apply refuses it if either has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TryId {
@@ -92,6 +98,9 @@ pub struct TryReport {
     pub finished_at: Timestamp,
     /// Changes of the job data. The next tries get them, and the jobs after this one once it is complete.
     pub job_data: JsonMap,
+    /// Whether the `if` of a step was false. Such a try is complete.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub skipped: bool,
 }
 
 impl TryReport {
@@ -104,7 +113,17 @@ impl TryReport {
     ) -> Self {
         let (stdout, stderr) = (Output::default(), Output::default());
         let exit = i64::from(end == TryEnd::Failed);
-        Self { end, exit, error, stdout, stderr, started_at, finished_at, job_data: JsonMap::new() }
+        Self {
+            end,
+            exit,
+            error,
+            stdout,
+            stderr,
+            started_at,
+            finished_at,
+            job_data: JsonMap::new(),
+            skipped: false,
+        }
     }
 }
 
@@ -147,6 +166,9 @@ pub struct StartRetry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopRequest {
     pub request: RequestId,
+    /// Whether the steps of `finally` are skipped, or stopped too.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub force: bool,
 }
 
 /// Stores a new request with parts that Spin Cycle does not have.
@@ -158,7 +180,14 @@ pub struct CreateWithTerms {
     pub data: Arc<JobData>,
 }
 
-/// Stops a try or a request whose timeout has passed. Proposed by the leader; its natural key is the try, or
+/// Delegates a running try to a child request. Its natural key is the try.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartChild {
+    pub id: TryId,
+    pub child: CreateWithTerms,
+}
+
+/// Stops a try or a request whose timeout has passed, or starts a request whose time has come. Proposed by the leader; its natural key is the try, or
 /// the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expire {

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::chain::JobPlace;
+use crate::encoding::added;
 use crate::time::Timestamp;
 
 /// The longest name of a caller that pauses, resumes or decides.
@@ -21,6 +22,21 @@ pub struct Control {
     pub unowned: Duration,
     /// Its approvals that were rejected: no sequence around one of them is retried.
     pub rejected: BTreeSet<JobPlace>,
+    /// Whether the time for which it waited has come.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_due: bool,
+    /// Whether it holds its limit.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_admitted: bool,
+    /// Whether a user has stopped it, and it continues only for its `finally`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_closing: bool,
+    /// The jobs of all its descendants so far; only of a root.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub jobs_below: u32,
+    /// The first failure of a child, for its parent.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub error: Option<Arc<str>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use super::{
     retry::{self, Cause},
 };
 use crate::{
-    ids::{Incarnation, RequestId, TryNo},
+    ids::{Incarnation, JobId, RequestId, TryNo},
     nodes::Nodes,
     state::State,
     time::Timestamp,
@@ -57,7 +57,8 @@ impl<'a> Draft<'a> {
         self.events.push(event);
     }
 
-    pub(super) fn into_events(self) -> Vec<WorkflowEvent> {
+    pub(super) fn into_events(mut self) -> Vec<WorkflowEvent> {
+        self.hand_out_locks();
         self.events
     }
 
@@ -86,6 +87,7 @@ impl<'a> Draft<'a> {
         let live = self.request(request);
         retry::bound_data(live, job, &mut report);
         let then = retry::after_try(live, job, &mut report, cause, self.at);
+        let then = live.conclude_step(job, &mut report, then);
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
         match then {
             AfterTry::Complete => {
@@ -96,6 +98,9 @@ impl<'a> Draft<'a> {
             AfterTry::Failed => self.fail_sequence(request, job),
             AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
             AfterTry::Stopped | AfterTry::RetryAt(_) => {}
+        }
+        if then == AfterTry::Failed {
+            self.abandon_items(request);
         }
         self.reset_failed_sequence(request, job);
     }
@@ -117,13 +122,15 @@ impl<'a> Draft<'a> {
         while let Some((request, job)) = self.runnable.pop_front() {
             self.launch(request, job);
         }
-        if let Some(owner) = self.request(request).progress.owner {
+        // The end of a child may have ended it.
+        let Some(live) = self.live.get(&request) else { return };
+        if let Some(owner) = live.progress.owner {
             self.hand_out_slots(owner);
         }
         let live = self.request(request);
         let stopped = live.progress.stopped_at.is_some();
         let owner = live.progress.owner;
-        if stopped || owner.is_some_and(|owner| ownership::may_start(self.nodes, owner)) {
+        if stopped || owner.is_some_and(|owner| ownership::may_run(self.nodes, live, owner)) {
             if live.is_over() {
                 self.end(request);
             }
@@ -149,7 +156,7 @@ impl<'a> Draft<'a> {
     /// Ends a request that has no job left to run.
     pub(super) fn end(&mut self, request: RequestId) {
         let state = self.request(request).end_state();
-        self.record(WorkflowEvent::RequestEnded { request, state, at: self.at });
+        self.end_as(request, state);
     }
 
     /// Queues a job that may start if its owner has room. [`Self::settle`] starts it.
@@ -159,13 +166,13 @@ impl<'a> Draft<'a> {
 
     /// Starts a job, completes it at once if it is a `noop`, or lets it wait for a slot.
     fn launch(&mut self, request: RequestId, job: JobPlace) {
-        let live = self.request(request);
-        let owner = live.progress.owner.filter(|owner| ownership::may_start(self.nodes, *owner));
+        let Some(live) = self.live.get(&request) else { return };
+        let owner = live.progress.owner.filter(|owner| ownership::may_run(self.nodes, live, *owner));
         let Some(owner) = owner.filter(|_| may_start_jobs(live) && live.may_launch(job)) else {
             return; // After a stop it never starts; in a pause or without an owner it starts later.
         };
         let (spec, current) = self.job(request, job);
-        let needs_slot = takes_slot(&spec.job_type);
+        let (needs_slot, needs_lock) = (takes_slot(&spec.job_type), live.terms.lock(job).is_some());
         match current.phase {
             Phase::Pending | Phase::RetryWait { .. } if is_noop(&spec.job_type) => {
                 let try_no = TryNo(current.try_no.0 + 1);
@@ -173,14 +180,15 @@ impl<'a> Draft<'a> {
                 let report = TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
                 self.end_try(request, job, try_no, EndOfTry::reported(report));
             }
-            Phase::Pending | Phase::RetryWait { .. } if needs_slot && !self.has_slot(owner) => {
+            Phase::Pending | Phase::RetryWait { .. } if needs_lock || needs_slot && !self.has_slot(owner) => {
                 self.record(WorkflowEvent::JobReady { request, job });
             }
-            Phase::Ready if needs_slot => {} // It waits for a slot already.
+            Phase::Ready if needs_slot || needs_lock => {} // It waits for them already.
             Phase::Pending | Phase::Ready | Phase::RetryWait { .. } => self.start(request, job),
             Phase::Running { .. }
             | Phase::Overdue { .. }
             | Phase::Awaiting { .. }
+            | Phase::Delegated { .. }
             | Phase::Complete
             | Phase::Failed
             | Phase::Stopped => {}
@@ -189,7 +197,7 @@ impl<'a> Draft<'a> {
 
     /// Whether an owner has a free slot that no other job waits for.
     fn has_slot(&self, owner: Incarnation) -> bool {
-        self.live.first_ready(owner).is_none() && ownership::free_slots(self.nodes, &self.live, owner) > 0
+        self.next_ready(owner).is_none() && ownership::slots_left(self.nodes, &self.live, owner) > 0
     }
 
     /// Starts the next try of a job on the owner.
@@ -203,12 +211,32 @@ impl<'a> Draft<'a> {
         if mutant!("slot-not-handed-out") {
             return;
         }
-        while ownership::free_slots(self.nodes, &self.live, owner) > 0
-            && let Some((request, job)) = self.live.first_ready(owner)
+        while ownership::slots_left(self.nodes, &self.live, owner) > 0
+            && let Some((request, job)) = self.next_ready(owner)
         {
-            let place = self.request(request).chain().place(job).expect("a ready job is in its chain");
-            self.start(request, place);
+            self.start_by_id(request, job);
         }
+    }
+
+    /// The job that gets the next slot of an owner: by priority, then by the age of its request.
+    fn next_ready(&self, owner: Incarnation) -> Option<(RequestId, JobId)> {
+        let may_run = |(_, request, _): &(_, RequestId, _)| {
+            ownership::may_run(self.nodes, self.request(*request), owner)
+        };
+        let mut first = self.live.ready(owner).find(may_run);
+        if self.live.indexes.locks.has_next() {
+            let takers = self.live.lock_takers(self.nodes).filter(|(_, of)| *of == owner);
+            first = takers
+                .filter_map(|(claim, _)| Some((claim.rank, claim.request, claim.job?)))
+                .chain(first)
+                .min();
+        }
+        first.map(|(_, request, job)| (request, job))
+    }
+
+    pub(super) fn start_by_id(&mut self, request: RequestId, job: JobId) {
+        let place = self.request(request).chain().place(job).expect("a ready job is in its chain");
+        self.start(request, place);
     }
 }
 
@@ -226,6 +254,7 @@ fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
         | Phase::Running { .. }
         | Phase::Overdue { .. }
         | Phase::Awaiting { .. }
+        | Phase::Delegated { .. }
         | Phase::Complete
         | Phase::Stopped => false,
     }

@@ -121,6 +121,34 @@ pub enum WorkflowEvent {
         request: RequestId,
         state: RequestState,
         at: Timestamp,
+        is_child: bool,
+    },
+    /// The time for which a request waited has come.
+    RequestDue {
+        request: RequestId,
+    },
+    /// A request got a place in its limit.
+    RequestAdmitted {
+        request: RequestId,
+    },
+    /// A user stopped a request with `finally`, which still runs.
+    RequestClosing {
+        request: RequestId,
+    },
+    /// A child request runs the try from now on. Its creation follows.
+    TryDelegated {
+        request: RequestId,
+        job: JobPlace,
+    },
+    /// A root got a descendant with this many jobs.
+    FamilyGrew {
+        request: RequestId,
+        jobs: u32,
+    },
+    /// An approval in the child of a job was rejected. The end of the job's try follows.
+    ChildRejected {
+        request: RequestId,
+        job: JobPlace,
     },
 }
 
@@ -139,7 +167,7 @@ pub struct EndedTry {
 /// The consequence for a job whose try ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterTry {
-    /// It is complete, and passes its data on.
+    /// It is complete, and passes its data on. A step may count as complete [after a failure](super::job::Mark).
     Complete,
     /// It failed for good.
     Failed,
@@ -175,6 +203,12 @@ impl WorkflowEvent {
             | Self::RequestTimedOut { request, .. }
             | Self::TryOverdue { request, .. }
             | Self::ApprovalDecided { request, .. }
+            | Self::RequestDue { request, .. }
+            | Self::RequestAdmitted { request, .. }
+            | Self::RequestClosing { request, .. }
+            | Self::TryDelegated { request, .. }
+            | Self::FamilyGrew { request, .. }
+            | Self::ChildRejected { request, .. }
             | Self::RequestEnded { request, .. } => *request,
             Self::TryEnded(ended) => ended.request,
         }

@@ -12,12 +12,16 @@ use super::{
 };
 use crate::{ids::TryNo, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
 
-/// Stops a try or a request whose timeout has passed.
+/// Stops a try or a request whose timeout has passed, or starts a request whose time has come.
 pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision {
     let request = expire.request;
     let live = handle::find(state, request)?;
     let mut draft = Draft::new(state, at);
     match expire.try_of {
+        None if is_over(live.starts_at(), at) => {
+            draft.record(WorkflowEvent::RequestDue { request });
+            draft.begin(request);
+        }
         None => {
             if !is_over(live.deadline(), at) {
                 return Err(Rejection::NotOverdue { request });
@@ -49,8 +53,7 @@ impl Draft<'_> {
     fn expire_request(&mut self, expire: &Expire) {
         let request = expire.request;
         self.record(WorkflowEvent::RequestTimedOut { request, at: self.at });
-        self.withdraw_all(request);
-        self.settle(request);
+        self.wind_up(request, false);
     }
 
     /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.
@@ -70,6 +73,11 @@ impl Draft<'_> {
 }
 
 impl LiveRequests {
+    /// The earliest timeout, or start of a request that waits for its time.
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        self.indexes.deadlines.get_min().map(|(deadline, ..)| *deadline)
+    }
+
     /// The timeouts that have passed at this log time, the earliest first.
     pub fn expired(&self, now: Timestamp) -> impl Iterator<Item = Expire> {
         let due = self.indexes.deadlines.iter().take_while(move |(deadline, ..)| *deadline <= now);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     chain::JobPlace,
-    command::{CreateRequest, CreateWithTerms, FinishTry, StartRetry, StopRequest, TryEnd, TryId, TryReport},
+    command::{CreateRequest, CreateWithTerms, FinishTry, StartRetry, TryEnd, TryId, TryReport},
     control::CALLER_BYTES_MAX,
     draft::{Draft, EndOfTry},
     event::WorkflowEvent,
@@ -34,15 +34,25 @@ pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRe
 /// Stores a request with parts that Spin Cycle does not have.
 pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWithTerms) -> Decision {
     let CreateWithTerms { create, terms, data } = create;
-    let invalid = |invalid: InvalidTerms| Rejection::InvalidTerms { reason: invalid.to_string() };
-    terms.check(&create.chain).map_err(invalid)?;
-    data.check(&create.chain).map_err(invalid)?;
+    check_terms(create, terms, data)?;
     if let Some(RetryOf { request, .. }) = terms.retry_of
         && state.requests.get(&request).is_some()
     {
         return Err(Rejection::NotFinished { request });
     }
+    if terms.parent.is_some() {
+        return Err(Rejection::InvalidTerms { reason: "only a try can start a child".to_owned() });
+    }
     create_with(state, at, create, terms, data)
+}
+
+pub(super) fn check_terms(create: &CreateRequest, terms: &Terms, data: &JobData) -> Result<(), Rejection> {
+    let invalid = |invalid: InvalidTerms| Rejection::InvalidTerms { reason: invalid.to_string() };
+    terms.check(&create.chain).and_then(|()| data.check(&create.chain)).map_err(invalid)
+}
+
+pub(super) fn check_unused(state: &State, request: RequestId) -> Result<(), Rejection> {
+    state.requests.get(&request).map_or(Ok(()), |_| Err(Rejection::RequestExists { request }))
 }
 
 fn create_with(
@@ -52,21 +62,16 @@ fn create_with(
     terms: &Arc<Terms>,
     data: &Arc<JobData>,
 ) -> Decision {
-    if state.requests.get(&create.id).is_some() {
-        return Err(Rejection::RequestExists { request: create.id });
-    }
+    check_unused(state, create.id)?;
     spec_store::require_current(state, create.specs)?;
     let mut draft = Draft::new(state, at);
     let (request, terms, data) = (create.clone(), terms.clone(), data.clone());
     draft.record(WorkflowEvent::RequestCreated { request, terms, data, at });
     draft.admit_kept(create.id);
-    let owner = ownership::choose(draft.nodes, &draft.live, &create.chain);
-    sometimes!("no node can run a request", owner.is_none());
-    if let Some(owner) = owner {
-        draft.own(create.id, owner);
-    }
-    let answer = CommandOutput::RequestCreated { id: create.id, created_at: at, running: owner.is_some() };
-    Ok((answer, draft.into_events()))
+    draft.begin(create.id);
+    draft.hand_out_locks();
+    let running = draft.live.get(&create.id).is_none_or(|live| live.progress.owner.is_some());
+    Ok((CommandOutput::RequestCreated { id: create.id, created_at: at, running }, draft.into_events()))
 }
 
 /// Records the end of a try, and starts the jobs that become runnable.
@@ -81,19 +86,30 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
     check_size(live, report)?;
     let mut draft = Draft::new(state, at);
     let stopped = live.progress.stopped_at.is_some();
+    let mut report = report.clone();
+    let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !stopped;
     let cause = match report.end {
         _ if was_overdue(phase) => Cause::Overdue,
         TryEnd::CutOff => Cause::Lost,
+        // A try that was stopped before its start has not run, so it can move.
+        _ if live.is_unrepeatable(place) && !(is_cut_short && report.started_at == report.finished_at) => {
+            if is_cut_short {
+                sometimes!("a node shuts down under a step");
+                let error = format!("node {} shut down while the step ran", id.incarnation.node);
+                (report.end, report.error) = (TryEnd::Failed, error.into());
+            }
+            Cause::Reported
+        }
         // A job that ends while its node is drained was probably stopped for that.
-        _ if !ownership::may_start(&state.nodes, id.incarnation) => {
+        _ if !ownership::may_run(&state.nodes, live, id.incarnation) => {
             sometimes!("a try ends while its node is drained");
             Cause::Drained
         }
         // A job that was stopped without its request was stopped for a drain that has ended since.
-        TryEnd::Stopped | TryEnd::KilledStopping if !stopped => Cause::Drained,
+        _ if is_cut_short => Cause::Drained,
         _ => Cause::Reported,
     };
-    draft.end_try(id.request, place, id.try_no, EndOfTry { report: report.clone(), cause });
+    draft.end_try(id.request, place, id.try_no, EndOfTry { report, cause });
     draft.settle(id.request);
     Ok((CommandOutput::Done, draft.into_events()))
 }
@@ -109,7 +125,7 @@ fn was_overdue(phase: Phase) -> bool {
 pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> Decision {
     let (live, place) = find_try(state, &start.id)?;
     // An owner that is drained starts nothing; the next owner will.
-    let may_start = ownership::may_start(&state.nodes, start.id.incarnation);
+    let may_start = ownership::may_run(&state.nodes, live, start.id.incarnation);
     let may_start = may_start && live.control.paused.is_none();
     match live.job_at(place).phase {
         Phase::RetryWait { until } if until <= at && may_start => {
@@ -123,25 +139,6 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> D
             Err(Rejection::NothingDue { job: start.id.job })
         }
     }
-}
-
-/// Stops a request: waiting jobs are withdrawn, and the owner stops the running ones. A repeat changes
-/// nothing.
-pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> Decision {
-    let request = stop.request;
-    let live = find(state, stop.request)?;
-    if live.progress.stopped_at.is_some() {
-        sometimes!("a request is stopped twice");
-        return Ok((CommandOutput::RequestStopping { ended: false }, vec![]));
-    }
-    let mut draft = Draft::new(state, at);
-    draft.record(WorkflowEvent::RequestStopped { request, at });
-    draft.withdraw_all(request);
-    draft.settle(request);
-    let ended = draft.live.get(&request).is_none();
-    sometimes!("a stop ends a request without running jobs", ended);
-    sometimes!("a stop finds tries that run", !ended);
-    Ok((CommandOutput::RequestStopping { ended }, draft.into_events()))
 }
 
 /// Gives requests that have no owner, or whose owner may no longer run them, to nodes that can; as many as
@@ -167,14 +164,18 @@ pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) ->
     if !wait_max.is_some_and(|max| live.progress.is_overdue(max, at)) {
         return Err(Rejection::MayWait { request });
     }
-    let event = WorkflowEvent::RequestEnded { request, state: RequestState::Failed, at };
     let mut draft = Draft::new(state, at);
-    draft.withdraw_all(request);
-    draft.record(event);
+    if draft.children(request).is_empty() {
+        draft.withdraw_all(request);
+        draft.end_as(request, RequestState::Failed);
+    } else {
+        // It cannot end before its children.
+        draft.stop(request, true);
+    }
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-pub(super) fn check_caller(by: &str) -> Result<(), Rejection> {
+pub(crate) fn check_caller(by: &str) -> Result<(), Rejection> {
     rejection::check_size("the name of a caller", by, CALLER_BYTES_MAX)
 }
 
@@ -183,7 +184,7 @@ pub(super) fn find(state: &State, request: RequestId) -> Result<&LiveRequest, Re
 }
 
 /// Finds the job of a try, and refuses another owner, epoch or try than the current ones.
-fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequest, JobPlace), Rejection> {
+pub(super) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequest, JobPlace), Rejection> {
     let live = find(state, id.request)?;
     let no_such_job = Rejection::NoSuchJob { request: id.request, job: id.job };
     let place = || live.chain().place(id.job).ok_or(no_such_job);

@@ -4,6 +4,7 @@ use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
 
 use imbl::{OrdMap, OrdSet};
 
+use super::locks::{Claim, Lock, Queues, Rank};
 use super::{
     approval::ApprovalPlace,
     chain::{JobPlace, JobSpec, JobTypes},
@@ -34,13 +35,19 @@ pub(super) struct Indexes {
     /// Running tries.
     pub(super) running: OrdSet<OwnedJob>,
     /// Runnable jobs that wait for a slot, in the order in which they get one; without those of paused
-    /// requests.
-    pub(super) ready: OrdSet<OwnedJob>,
+    /// requests, and those with a lock.
+    pub(super) ready: OrdSet<(Incarnation, Rank, RequestId, JobId)>,
+    /// Running tries with a lock, and runnable jobs that wait for one; without those of paused requests.
+    pub(super) locks: Queues,
+    pub(super) limits: Queues,
+    /// Child requests, by parent.
+    pub(super) children: OrdSet<(RequestId, RequestId)>,
     /// Jobs between two tries, by owner and the end of their wait; without those of paused requests.
     pub(super) retries: OrdSet<(Incarnation, Timestamp, RequestId, JobId)>,
     /// Approvals that wait for a decision, the oldest first.
     pub(super) awaiting: OrdSet<ApprovalPlace>,
-    /// Requests, and tries of their jobs, by timeout; without those that are being stopped.
+    /// Requests, and tries of their jobs, by timeout; without those that are being stopped. Also requests that wait for
+    /// their time.
     pub(super) deadlines: OrdSet<(Timestamp, RequestId, Option<JobId>)>,
     /// The number of requests of an owner; absent if none.
     pub(super) owned: OrdMap<Incarnation, u32>,
@@ -52,7 +59,7 @@ pub(super) struct Indexes {
 pub(super) type OwnedJob = (Incarnation, RequestId, JobId);
 
 /// The values of a job and its request under which the indexes have it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct JobKey<'a> {
     pub(super) owner: Option<Incarnation>,
     pub(super) request: RequestId,
@@ -62,26 +69,41 @@ pub(super) struct JobKey<'a> {
     paused: bool,
     /// The time limit of its tries.
     countdown: Option<Duration>,
+    claim: Claim,
+    lock: Option<Lock>,
 }
 
 impl Indexes {
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
         let (created, progress, id) = (&live.created, &live.progress, live.id());
-        self.deadlines.extend(live.deadline().map(|deadline| (deadline, id, None)));
+        self.deadlines.extend(live.deadline().or(live.starts_at()).map(|deadline| (deadline, id, None)));
+        self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
+        if let Some(limit) = live.awaited_limit() {
+            self.limits.wait(limit, live.claim(None));
+        } else if let Some(limit) = live.terms.limit.as_ref().filter(|_| live.control.is_admitted) {
+            self.limits.hold(limit, live.claim(None));
+        }
         self.by_creation.insert((Reverse(progress.created_at), id));
         self.by_state.insert((progress.state(), id));
         if let Some(owner) = progress.owner {
             self.by_owner.insert((owner, id));
             *self.owned.entry(owner).or_insert(0) += 1;
-        } else {
+        } else if live.may_begin() {
             self.unowned.insert((created.chain.shared_job_types().clone(), id));
         }
     }
 
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
         let (created, progress, id) = (&live.created, &live.progress, live.id());
-        if let Some(deadline) = live.deadline() {
+        if let Some(deadline) = live.deadline().or(live.starts_at()) {
             self.deadlines.remove(&(deadline, id, None));
+        }
+        if let Some(parent) = live.terms.parent {
+            self.children.remove(&(parent.request, id));
+        }
+        let leaks = mutant!("limit-leaks") && live.control.is_admitted && progress.stopped_at.is_some();
+        if let Some(limit) = live.terms.limit.as_ref().filter(|_| !leaks) {
+            self.limits.remove(limit, live.claim(None));
         }
         self.by_creation.remove(&(Reverse(progress.created_at), id));
         self.by_state.remove(&(progress.state(), id));
@@ -116,7 +138,7 @@ impl Indexes {
             })
     }
 
-    pub(super) fn add_job(&mut self, key: JobKey<'_>, job: &Job) {
+    pub(super) fn add_job(&mut self, key: &JobKey<'_>, job: &Job) {
         let deadline = try_deadline(job.phase, key.countdown);
         self.deadlines.extend(deadline.map(|deadline| (deadline, key.request, Some(key.job))));
         self.awaiting.extend(key.approval_place(job.phase));
@@ -124,28 +146,40 @@ impl Indexes {
         match job.phase {
             Phase::Running { .. } | Phase::Overdue { .. } => {
                 self.running.insert((owner, key.request, key.job));
+                key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
                 if takes_slot(key.job_type) {
                     *self.slots_taken.entry(owner).or_insert(0) += 1;
                 }
             }
             Phase::Ready | Phase::RetryWait { .. } if key.paused => {}
-            Phase::Ready => {
-                self.ready.insert((owner, key.request, key.job));
-            }
+            Phase::Ready => match &key.lock {
+                Some(lock) => self.locks.wait(lock, key.claim),
+                None => drop(self.ready.insert((owner, key.claim.rank, key.request, key.job))),
+            },
             Phase::RetryWait { until } => {
+                key.lock
+                    .iter()
+                    .filter(|_| mutant!("lock-kept-by-retry"))
+                    .for_each(|lock| self.locks.hold(lock, key.claim));
                 self.retries.insert((owner, until, key.request, key.job));
             }
-            Phase::Pending | Phase::Awaiting { .. } | Phase::Complete | Phase::Failed | Phase::Stopped => {}
+            Phase::Pending
+            | Phase::Awaiting { .. }
+            | Phase::Delegated { .. }
+            | Phase::Complete
+            | Phase::Failed
+            | Phase::Stopped => {}
         }
     }
 
-    pub(super) fn remove_job(&mut self, key: JobKey<'_>, job: &Job) {
+    pub(super) fn remove_job(&mut self, key: &JobKey<'_>, job: &Job) {
         if let Some(deadline) = try_deadline(job.phase, key.countdown) {
             self.deadlines.remove(&(deadline, key.request, Some(key.job)));
         }
         if let Some(place) = key.approval_place(job.phase) {
             self.awaiting.remove(&place);
         }
+        key.lock.iter().for_each(|lock| self.locks.remove(lock, key.claim));
         let Some(owner) = key.owner else { return };
         match job.phase {
             Phase::Running { .. } | Phase::Overdue { .. } => {
@@ -156,12 +190,17 @@ impl Indexes {
             }
             Phase::Ready | Phase::RetryWait { .. } if key.paused => {}
             Phase::Ready => {
-                self.ready.remove(&(owner, key.request, key.job));
+                self.ready.remove(&(owner, key.claim.rank, key.request, key.job));
             }
             Phase::RetryWait { until } => {
                 self.retries.remove(&(owner, until, key.request, key.job));
             }
-            Phase::Pending | Phase::Awaiting { .. } | Phase::Complete | Phase::Failed | Phase::Stopped => {}
+            Phase::Pending
+            | Phase::Awaiting { .. }
+            | Phase::Delegated { .. }
+            | Phase::Complete
+            | Phase::Failed
+            | Phase::Stopped => {}
         }
     }
 
@@ -176,7 +215,7 @@ impl Indexes {
     pub(super) fn add_all(&mut self, live: &LiveRequest) {
         self.add_request(live);
         for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
-            self.add_job(JobKey::new(live, place, spec), job);
+            self.add_job(&JobKey::new(live, place, spec), job);
         }
     }
 
@@ -187,8 +226,8 @@ impl Indexes {
         }
         for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
             if job.phase.is_active() {
-                self.remove_job(JobKey::new(before, place, spec), job);
-                self.add_job(JobKey::new(live, place, spec), job);
+                self.remove_job(&JobKey::new(before, place, spec), job);
+                self.add_job(&JobKey::new(live, place, spec), job);
             }
         }
     }
@@ -211,6 +250,8 @@ impl<'a> JobKey<'a> {
             job_type: &spec.job_type,
             paused: live.control.paused.is_some(),
             countdown: live.countdown(place),
+            claim: live.claim(Some(spec.id)),
+            lock: live.terms.lock(place).cloned(),
         };
         if mutant!("paused-waits-in-line") {
             key.paused = false;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::json::SharedMap;
+use crate::{encoding::added, steps};
 use crate::{ids::TryNo, time::Timestamp};
 
 /// The most bytes of names and values in one job's data. A job that would pass on more fails.
@@ -80,6 +81,11 @@ pub enum Phase {
         /// In log time.
         since: Timestamp,
     },
+    /// A child request runs the try, under an owner of its own.
+    Delegated {
+        /// When the try began, in log time.
+        since: Timestamp,
+    },
 }
 
 impl Phase {
@@ -94,13 +100,20 @@ impl Phase {
 
     /// Whether the job will change by itself, without another event first.
     pub fn is_active(self) -> bool {
-        self.runs() || matches!(self, Self::Ready | Self::RetryWait { .. } | Self::Awaiting { .. })
+        self.runs()
+            || matches!(
+                self,
+                Self::Ready | Self::RetryWait { .. } | Self::Awaiting { .. } | Self::Delegated { .. }
+            )
     }
 
     /// When the owner got the running try, or the approval began to wait, in log time.
     pub(crate) fn since(self) -> Option<Timestamp> {
         match self {
-            Self::Running { since } | Self::Overdue { since } | Self::Awaiting { since } => Some(since),
+            Self::Running { since }
+            | Self::Overdue { since }
+            | Self::Awaiting { since }
+            | Self::Delegated { since } => Some(since),
             _ => None,
         }
     }
@@ -108,17 +121,19 @@ impl Phase {
     /// The only definition of the legal changes of phase. A `noop` runs inside apply, so it alone can end
     /// directly from pending.
     fn may_become(self, next: Self, noop: bool) -> bool {
-        use Phase::{Awaiting, Complete, Failed, Overdue, Pending, Ready, RetryWait, Running, Stopped};
+        use Phase::{
+            Awaiting, Complete, Delegated, Failed, Overdue, Pending, Ready, RetryWait, Running, Stopped,
+        };
         match (self, next) {
             (Pending, Ready | Running { .. } | Awaiting { .. }) => true,
             (Pending | RetryWait { .. }, Complete | Failed) => noop,
             (Ready | RetryWait { .. }, Running { .. } | Awaiting { .. } | Pending | Stopped) => true,
             (RetryWait { .. }, Ready) => true,
             (
-                Running { .. } | Overdue { .. } | Awaiting { .. },
+                Running { .. } | Overdue { .. } | Awaiting { .. } | Delegated { .. },
                 Complete | Failed | Stopped | RetryWait { .. } | Ready,
             ) => true,
-            (Running { .. }, Overdue { .. }) => true,
+            (Running { .. }, Overdue { .. } | Delegated { .. }) => true,
             // A stop came before the sequence that was to be retried was reset.
             (Failed, Stopped) => true,
             (Pending, Pending | RetryWait { .. } | Stopped | Overdue { .. })
@@ -131,9 +146,21 @@ impl Phase {
             | (RetryWait { .. }, RetryWait { .. } | Overdue { .. })
             | (Failed, Pending | Ready | Running { .. } | RetryWait { .. } | Complete | Failed)
             | (Failed, Overdue { .. } | Awaiting { .. })
-            | (Complete | Stopped, _) => false,
+            | (Complete | Stopped | Delegated { .. }, _)
+            | (_, Delegated { .. }) => false,
         }
     }
+}
+
+/// The real end of a step that counts as complete, so that the steps behind it run. Worse ends sort later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Mark {
+    /// Its `if` was false.
+    Skipped,
+    /// It was stopped before `finally`.
+    Stopped,
+    /// It failed with `continue_on_error`, before `finally`, or in it.
+    Failed,
 }
 
 /// The mutable part of a job: one row, absent until something has happened to it.
@@ -152,6 +179,8 @@ pub struct Job {
     pub output_bytes: u64,
     /// The data from its parents and its own tries.
     pub data: SharedMap,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub mark: Option<Mark>,
 }
 
 impl Job {
@@ -164,6 +193,7 @@ impl Job {
             parents_left: parents,
             output_bytes: 0,
             data: SharedMap::default(),
+            mark: None,
         }
     }
 
@@ -177,7 +207,8 @@ impl Job {
             | Phase::Running { .. }
             | Phase::Overdue { .. }
             | Phase::RetryWait { .. }
-            | Phase::Awaiting { .. } => JobState::Running,
+            | Phase::Awaiting { .. }
+            | Phase::Delegated { .. } => JobState::Running,
             Phase::Complete => JobState::Complete,
             Phase::Failed => JobState::Failed,
             Phase::Stopped => JobState::Stopped,
@@ -237,5 +268,15 @@ pub fn is_approval(job_type: &str) -> bool {
 
 /// Whether a running job of this type takes a slot of its owner.
 pub fn takes_slot(job_type: &str) -> bool {
-    !matches!(job_type, "noop" | "sleep" | "approval") && !job_type.starts_with("lrp/")
+    runs_process(job_type) && !job_type.starts_with("lrp/")
+}
+
+/// Whether a try of this type is a process.
+pub fn runs_process(job_type: &str) -> bool {
+    !matches!(job_type, "noop" | "sleep" | "approval") && !is_child(job_type)
+}
+
+/// Whether a job of this type delegates its tries to child requests.
+pub fn is_child(job_type: &str) -> bool {
+    matches!(job_type, steps::GROUP | steps::EACH | steps::REQUEST)
 }

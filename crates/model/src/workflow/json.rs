@@ -70,6 +70,11 @@ impl JsonText {
         serde_json::from_str(&self.0).ok()
     }
 
+    /// A string without its quotes, and any other value as JSON.
+    pub fn to_plain(&self) -> String {
+        self.to_text().unwrap_or_else(|| self.0.to_string())
+    }
+
     pub fn to_value(&self) -> serde_json::Value {
         serde_json::from_str(&self.0).expect("the text was checked")
     }

@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 256;
 const NAME_PARTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Label {
+pub(crate) enum Label {
     /// On the first job of a request: its jobs are in the order of the specs, and its tries have rows without
     /// their output.
     Request,
@@ -27,10 +27,12 @@ pub(super) enum Label {
     Element(JsonMap),
     /// On the first job in place of a node with empty lists: its job type or sequence.
     Empty(Arc<str>),
+    /// As `Request`, for the chain of a [`crate::steps::Frame`]: only its first and its last job were added.
+    Frame,
 }
 
 impl Label {
-    pub(super) fn to_bytes(&self) -> Bytes {
+    pub(crate) fn to_bytes(&self) -> Bytes {
         postcard::to_stdvec(self).expect("labels are serialisable").into()
     }
 
@@ -44,7 +46,7 @@ impl Label {
 impl ValidChain {
     /// Whether the builder labelled the chain, which it does from [`crate::versions::MEMBERS`] on.
     pub(crate) fn is_labelled(&self) -> bool {
-        Label::of(self.job(self.source())) == Some(Label::Request)
+        matches!(Label::of(self.job(self.source())), Some(Label::Request | Label::Frame))
     }
 }
 

@@ -2,6 +2,7 @@
 //! entry.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     ops::{Bound, RangeInclusive},
     sync::Arc,
@@ -12,10 +13,12 @@ use imbl::OrdMap;
 use super::{
     archive_rows,
     chain::JobPlace,
+    command::TryEnd,
     control::Pause,
     event::{AfterTry, EndedTry, WorkflowEvent},
     indexes::{FIRST_JOB, FIRST_REQUEST, Indexes, JobKey},
-    job::{Job, Phase, is_approval},
+    job::{Job, Mark, Phase, is_approval},
+    locks::Rank,
     request::{LiveRequest, Progress, RequestState},
     sequence, tries,
 };
@@ -113,11 +116,10 @@ impl LiveRequests {
         self.indexes.slots_taken.get(&owner).copied().unwrap_or(0)
     }
 
-    /// The first job that waits for a slot of this incarnation.
-    pub(super) fn first_ready(&self, owner: Incarnation) -> Option<(RequestId, JobId)> {
-        let from = Bound::Included((owner, FIRST_REQUEST, FIRST_JOB));
-        let (of, request, job) = *self.indexes.ready.range((from, Bound::Unbounded)).next()?;
-        (of == owner).then_some((request, job))
+    /// The jobs without a lock that wait for a slot of this incarnation, in the order in which they get one.
+    pub(super) fn ready(&self, owner: Incarnation) -> impl Iterator<Item = (Rank, RequestId, JobId)> {
+        let ready = self.indexes.ready.range((owner, Reverse(u8::MAX), FIRST_REQUEST, FIRST_JOB)..);
+        ready.take_while(move |(of, ..)| *of == owner).map(|(_, rank, request, job)| (*rank, *request, *job))
     }
 
     /// Applies one event, and writes its rows in the archive. [`Self::write_changes`] writes the live rows.
@@ -215,7 +217,28 @@ impl LiveRequests {
             WorkflowEvent::SequenceReset { request, sequence, retry_at } => {
                 self.reset_sequence(*request, *sequence, *retry_at);
             }
-            WorkflowEvent::RequestEnded { request, state, at } => self.archive(*request, *state, *at, sink),
+            WorkflowEvent::RequestEnded { request, state, at, .. } => {
+                self.archive(*request, *state, *at, sink);
+            }
+            WorkflowEvent::RequestDue { request } => {
+                self.change_request(*request, |live| live.control.is_due = true);
+            }
+            WorkflowEvent::RequestAdmitted { request } => {
+                self.change_request(*request, |live| live.control.is_admitted = true);
+            }
+            WorkflowEvent::RequestClosing { request } => {
+                self.change_request(*request, |live| live.control.is_closing = true);
+            }
+            WorkflowEvent::TryDelegated { request, job } => {
+                self.change_job(*request, *job, |job, kind| {
+                    let since = job.phase.since().expect("only a running try is delegated");
+                    job.enter(Phase::Delegated { since }, kind);
+                });
+            }
+            WorkflowEvent::FamilyGrew { request, jobs } => self.live_mut(*request).control.jobs_below += jobs,
+            WorkflowEvent::ChildRejected { request, job } => {
+                self.live_mut(*request).control.rejected.insert(*job);
+            }
         }
     }
 
@@ -263,8 +286,8 @@ impl LiveRequests {
         if before.phase.runs() && !job.phase.runs() {
             sequence::note_end(&live.created.chain, &mut live.failing, place);
         }
-        self.indexes.remove_job(key, &before);
-        self.indexes.add_job(key, job);
+        self.indexes.remove_job(&key, &before);
+        self.indexes.add_job(&key, job);
     }
 
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {
@@ -281,6 +304,14 @@ impl LiveRequests {
             };
             job.enter(next, kind);
             job.try_no = *try_no;
+            job.mark = match report.end {
+                _ if *then != AfterTry::Complete => None,
+                TryEnd::Complete => report.skipped.then_some(Mark::Skipped),
+                TryEnd::Stopped | TryEnd::StoppedItself => Some(Mark::Stopped),
+                TryEnd::Failed | TryEnd::Unknown | TryEnd::KilledStopping | TryEnd::CutOff => {
+                    Some(Mark::Failed)
+                }
+            };
             job.tries_failed +=
                 u32::from(matches!(then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow));
             job.tries_lost += u32::from(*then == AfterTry::RunAgain);
@@ -292,6 +323,12 @@ impl LiveRequests {
                 job.data.merge(&Arc::new(report.job_data.clone()).into());
             }
         });
+        let has_failed =
+            |live: &&LiveRequest| *then == AfterTry::Failed || live.job_at(*place).mark == Some(Mark::Failed);
+        let child = self.get(request).filter(|live| live.terms.parent.is_some());
+        if let Some(error) = child.filter(has_failed).and_then(|live| live.error_for_parent(*place, report)) {
+            self.live_mut(*request).control.error = Some(error);
+        }
         let live = self.get(request).expect("events are about live requests");
         if let Some(sink) = sink {
             archive_rows::write_try(live, *place, *try_no, report, sink);

@@ -10,7 +10,9 @@
 //! * `pacing`: the limit on expansions that run at a time
 //! * `expiry`: timeouts
 //! * `approval`: decisions
-//! * `pause`: pausing and resuming
+//! * `pause`, `stop`: pausing, resuming and stopping
+//! * `locks`: locks, limits and priorities
+//! * `children`: child requests; `step_ends`: the ends of [steps](crate::steps)
 //! * `kept_jobs`: retries of finished requests, which [`request_retry`] plans
 //!
 //! Actors and the API read through [`LiveRequests`] and [`view`]. An [`outline`] shows a request as the
@@ -35,10 +37,13 @@ mod pacing;
 pub(crate) mod pause;
 mod retry;
 mod sequence;
+mod step_ends;
+pub(crate) mod stop;
 mod tries;
 
 pub mod approval;
 pub mod chain;
+pub mod children;
 pub mod command;
 pub mod control;
 pub mod event;
@@ -46,6 +51,7 @@ pub mod graph;
 pub(crate) mod handle;
 pub mod job;
 pub mod json;
+pub mod locks;
 pub mod outline;
 pub mod output;
 pub mod parallel;
@@ -57,7 +63,7 @@ pub mod view;
 
 pub use self::{
     archive_indexes::{ARG_TEXT_BYTES_MAX, ARGS_INDEXED_MAX, ArgTerm, Indexed},
-    archive_rows::FinishedJob,
+    archive_rows::{ChildRow, FinishedJob},
     live::LiveRequests,
     ownership::TAKEN_OVER_MAX,
 };
@@ -69,5 +75,6 @@ pub(crate) use self::{
     },
     check::check,
     fingerprint::{Fingerprint, WantedFingerprint},
+    label::Label,
     tries::{TryRow, shortened},
 };

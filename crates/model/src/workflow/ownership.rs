@@ -15,6 +15,7 @@ use super::{
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
     nodes::{NodeRecord, Nodes},
+    steps::Workspace,
     time::Timestamp,
 };
 
@@ -34,10 +35,32 @@ pub(super) fn may_start(nodes: &Nodes, owner: Incarnation) -> bool {
     is_current(nodes, owner) && nodes.get(&owner.node).is_some_and(|record| record.is_available())
 }
 
+/// Whether an owner is drained and keeps running. It lets work end that cannot move.
+pub(super) fn lingers(nodes: &Nodes, owner: Incarnation) -> bool {
+    is_current(nodes, owner)
+        && nodes.get(&owner.node).is_some_and(|record| record.draining && !record.leaving)
+}
+
+/// Whether an owner may start the jobs of a request. A drain waits for a request in a workspace.
+pub(super) fn may_run(nodes: &Nodes, live: &LiveRequest, owner: Incarnation) -> bool {
+    may_start(nodes, owner) || live.has_workspace() && lingers(nodes, owner)
+}
+
+impl LiveRequest {
+    /// Whether its steps share a directory on its owner.
+    pub fn has_workspace(&self) -> bool {
+        self.terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
+    }
+}
+
 /// The free slots of an incarnation; zero if it may not start jobs.
 pub(super) fn free_slots(nodes: &Nodes, live: &LiveRequests, owner: Incarnation) -> u32 {
-    let record = nodes.get(&owner.node).filter(|_| may_start(nodes, owner));
-    let Some(mut slots) = record.map(|record| record.slots) else { return 0 };
+    if may_start(nodes, owner) { slots_left(nodes, live, owner) } else { 0 }
+}
+
+/// The slots of an incarnation that no try takes.
+pub(super) fn slots_left(nodes: &Nodes, live: &LiveRequests, owner: Incarnation) -> u32 {
+    let Some(mut slots) = nodes.get(&owner.node).map(|record| record.slots) else { return 0 };
     if mutant!("slots-off-by-one") {
         slots += 1;
     }
@@ -89,7 +112,7 @@ impl LiveRequests {
             let gone = self.owned_by_earlier(incarnation);
             let newest = self
                 .owned_by(incarnation)
-                .filter(move |live| record.lost || !record.is_available() && is_idle(live));
+                .filter(move |live| record.lost || !may_run(nodes, live, incarnation) && is_idle(live));
             // A node that can get work keeps its requests, and need not be searched.
             gone.chain(newest.take(if record.is_available() { 0 } else { usize::MAX }))
         };
@@ -121,6 +144,31 @@ impl LiveRequests {
 }
 
 impl Draft<'_> {
+    /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
+    /// of its parent gets the parent's owner.
+    pub(super) fn begin(&mut self, request: RequestId) {
+        let live = self.request(request);
+        if !live.may_begin() {
+            return;
+        }
+        let shares = live
+            .terms
+            .frame
+            .as_ref()
+            .is_some_and(|frame| matches!(frame.workspace, Workspace::Of(_) | Workspace::IfAlive(_)));
+        let of_parent = live
+            .terms
+            .parent
+            .filter(|_| shares)
+            .and_then(|parent| self.request(parent.request).progress.owner);
+        let of_parent = of_parent.filter(|owner| may_run(self.nodes, live, *owner));
+        let owner = of_parent.or_else(|| choose(self.nodes, &self.live, live.chain()));
+        sometimes!("no node can run a request", owner.is_none());
+        if let Some(owner) = owner {
+            self.own(request, owner);
+        }
+    }
+
     /// Finds an owner for a request that has none, if a node can run it.
     pub(super) fn find_owner(&mut self, request: RequestId) {
         let chosen = choose(self.nodes, &self.live, self.request(request).chain());
@@ -135,8 +183,11 @@ impl Draft<'_> {
     pub(super) fn take_over_some(&mut self) {
         let requests: Vec<RequestId> = self.live.to_take_over(self.nodes).take(TAKEN_OVER_MAX).collect();
         for request in requests {
-            match self.request(request).progress.owner {
+            // The end of a child may have ended its parent, or moved it.
+            let Some(live) = self.live.get(&request) else { continue };
+            match live.progress.owner {
                 None => self.find_owner(request),
+                Some(owner) if may_run(self.nodes, live, owner) => {}
                 Some(owner) if is_current(self.nodes, owner) => {
                     sometimes!("a living node hands a request over");
                     self.hand_over(request);
@@ -154,7 +205,8 @@ impl Draft<'_> {
         let Some(owner) = self.nodes.get(&node).map(|record| record.incarnation) else { return };
         let owned: Vec<RequestId> = self.live.owned_by(owner).map(LiveRequest::id).collect();
         for request in owned {
-            let frontier: Vec<JobPlace> = self.request(request).frontier().collect();
+            let frontier: Vec<JobPlace> =
+                self.live.get(&request).into_iter().flat_map(LiveRequest::frontier).collect();
             sometimes!("an undrained node starts the jobs that waited", !frontier.is_empty());
             frontier.into_iter().for_each(|job| self.make_runnable(request, job));
             self.settle(request);

@@ -18,7 +18,8 @@ impl LiveRequest {
     /// Whether the limits of its expansions let a job start.
     pub(super) fn is_admitted(&self, job: JobPlace) -> bool {
         let expansion = self.chain().parallels().started_by(job);
-        expansion.is_none_or(|(parallel, number)| number < self.parallel_progress(parallel).admitted)
+        !self.is_abandoned(job)
+            && expansion.is_none_or(|(parallel, number)| number < self.parallel_progress(parallel).admitted)
     }
 }
 

@@ -270,7 +270,7 @@ impl LiveRequest {
     /// The state in which it ends, once none of its jobs is active.
     pub(super) fn end_state(&self) -> RequestState {
         if self.tally.complete == self.total_jobs() {
-            RequestState::Complete
+            self.state_behind_marks()
         } else if self.ends_stopped() {
             RequestState::Stopped
         } else {

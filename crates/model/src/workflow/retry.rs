@@ -30,6 +30,8 @@ pub(super) enum Cause {
     Overdue,
     /// It was an approval, and was rejected.
     Rejected,
+    /// Its child request ended.
+    Child,
 }
 
 /// Decides on the job, and corrects the report where a stop, a drain or a timeout decides instead.
@@ -44,7 +46,8 @@ pub(super) fn after_try(
         cause = Cause::Reported;
     }
     let stopped = live.progress.stopped_at.is_some();
-    if cause == Cause::Rejected {
+    // A stop does not hide the failure of a child.
+    if cause == Cause::Rejected || cause == Cause::Child && stopped && report.end == TryEnd::Failed {
         return AfterTry::Failed;
     }
     if cause == Cause::Overdue {

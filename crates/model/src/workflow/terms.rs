@@ -1,5 +1,5 @@
-//! The parts of a request that Spin Cycle does not have: timeouts, growing waits, and the request that it
-//! retries.
+//! The parts of a request that Spin Cycle does not have: timeouts, growing waits, locks, steps, and the
+//! requests that it is related to.
 //!
 //! They have a row of their own beside the chain, and only if there are any, so that the rows of other
 //! requests do not change.
@@ -19,6 +19,8 @@ use super::{
     parallel::ParallelPlace,
     request::LiveRequest,
 };
+use super::{children::Parent, locks::Lock};
+use crate::{encoding::added, secrets::JobSecrets, steps::Frame, triggers::Origin};
 use crate::{
     ids::RequestId,
     spec::{Backoff, Wait},
@@ -36,6 +38,24 @@ pub struct Terms {
     pub sequences: BTreeMap<SequencePlace, Backoff>,
     /// The finished request that it retries.
     pub retry_of: Option<RetryOf>,
+    /// Only in the steps format.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub frame: Option<Arc<Frame>>,
+    /// Only of a child request. Apply sets it.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub parent: Option<Parent>,
+    /// It stays pending while the limit has no room.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub limit: Option<Lock>,
+    /// `None` is [`super::locks::PRIORITY_DEFAULT`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub priority: Option<u8>,
+    /// It stays pending until this log time.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub not_before: Option<Timestamp>,
+    /// Only if a trigger led to it. Apply sets it.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub origin: Option<Origin>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +64,12 @@ pub struct JobTerms {
     pub timeout: Option<Wait>,
     /// The growth of the wait between its tries.
     pub backoff: Option<Backoff>,
+    /// Each try holds it while it runs.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub lock: Option<Lock>,
+    /// Only in Spin Cycle's format; a step has its own.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub secrets: Option<Arc<JobSecrets>>,
 }
 
 /// The parts that a request takes over from a finished one.
@@ -97,6 +123,10 @@ impl Terms {
         self.jobs.get(&job)?.timeout.as_ref()
     }
 
+    pub fn lock(&self, job: JobPlace) -> Option<&Lock> {
+        self.jobs.get(&job)?.lock.as_ref()
+    }
+
     /// The growth of the wait between the tries of a job.
     pub(super) fn job_backoff(&self, job: JobPlace) -> Option<&Backoff> {
         self.jobs.get(&job)?.backoff.as_ref()
@@ -114,7 +144,12 @@ impl Terms {
         let sequences = chain.sequences().count();
         let places = self.jobs.keys().chain(kept).all(is_job)
             && self.sequences.keys().all(|sequence| sequence.at() < sequences);
-        if !places {
+        let has_steps = |frame: &Arc<Frame>| {
+            chain.places().filter(|job| frame.step(*job).is_some()).count() + 2 == chain.len()
+        };
+        let is_last_free =
+            |frame: &Arc<Frame>| chain.places().last().is_some_and(|last| frame.step(last).is_none());
+        if !places || !self.frame.as_ref().is_none_or(|frame| has_steps(frame) && is_last_free(frame)) {
             return Err(InvalidTerms::Place);
         }
         self.retry_of.as_ref().map_or(Ok(()), |retry_of| retry_of.check(chain))

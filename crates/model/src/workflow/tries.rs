@@ -12,6 +12,11 @@ use super::{
     job::{JobState, is_approval, is_noop},
     request::LiveRequest,
 };
+use super::{
+    job::is_child,
+    json::{JsonMap, JsonText},
+};
+use crate::encoding::added;
 use crate::{
     ids::NodeId,
     rows::{RowSink, Table},
@@ -32,6 +37,9 @@ pub(crate) struct TryRow {
     pub(crate) node: Option<NodeId>,
     pub(crate) started_at: Timestamp,
     pub(crate) finished_at: Timestamp,
+    /// The outputs of a step, each cut like the error.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) outputs: JsonMap,
 }
 
 /// Writes the row of a try that ended. `since` is the time at which its owner got it. Only labelled chains
@@ -50,12 +58,33 @@ pub(super) fn write(live: &LiveRequest, ended: &EndedTry, since: Option<Timestam
         state: report.end.state(),
         exit: report.exit,
         error: shortened(&report.error),
-        node: live.progress.owner.map(|owner| owner.node).filter(|_| !is_approval(&spec.job_type)),
+        node: live
+            .progress
+            .owner
+            .map(|owner| owner.node)
+            .filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
         started_at: time(report.started_at),
         finished_at: time(report.finished_at),
+        outputs: live
+            .step(ended.job)
+            .filter(|_| !is_child(&spec.job_type))
+            .map(|_| outputs(&report.job_data))
+            .unwrap_or_default(),
     };
     let key = finished_key(Table::Try, live.id()).fixed(&spec.id.0).u32(ended.try_no.0);
     sink.archive(&key, &row);
+}
+
+fn outputs(data: &JsonMap) -> JsonMap {
+    let named = data.iter().filter_map(|(key, value)| Some((key.split_once('.')?.1, value)));
+    let cut = |value: &JsonText| match value.as_str().chars().nth(ERROR_CHARS_MAX) {
+        Some(_) => JsonText::string(&format!("{}…", shortened(&value.to_plain().into()))),
+        None => value.clone(),
+    };
+    named
+        .filter(|(name, _)| *name != crate::steps::STATE)
+        .map(|(name, value)| (name.into(), cut(value)))
+        .collect()
 }
 
 /// The beginning of an error.

@@ -57,6 +57,8 @@ pub struct RequestDetail {
 pub struct RunningTry<'a> {
     /// A report repeats it.
     pub id: TryId,
+    pub live: &'a LiveRequest,
+    pub place: JobPlace,
     pub spec: &'a JobSpec,
     /// The job's row, with its data and the start of the try.
     pub job: &'a Job,
@@ -105,10 +107,7 @@ impl LiveRequest {
         RequestDetail {
             summary: self.summary(),
             created: self.created.clone(),
-            jobs: self
-                .jobs()
-                .map(|(_, job)| FinishedJob { state: job.state(), try_no: job.try_no })
-                .collect(),
+            jobs: self.jobs().map(|(_, job)| FinishedJob::of(job)).collect(),
         }
     }
 
@@ -229,12 +228,18 @@ impl State {
 
     fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
         let live = self.requests.indexed(&request);
-        let (spec, row) = live.indexed_job(job);
+        let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
+        let (spec, row) = (live.chain().job(place), live.job_at(place));
+        let may_end = || {
+            (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(&self.nodes, owner)
+        };
         RunningTry {
+            live,
+            place,
             id: live.try_id(owner, job, row.try_no),
             spec,
             job: row,
-            stop_requested: hands_over || live.has_to_stop(row),
+            stop_requested: hands_over && !may_end() || live.has_to_stop(row),
             stream_bytes_max: output::stream_bytes_max(live.tally().output_bytes),
             trace_parent: live.created.trace_parent,
         }

@@ -183,7 +183,7 @@ impl World {
     fn end(&mut self, number: usize, state: RequestState) {
         let request = id(u8::try_from(number).unwrap());
         if state == RequestState::Stopped {
-            self.apply(Command::StopRequest(StopRequest { request })).0.unwrap();
+            self.apply(Command::StopRequest(StopRequest { request, force: false })).0.unwrap();
         }
         let end = match state {
             RequestState::Complete => TryEnd::Complete,

@@ -100,7 +100,7 @@ fn a_full_state_refuses_growth_and_nothing_else() {
     let others = [
         put("v0", VALUE_BYTES),
         update(Update { instances: Some(1), ..Update::default() }),
-        Command::StopRequest(StopRequest { request: request().id }),
+        Command::StopRequest(StopRequest { request: request().id, force: false }),
         Command::Lrp(LrpCommand::Remove { guid: "web".parse().unwrap(), if_tag: None }),
         Command::DrainNode { node: NodeId(3) },
         Command::Members(MembersCommand::Invite(invite(1, 1))),

@@ -85,5 +85,6 @@ pub(crate) fn report(end: TryEnd, finished_at: Timestamp) -> TryReport {
         started_at: Timestamp(finished_at.0.saturating_sub(1_000_000_000)),
         finished_at,
         job_data: JsonMap::new(),
+        skipped: false,
     }
 }

@@ -27,6 +27,14 @@ impl Runner {
             WorkflowEvent::RequestOwned { owner, .. } => {
                 format!("{request} owned by {}.{}", owner.node, owner.boot)
             }
+            WorkflowEvent::RequestDue { .. } => format!("{request} due"),
+            WorkflowEvent::RequestAdmitted { .. } => format!("{request} admitted"),
+            WorkflowEvent::RequestClosing { .. } => format!("{request} closing"),
+            WorkflowEvent::TryDelegated { job: place, .. } => format!("{} delegated", job(*place)),
+            WorkflowEvent::FamilyGrew { jobs, .. } => format!("{request} grew by {jobs} jobs"),
+            WorkflowEvent::ChildRejected { job: place, .. } => {
+                format!("{} rejected in its child", job(*place))
+            }
             WorkflowEvent::RequestSuspended { .. } => format!("{request} suspended"),
             WorkflowEvent::JobReady { job: place, .. } => format!("{} waits for a slot", job(*place)),
             WorkflowEvent::TryStarted { job: place, try_no, .. } => {

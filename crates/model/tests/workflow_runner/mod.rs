@@ -126,7 +126,7 @@ impl goldenscript::Runner for Runner {
                 Ok(self.apply(ModelCommand::StartRetry(StartRetry { id })))
             }
             Command::Stop(request) => {
-                Ok(self.apply(ModelCommand::StopRequest(StopRequest { request: request.0 })))
+                Ok(self.apply(ModelCommand::StopRequest(StopRequest { request: request.0, force: false })))
             }
             Command::Pause { request, by } => {
                 let pause = PauseRequest { request: request.0, by: text(by.as_ref()) };

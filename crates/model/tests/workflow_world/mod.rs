@@ -229,7 +229,7 @@ impl World {
             }
             Happening::Stop { pick } => {
                 let request = *pick.get(&self.requests);
-                let _ = self.apply(Command::StopRequest(StopRequest { request }));
+                let _ = self.apply(Command::StopRequest(StopRequest { request, force: false }));
             }
             Happening::Rejoin { node, able } => self.join(node, able),
             Happening::Lose { node } => {
@@ -340,12 +340,13 @@ fn terms_of(chain: &ValidChain, number: u8) -> Terms {
     let backoff = Backoff { factor, wait_max: Some(wait("7s")) };
     let job = |place: &JobPlace| {
         let timeout = place.0.is_multiple_of(3).then(|| wait("4s"));
-        JobTerms { timeout, backoff: Some(backoff.clone()) }
+        JobTerms { timeout, backoff: Some(backoff.clone()), ..JobTerms::default() }
     };
     Terms {
         timeout: Some(wait("40s")),
         jobs: chain.places().map(|place| (place, job(&place))).collect(),
         sequences: chain.sequences().map(|sequence| (sequence, backoff.clone())).collect(),
         retry_of: None,
+        ..Terms::default()
     }
 }

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::spin_cycle::UtcTime;
 
 /// The subjects of events: the values of the parameter `kind`.
+pub const ALL_EVENT_KINDS: &[&str] =
+    &["request", "job", "node", "variable", "task", "lrp", "lrp_update", "trigger", "secret"];
+/// Those of version 0.2.0.
+#[doc(hidden)]
 pub const EVENT_KINDS: [&str; 7] = ["request", "job", "node", "variable", "task", "lrp", "lrp_update"];
 
 /// The data of `request_created`, `request_changed`, `request_paused`, `request_resumed`, `request_timed_out`

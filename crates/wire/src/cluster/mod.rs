@@ -12,10 +12,12 @@ mod members;
 mod outline;
 mod overview;
 mod requests;
+mod secrets;
 mod settings;
 mod specs;
 mod status;
 mod support;
+mod triggers;
 mod updates;
 mod variables;
 
@@ -31,8 +33,8 @@ pub use diagnosis::{
 };
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};
 pub use events::{
-    EVENT_KINDS, JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, TaskEvent,
-    VariableEvent,
+    ALL_EVENT_KINDS, EVENT_KINDS, JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent,
+    RequestEvent, TaskEvent, VariableEvent,
 };
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
@@ -47,14 +49,16 @@ pub use overview::{
 };
 pub use requests::{
     ApprovalDecision, AwaitedApproval, Decide, JobState, PlannedJob, RequestDetail, RequestPause,
-    RequestPlan, RetryRequest,
+    RequestPlan, RetryRequest, RunFile, ScheduleRequest,
 };
+pub use secrets::{OutdatedInstances, SecretEntry, SecretEvent, SecretList, SecretPut, SecretsRotated};
 pub use settings::{SettingEntry, SettingList};
 pub use specs::{
     SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
 };
 pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_loopback};
 pub use support::{ClusterRelease, NodeBundle};
+pub use triggers::{DueTime, HookAccepted, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun};
 pub use updates::{
     FailedVersion, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions, UpdateStage,
 };

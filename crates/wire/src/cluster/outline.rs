@@ -56,6 +56,12 @@ pub struct OutlineItem {
     /// 31 others has only counts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<OutlineItem>,
+    /// Whether the `if` of the step was false. Its state is `COMPLETE`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+    /// Whether the request continued although the step failed or was stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub continued: bool,
 }
 
 /// The kind of a step.
@@ -83,9 +89,15 @@ pub struct JobWait {
     /// The names of the steps before it that are not complete, at most three; only for `jobs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<String>,
-    /// When the next try starts; only for `retry`. Null while other jobs of a failed sequence still run.
+    /// When the next try or the request starts; only for `retry` and `start`. Null while other jobs of a failed sequence still run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<UtcTime>,
+    /// The name of the lock or the limit, with the values of its `by`; only for `lock` and `limit`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<String>,
+    /// The ids of the requests that hold it, at most ten.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holders: Vec<String>,
 }
 
 /// The reason for which a job waits.
@@ -107,6 +119,12 @@ pub enum WaitReason {
     Node,
     /// The request is paused.
     Pause,
+    /// Other tries hold its lock.
+    Lock,
+    /// As many requests run as the limit of its request allows.
+    Limit,
+    /// Its request starts later.
+    Start,
     /// A reason that this version of the client does not know.
     #[serde(other)]
     Unknown,
@@ -134,6 +152,9 @@ pub struct JobTry {
     pub started_at: UtcTime,
     /// When it ended; null while it runs.
     pub finished_at: Option<UtcTime>,
+    /// The outputs of a step that later steps read. Values beyond 300 characters are cut.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub outputs: Map<String, Value>,
 }
 
 /// One line of `GET /cluster/v1/requests/{id}/jobs/{job}/output`: a JSON object on a line of its own.
@@ -147,4 +168,26 @@ pub struct JobOutputLine {
     pub stream: crate::receptor::OutputStream,
     /// The line without its end.
     pub text: String,
+}
+
+impl JobWait {
+    /// A reason without details.
+    pub fn new(reason: WaitReason) -> Self {
+        Self { reason, jobs: Vec::new(), until: None, lock: None, holders: Vec::new() }
+    }
+
+    /// Describes a wait for a lock, a limit or a time; `None` for other reasons.
+    pub fn turn(&self, now: UtcTime) -> Option<String> {
+        let held = if self.holders.is_empty() {
+            String::new()
+        } else {
+            format!(", held by {}", self.holders.join(", "))
+        };
+        match self.reason {
+            WaitReason::Lock => Some(format!("waits for lock {}{held}", self.lock.as_ref()?)),
+            WaitReason::Limit => Some(format!("waits for the limit of {}{held}", self.lock.as_ref()?)),
+            WaitReason::Start => Some(format!("starts {}", crate::words::when(self.until?, now))),
+            _ => None,
+        }
+    }
 }

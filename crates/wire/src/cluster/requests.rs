@@ -51,6 +51,18 @@ pub struct RequestDetail {
     pub decisions: Vec<ApprovalDecision>,
     /// The jobs, each after all jobs that it depends on.
     pub jobs: Vec<JobState>,
+    /// The trigger that started the request, as `REQUEST/NAME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trigger: Option<String>,
+    /// From 0 to 9; absent for the default, 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// Why a pending request does not start: its time, or its limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits: Option<super::JobWait>,
+    /// Whether the request was stopped, and still runs the steps of `finally`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub closing: bool,
 }
 
 /// A pause of a request.
@@ -202,4 +214,33 @@ pub struct Decide {
     /// is about the waiting try.
     #[serde(rename = "try", skip_serializing_if = "Option::is_none")]
     pub try_no: Option<u32>,
+}
+
+/// The body of `POST /cluster/v1/runs`: a file in the steps format, to run without a push.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RunFile {
+    /// The path of the spec among `files`.
+    pub spec: String,
+    /// The spec, and the files that it names.
+    pub files: Vec<super::SpecText>,
+    /// The args by name.
+    #[serde(default)]
+    pub args: Map<String, Value>,
+}
+
+/// The body of `POST /cluster/v1/requests/scheduled`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ScheduleRequest {
+    /// The request type.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The args by name.
+    #[serde(default)]
+    pub args: Map<String, Value>,
+    /// The request is pending until then. At most ten years ahead.
+    pub at: UtcTime,
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::differences::{self, Difference};
+use crate::cluster::{SecretEvent, TriggerEvent};
 use crate::{
     cluster::{
         JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, PastEvent, RequestEvent, TaskEvent,
@@ -100,6 +101,8 @@ impl Sentence {
             "job" => read(data, |event| job(news, event)),
             "node" => read(data, |event: NodeEvent| node(news, event.id)),
             "variable" => read(data, |event| variable(news, event)),
+            "trigger" => read(data, trigger),
+            "secret" => read(data, secret),
             "task" => read(data, |event| task(news, event)),
             _ if name == "lrp_update" => read(data, update),
             _ => lrp(name, data),
@@ -231,6 +234,33 @@ fn node(news: &str, id: u64) -> Option<Told> {
         _ => return None,
     };
     Some((effect, vec![Part::Node(id), text(words)]))
+}
+
+fn trigger(event: TriggerEvent) -> Option<Told> {
+    let name = format!("trigger {}", event.trigger);
+    Some(match event.request_id {
+        Some(id) => (
+            Effect::Other,
+            vec![text(format!("{name} started request ")), Part::Request { id, request_type: None }],
+        ),
+        None => (
+            Effect::Bad,
+            vec![text(format!(
+                "{name} missed {}: {}",
+                event
+                    .count
+                    .filter(|count| *count > 1)
+                    .map_or("a start".to_owned(), |count| format!("{count} starts")),
+                event.reason?
+            ))],
+        ),
+    })
+}
+
+fn secret(event: SecretEvent) -> Option<Told> {
+    let change =
+        event.revision.map_or("was deleted".to_owned(), |revision| format!("was set, revision {revision}"));
+    Some((Effect::Other, vec![text(format!("secret {} {change}", event.name))]))
 }
 
 fn variable(news: &str, event: VariableEvent) -> Option<Told> {

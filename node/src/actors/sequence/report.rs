@@ -1,4 +1,4 @@
-//! Reports the ends of tries.
+//! Reports the ends of tries, and the starts of their child requests.
 
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
 use crate::executor::{Outcome, TryKey};
+use capstan_model::workflow::command::StartChild;
+use capstan_raft_store::handle::ProposeError;
 
 impl Sequence {
     /// Reports the end of a try until the report is committed or refused.
@@ -59,6 +61,38 @@ impl Sequence {
             actor.do_send(SequenceMessage::Reported(key));
         };
         actix::spawn(report.instrument(held.span.clone()));
+    }
+
+    /// Proposes the child of a try until that is committed. If the child is too large, the try fails.
+    pub(super) fn delegate(&mut self, key: TryKey, start: Box<StartChild>, ctx: &mut Context<Self>) {
+        let Some(held) = self.held.get_mut(&key) else { return };
+        held.stage = Stage::Reporting;
+        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
+        let delegate = async move {
+            let _alarm = alarm;
+            failpoint!("child: built, not started");
+            let refusal = loop {
+                match cluster.propose(Command::StartChild(start.clone()), ProposeOptions::progress()).await {
+                    Ok(committed) => break committed.reply.err().map(|refusal| refusal.to_string()),
+                    Err(error @ ProposeError::TooLarge { .. }) => break Some(error.to_string()),
+                    Err(_) if actor.connected() => tokio::time::sleep(TRY_AGAIN).await,
+                    Err(_) => break None,
+                }
+            };
+            // Most refusals only say that the try has its child, or is over.
+            let runs = || {
+                cluster
+                    .view()
+                    .state()
+                    .running_try(start.id.incarnation, key.request, key.job)
+                    .is_some_and(|running| running.id == start.id)
+            };
+            actor.do_send(match refusal.filter(|_| runs()) {
+                Some(reason) => SequenceMessage::ChildRefused(key, reason),
+                None => SequenceMessage::Reported(key),
+            });
+        };
+        actix::spawn(delegate.instrument(held.span.clone()));
     }
 }
 

@@ -151,7 +151,7 @@ impl Dataset {
             _ => TryEnd::Complete,
         };
         if end == TryEnd::Stopped {
-            propose(cluster, Command::StopRequest(StopRequest { request: id })).await?;
+            propose(cluster, Command::StopRequest(StopRequest { request: id, force: false })).await?;
         }
         let (request, job, incarnation) = (id, self.job, cluster.incarnation());
         let id = TryId { request, job, try_no: TryNo(1), epoch: Epoch(1), incarnation };
@@ -165,6 +165,7 @@ impl Dataset {
             started_at: self.clock.wall(),
             finished_at: self.clock.wall(),
             job_data: JsonMap::new(),
+            skipped: false,
         };
         propose(cluster, Command::FinishTry(Box::new(FinishTry { id, report }))).await
     }

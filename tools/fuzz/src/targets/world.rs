@@ -191,7 +191,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("fail", finish(id, TryEnd::Failed)),
         ("cut-off", finish(id, TryEnd::CutOff)),
         ("retry", Command::StartRetry(StartRetry { id: try_id(1, "0004") })),
-        ("stop", Command::StopRequest(StopRequest { request: request(1) })),
+        ("stop", Command::StopRequest(StopRequest { request: request(1), force: false })),
         ("lose", Command::NodeLost { incarnation: incarnation(1, 1), term: 0 }),
         ("take-over", Command::TakeOver),
         ("drain", Command::DrainNode { node: NodeId(1) }),
@@ -301,7 +301,7 @@ fn scenario() -> Vec<Command> {
         Command::CreateRequest(create(1, "plain")),
         finish(try_id(1, "0004"), TryEnd::Failed),
         Command::CreateRequest(create(2, "plain")),
-        Command::StopRequest(StopRequest { request: request(2) }),
+        Command::StopRequest(StopRequest { request: request(2), force: false }),
         finish(try_id(2, "0004"), TryEnd::Stopped),
         finish(try_id(2, "0005"), TryEnd::Stopped),
         Command::CreateRequest(create(3, "expanded")),
@@ -357,6 +357,7 @@ fn finish(id: TryId, end: TryEnd) -> Command {
         started_at: Timestamp(1_700_000_000_000_000_001),
         finished_at: Timestamp(1_700_000_001_000_000_001),
         job_data: JsonMap::from([("k".into(), JsonText::string("v"))]),
+        skipped: false,
     };
     Command::FinishTry(Box::new(FinishTry { id, report }))
 }

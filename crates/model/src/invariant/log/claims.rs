@@ -82,6 +82,12 @@ impl Claims {
                 }
             }
             WorkflowEvent::RequestSuspended { .. }
+            | WorkflowEvent::RequestDue { .. }
+            | WorkflowEvent::RequestAdmitted { .. }
+            | WorkflowEvent::RequestClosing { .. }
+            | WorkflowEvent::TryDelegated { .. }
+            | WorkflowEvent::FamilyGrew { .. }
+            | WorkflowEvent::ChildRejected { .. }
             | WorkflowEvent::JobReady { .. }
             | WorkflowEvent::ExpansionsAdmitted { .. }
             | WorkflowEvent::ParallelClosed { .. }

@@ -20,9 +20,11 @@ use crate::{
         job::is_noop,
         json::{self, JsonMap, JsonText},
         label::{Label, is_name},
-        terms::{JobTerms, Terms},
+        locks::Lock,
+        terms::JobTerms,
     },
 };
+use crate::{spec::RequestOptions, steps::StepsBuilder};
 
 /// The jobs around a sequence and around its nodes.
 const JOBS_PER_CALL: usize = 4;
@@ -41,6 +43,10 @@ pub struct Builder<D> {
     refused: Option<BuildError>,
     /// Whether the chain keeps the facts for an outline.
     has_outline: bool,
+    /// Builds a request in the steps format instead.
+    steps: Option<StepsBuilder>,
+    limit: Option<Lock>,
+    priority: Option<u8>,
 }
 
 struct Creating {
@@ -71,6 +77,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
             creating: BTreeMap::new(),
             refused: None,
             has_outline: false,
+            steps: None,
+            limit: None,
+            priority: None,
         };
         builder.refused = builder.begin(request_type, args).err();
         builder
@@ -85,11 +94,20 @@ impl<D: FnMut() -> JobId> Builder<D> {
 
     /// Takes the created jobs, and continues as far as it can. Jobs that it does not wait for are ignored.
     pub fn step(&mut self, created: Vec<Created>) -> BuildProgress {
-        match self.advance(created) {
-            Ok(calls) if calls.is_empty() && self.creating.is_empty() => {
-                BuildProgress::Done(Box::new(self.finish()))
+        let progress = match self.steps.as_mut().filter(|_| self.refused.is_none()) {
+            Some(steps) => steps.advance(created),
+            None => self.advance(created).map(|calls| match calls.is_empty() && self.creating.is_empty() {
+                true => BuildProgress::Done(Box::new(self.finish())),
+                false => BuildProgress::Need(calls),
+            }),
+        };
+        match progress {
+            Ok(BuildProgress::Done(mut built)) => {
+                (built.terms.limit, built.terms.priority) = (self.limit.take(), self.priority);
+                built.limit_time(self.timeout.take());
+                BuildProgress::Done(built)
             }
-            Ok(calls) => BuildProgress::Need(calls),
+            Ok(progress) => progress,
             Err(error) => {
                 self.refused = Some(error.clone());
                 BuildProgress::Refused(error)
@@ -107,8 +125,20 @@ impl<D: FnMut() -> JobId> Builder<D> {
         if !sequence.is_request {
             return Err(BuildError::NotARequest(request_type.to_owned()));
         }
-        self.args = record_args(sequence, given)?;
-        self.timeout = sequence.timeout.clone();
+        self.steps =
+            sequence.frame.as_ref().map(|frame| StepsBuilder::new(sequence, frame, given)).transpose()?;
+        self.args = self
+            .steps
+            .as_ref()
+            .map_or_else(|| record_args(sequence, given), |steps| Ok(steps.args.clone()))?;
+        let RequestOptions { limit, priority, .. } = &sequence.options;
+        let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
+        self.limit =
+            limit.as_ref().map(|limit| limit.resolve(value_of)).transpose().map_err(BuildError::Invalid)?;
+        (self.timeout, self.priority) = (sequence.timeout.clone(), *priority);
+        if self.steps.is_some() {
+            return Ok(());
+        }
         // A request's own sequence has no retries.
         let graph_name = &format!("request_{request_type}");
         let call = CallAs { graph_name, retry: 0, wait: Some(Wait::zero()), backoff: None, caller: None };
@@ -295,9 +325,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let job = self.plan().add_job(&node.name, job_type, sequence, args.clone())?;
         let id = self.plan().spec(job).id;
         self.plan().set_retry(job, node.retry, node.retry_wait.clone())?;
-        let terms = JobTerms { timeout: node.timeout.clone(), backoff: node.backoff.clone() };
-        self.plan().set_terms(job, terms)?;
-        if is_noop(job_type) {
+        let lock = node.lock.as_ref().map(|lock| lock.resolve(|name| args.get(name))).transpose();
+        let (timeout, backoff, secrets) = (node.timeout.clone(), node.backoff.clone(), node.secrets.clone());
+        self.plan().set_terms(
+            job,
+            JobTerms { timeout, backoff, lock: lock.map_err(BuildError::Invalid)?, secrets },
+        )?;
+        if is_noop(job_type) || node.secrets.as_ref().is_some_and(|secrets| !secrets.templates.is_empty()) {
             self.end_expansion(at, Span { first: job, last: job }, args)?;
             return Ok(None);
         }
@@ -410,7 +444,6 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
         let request_type = self.calls.list[0].name.clone();
         let (chain, terms) = plan.into_chain();
-        let terms = Terms { timeout: self.timeout.take(), ..terms };
         Built { request_type, args: std::mem::take(&mut self.args), chain, terms, specs: None }
     }
 }

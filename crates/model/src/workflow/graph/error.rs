@@ -84,6 +84,9 @@ pub enum BuildError {
     /// No free job id was found.
     #[error("no job id was free after {DRAWS_MAX} draws")]
     NoJobId,
+    /// Wrong args of a request in the steps format, or a value that follows from args.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 /// The fault of lists to expand over.

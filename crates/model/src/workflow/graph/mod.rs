@@ -32,6 +32,7 @@ use crate::{
     ids::{JobId, RequestId},
     spec_store::SpecsId,
 };
+use crate::{spec::Wait, steps::Shape};
 
 mod args;
 mod builder;
@@ -116,14 +117,27 @@ pub struct Built {
 }
 
 impl Built {
+    /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
+    pub fn limit_time(&mut self, timeout: Option<Wait>) {
+        let own = match &mut self.terms.frame {
+            Some(frame) if frame.shape == Shape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
+            _ => &mut self.terms.timeout,
+        };
+        *own = own.take().into_iter().chain(timeout).min_by_key(Wait::duration);
+    }
+
+    /// The request for a command that contains one.
+    pub fn with_terms(mut self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
+        let terms = Arc::new(std::mem::take(&mut self.terms));
+        CreateWithTerms { create: Arc::new(self.into_request(id, user)), terms, data: Arc::default() }
+    }
+
     /// The command that stores it.
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
-        let terms = self.terms.clone();
-        let create = Arc::new(self.into_request(id, user));
-        if terms.is_empty() {
-            return Command::CreateRequest(create);
+        if self.terms.is_empty() {
+            return Command::CreateRequest(Arc::new(self.into_request(id, user)));
         }
-        Command::CreateWithTerms(CreateWithTerms { create, terms: Arc::new(terms), data: Arc::default() })
+        Command::CreateWithTerms(self.with_terms(id, user))
     }
 
     /// The stored part, without its terms.

@@ -98,7 +98,9 @@ impl<'a> Frame<'a> {
         let spec = self.chain.sequence(sequence);
         let (first, last) = (spec.begin, self.lasts[sequence.at()]);
         let mut group = spec.parent.and_then(|parent| self.groups[parent.at()]);
-        if let Some((node, called, inner)) = self.inside(first, last) {
+        if Label::of(self.chain.job(first)) == Some(Label::Frame) {
+            (self.parts[first.at()], self.parts[last.at()]) = (Part::Added, Part::Added);
+        } else if let Some((node, called, inner)) = self.inside(first, last) {
             inner.into_iter().chain([first, last]).for_each(|place| self.parts[place.at()] = Part::Added);
             if spec.parent.is_some() {
                 let name = ["sequence_", "conditional_"].iter().find_map(|kind| node.strip_prefix(kind));

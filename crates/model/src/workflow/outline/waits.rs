@@ -5,6 +5,7 @@ use crate::{
     time::Timestamp,
     workflow::{chain::JobPlace, job::Phase, request::LiveRequest},
 };
+use std::sync::Arc;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Waits {
@@ -23,6 +24,12 @@ pub enum Waits {
     /// No node runs the request now.
     Owner,
     Pause,
+    /// The lock with this name has no room.
+    Lock(Arc<str>),
+    /// The limit of the request with this name has no room.
+    Limit(Arc<str>),
+    /// The request starts at this log time.
+    Start(Timestamp),
 }
 
 /// The most steps that are named as a reason.
@@ -67,14 +74,22 @@ fn is_blocked(live: &LiveRequest, job: JobPlace) -> bool {
 fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
     let phase = live.job_at(place).phase;
     match phase {
-        Phase::Running { .. } | Phase::Overdue { .. } | Phase::Complete | Phase::Failed | Phase::Stopped => {
-            None
-        }
+        Phase::Running { .. }
+        | Phase::Overdue { .. }
+        | Phase::Delegated { .. }
+        | Phase::Complete
+        | Phase::Failed
+        | Phase::Stopped => None,
         Phase::Awaiting { .. } => Some(Waits::Approval),
         _ if live.control.paused.is_some() => Some(Waits::Pause),
-        _ if live.progress.owner.is_none() => Some(Waits::Owner),
+        _ if live.progress.owner.is_none() => {
+            let limit = live.awaited_limit().map(|limit| Waits::Limit(limit.name.clone()));
+            live.starts_at().map(Waits::Start).or(limit).or(Some(Waits::Owner))
+        }
         Phase::RetryWait { until } => Some(Waits::Retry { until: Some(until) }),
-        Phase::Ready => Some(Waits::Slot),
+        Phase::Ready => {
+            Some(live.terms.lock(place).map_or(Waits::Slot, |lock| Waits::Lock(lock.name.clone())))
+        }
         Phase::Pending if live.is_failing(place) => Some(Waits::Retry { until: None }),
         Phase::Pending if !live.is_admitted(place) => Some(Waits::Parallel),
         // Its node is being drained, and starts nothing more.

@@ -11,6 +11,7 @@ mod matching;
 use std::{collections::BTreeSet, sync::Arc};
 
 use self::matching::{Matching, Mismatch};
+use super::job::Mark;
 use super::{
     archive_rows::FinishedDataRow,
     chain::{JobPlace, ValidChain},
@@ -22,6 +23,7 @@ use super::{
     terms::{InvalidTerms, JobData, RetryOf, Terms},
     view::RequestDetail,
 };
+use crate::steps::{Frame, Shape, Workspace};
 use crate::{command::Command, ids::RequestId, spec_store::SpecsId};
 
 /// A finished request, as the archive has it.
@@ -115,6 +117,11 @@ pub enum Refused {
     /// The kept jobs do not fit the new graph.
     #[error("the complete jobs do not fit the new request: {0}; start a new request")]
     Unfit(#[from] InvalidTerms),
+    /// Every step gets all args, so none that is complete could be kept.
+    #[error(
+        "request {0} is in the steps format, where every step gets all args; start a new request with the new ones"
+    )]
+    ArgsOfSteps(RequestId),
 }
 
 impl Finished {
@@ -145,15 +152,46 @@ impl Finished {
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
         let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
         let retry_of = Some(RetryOf { request: self.detail.summary.id, kept });
-        let terms = Terms { retry_of, ..(*self.terms).clone() };
+        let terms = Terms { retry_of, parent: None, not_before: None, origin: None, ..(*self.terms).clone() };
         terms.check(&chain)?;
-        Ok(RequestRetry { request_type, args, chain, terms, data: data.clone(), specs: None })
+        // A step that runs again must not see its own earlier outputs.
+        let of_kept = || {
+            JobData::new(
+                data.iter().filter(|(job, _)| terms.keeps(*job)).map(|(job, map)| (job, map.clone())),
+            )
+        };
+        let data = if terms.frame.is_some() { of_kept() } else { data.clone() };
+        Ok(RequestRetry { request_type, args, chain, terms, data, specs: None })
+    }
+
+    /// Continues a child request as `built`, which its step has built again: keeps the jobs that were complete.
+    /// `None` if its steps, items or values differ now, or nothing can be kept.
+    pub fn retry_as(&self, built: &Built) -> Option<RequestRetry> {
+        let begins_anew =
+            |frame: &Arc<Frame>| frame.shape == Shape::Finally || frame.workspace != Workspace::None;
+        let mut retry = self.retry().ok().filter(|_| !built.terms.frame.as_ref().is_some_and(begins_anew))?;
+        let of_frame = |terms: &Terms| {
+            terms
+                .frame
+                .as_ref()
+                .map(|frame| (frame.shape.clone(), frame.steps.clone(), frame.outputs.clone()))
+        };
+        if retry.args != built.args || of_frame(&retry.terms) != of_frame(&built.terms) {
+            return None;
+        }
+        if built.terms.frame.is_some() {
+            retry.terms = Terms { retry_of: retry.terms.retry_of, ..built.terms.clone() };
+        }
+        Some(retry)
     }
 
     /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
     /// Fails if a complete job is missing in it or follows an approval, or if the args change nothing.
     pub fn retry_with(&self, built: Built, given: &JsonMap) -> Result<RequestRetry, Refused> {
         let (complete, data) = (self.complete()?, self.kept_data()?);
+        if self.terms.frame.is_some() || built.terms.frame.is_some() {
+            return Err(Refused::ArgsOfSteps(self.detail.summary.id));
+        }
         let known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
         if let Some(arg) = given.keys().find(|name| !known(name)) {
             let known = built.args.iter().map(|arg| arg.name.clone()).collect();
@@ -182,7 +220,14 @@ impl Finished {
             return Err(Refused::Complete(self.detail.summary.id));
         }
         let places = self.detail.created.chain.places().zip(&self.detail.jobs);
-        Ok(places.filter(|(_, job)| job.state == JobState::Complete).map(|(place, _)| place).collect())
+        let complete = places.filter(|(_, job)| job.state == JobState::Complete);
+        let kept = complete.filter(|(place, job)| match self.terms.frame.as_deref() {
+            // The files of a workspace are gone, and `finally` always runs again.
+            Some(frame) if frame.workspace != Workspace::None => place.0 == 0,
+            Some(frame) if frame.shape == Shape::Guarded => place.0 <= 1 && job.mark < Some(Mark::Stopped),
+            _ => true,
+        });
+        Ok(kept.map(|(place, _)| place).collect())
     }
 
     fn kept_data(&self) -> Result<&JobData, Refused> {
@@ -197,10 +242,15 @@ impl Finished {
 
 impl RequestRetry {
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
+        Command::CreateWithTerms(self.with_terms(id, user))
+    }
+
+    /// The request for a command that contains one.
+    pub fn with_terms(self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
         let Self { request_type, args, chain, terms, data, specs } = self;
         let create =
             Arc::new(CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None });
-        Command::CreateWithTerms(CreateWithTerms { create, terms: Arc::new(terms), data: Arc::new(data) })
+        CreateWithTerms { create, terms: Arc::new(terms), data: Arc::new(data) }
     }
 }
 

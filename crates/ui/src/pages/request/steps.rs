@@ -161,7 +161,7 @@ pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
             WaitReason::Approval => "waits for approval",
             WaitReason::Node => "waits for a node",
             WaitReason::Pause => "waits for the end of the pause",
-            WaitReason::Unknown => "waits",
+            WaitReason::Lock | WaitReason::Limit | WaitReason::Start | WaitReason::Unknown => (wait.turn(now).as_deref().unwrap_or("waits")),
         }
     }
 }

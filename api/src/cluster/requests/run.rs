@@ -1,0 +1,100 @@
+//! `POST /cluster/v1/runs`: runs a file in the steps format that comes with the request.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auth::Acl,
+    spec::{Finding, JobTypes, Specs, lint_ad_hoc},
+    spec_store::{self, SpecFile},
+    steps::Action,
+    workflow::graph::{BuildError, Built},
+};
+use capstan_raft_store::runtime;
+use capstan_types::cluster::RunFile;
+use http::StatusCode;
+use tokio::time::Instant;
+
+use super::{super::specs::invalid_specs, location};
+use crate::{
+    context::{Context, auth, specs_in_use::Versioned},
+    http::{
+        error::{ApiError, ArchiveError, CreateError, InputError},
+        headers, json_body,
+        request::Head,
+        response::{self, Response},
+    },
+    ops::{
+        requests::create::{self, Rebuilds},
+        secrets,
+    },
+};
+
+/// Marks the types of such requests in lists.
+const PREFIX: &str = "run:";
+
+pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    create::check_open(api).map_err(InputError::from)?;
+    let RunFile { spec, files, args } = json_body::read(body)?;
+    let mut files: Vec<SpecFile> =
+        files.into_iter().map(|file| SpecFile { path: file.path.into(), text: file.text.into() }).collect();
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    spec_store::check_files(&files)?;
+    if files.iter().all(|file| *file.path != spec) {
+        return Err(InputError::Body { reason: "spec is not the path of one of the files".to_owned() }.into());
+    }
+    let own = match lint(spec, files).await? {
+        Ok(own) => Arc::new(own),
+        Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
+    };
+    let sequence = own.sequences().next().expect("a file without errors defines a request");
+    secrets::require(api, [sequence].into_iter()).await?;
+    let (started, args) = (Instant::now(), create::args_of(&args));
+    let built = create::build_in_time(
+        &api.parts,
+        Versioned { specs: own.clone(), version: None },
+        (&sequence.name, &args),
+        started,
+    );
+    let mut built = built.await?;
+    built.request_type = format!("{PREFIX}{}", built.request_type).into();
+    built.terms.frame.iter_mut().for_each(|frame| Arc::make_mut(frame).is_ad_hoc = true);
+    let id = create::draw_request_id(&*api.parts.clock, &*api.parts.entropy);
+    let mut rebuilds = Rebuilds::default();
+    loop {
+        allow_children(api, head, &mut built).await?;
+        let acl = Acl::of_ad_hoc(api.parts.cluster.view().state().auth.policy());
+        let options = auth::options_for(head, headers::idempotency(head, body)?, acl);
+        let committed =
+            create::propose(api, head, built.clone().into_command(id, head.caller().name), options).await;
+        let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
+        if !rebuilds.is_due(&committed) {
+            return super::created(api, committed).await;
+        }
+    }
+}
+
+async fn lint(spec: String, files: Vec<SpecFile>) -> Result<Result<Specs, Vec<Finding>>, ApiError> {
+    let lint = move || {
+        lint_ad_hoc(&spec, files.iter().map(|file| (&file.path, Ok(&file.text))), &JobTypes::default())
+            .into_specs()
+    };
+    Ok(runtime::spawn_blocking(lint).await.map_err(ArchiveError::Task)?)
+}
+
+/// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
+async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Result<(), ApiError> {
+    let frame = built.terms.frame.clone();
+    for step in frame.iter().flat_map(|frame| frame.all_steps()) {
+        let Action::Request { request_type, .. } = &step.action else { continue };
+        let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
+        if auth::requests::may_start(api, head, &in_use.specs, request_type)?.is_none() {
+            let reason = format!(
+                "step {}: the cluster has no request type {request_type}; push its spec first",
+                step.name
+            );
+            return Err(InputError::from(BuildError::Invalid(reason)).into());
+        }
+        built.specs = in_use.version;
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! `POST /cluster/v1/requests/scheduled`: creates a request that is pending until a time.
+
+use std::time::Duration;
+
+use capstan_types::cluster::ScheduleRequest;
+
+use crate::{
+    context::Context,
+    http::{
+        error::{ApiError, InputError},
+        headers, json_body,
+        request::Head,
+        response::Response,
+        times::timestamp,
+    },
+    ops::requests::create,
+};
+
+/// The latest start. A later one is probably a typo.
+const AHEAD_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
+/// The earliest start. The clock of a caller may be behind.
+const AGO_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    create::check_open(api).map_err(InputError::from)?;
+    let ScheduleRequest { kind, args, at } = json_body::read(body)?;
+    let (start, now) = (timestamp(at), api.parts.clock.wall());
+    if !(now.before(AGO_MAX)..now.after(AHEAD_MAX)).contains(&start) {
+        return Err(InputError::Body {
+            reason: format!("at is {at}: expected a time within the next ten years"),
+        }
+        .into());
+    }
+    let (args, idempotency) = (create::args_of(&args), headers::idempotency(head, body)?);
+    let (_, committed) = create::build_and_store(api, head, (&kind, &args), Some(start), idempotency).await?;
+    super::created(api, committed).await
+}

@@ -1,0 +1,173 @@
+//! `/cluster/v1/secrets`. This node encrypts a value before it proposes it, and no response has one.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use capstan_model::{
+    command::{Command, Idempotency},
+    rejection::Rejection,
+    secrets::{Key, KeyId, SecretName, SecretsCommand},
+    state::State,
+    versions::BUDGETS,
+};
+use capstan_raft_store::handle::Consistency;
+use capstan_types::cluster::{SecretPut, SecretsRotated};
+use futures::future::try_join_all;
+use http::StatusCode;
+use tokio::time::Instant;
+
+use crate::{
+    context::{Context, auth, read},
+    http::{
+        error::{ApiError, InputError, SecretError, requests::Refusal},
+        headers,
+        request::{Head, Params, decode_segment},
+        response::{self, Response, at_index},
+    },
+    ops::secrets,
+};
+
+/// The most times that a value is encrypted again, because another caller was faster.
+const ATTEMPTS_MAX: usize = 8;
+/// A call of a rotation begins no more batches after this time. The next call continues.
+const ROTATE_MAX: Duration = Duration::from_secs(2);
+const RESEALED_AT_ONCE: usize = 64;
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let specs = api.specs_in_use(view.state()).await?.specs;
+    Ok(at_index(response::json(StatusCode::OK, &secrets::list(view.state(), &specs)), view.index()))
+}
+
+/// The body is the value.
+pub(crate) async fn put(
+    api: &Context,
+    head: &Head<'_>,
+    path: Params<'_>,
+    value: &[u8],
+) -> Result<Response, ApiError> {
+    let name = secret_name(path)?;
+    if value.is_empty() {
+        return Err(InputError::Body { reason: "the value of a secret cannot be empty".to_owned() }.into());
+    }
+    // A hash of the value would let readers of the log guess short ones.
+    let idempotency = headers::idempotency(head, b"")?;
+    for _ in 0..ATTEMPTS_MAX {
+        let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+        let Some(current) = view.state().secrets.current_key() else {
+            match use_new_key(api, head, view.state()).await {
+                Ok(_) | Err(ApiError::Refused(Rejection::SecretsChanged)) => continue,
+                Err(error) => return Err(error),
+            }
+        };
+        let key = api.parts.secret_keys.get(current).await.map_err(SecretError::NoKey)?;
+        let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
+        let sealed = seal(api, &key, (&name, revision), value);
+        match commit(
+            api,
+            head,
+            SecretsCommand::Put { name: name.clone(), revision, key: current, sealed },
+            idempotency.clone(),
+        )
+        .await
+        {
+            Err(ApiError::Refused(Rejection::SecretsChanged)) => {}
+            committed => {
+                let view = api.parts.cluster.read(Consistency::AtLeast(committed?)).await?;
+                // A repeat with the same idempotency key has changed nothing.
+                let revision = view
+                    .state()
+                    .secrets
+                    .get(name.as_str())
+                    .map_or(revision, |now| now.revision.min(revision));
+                return Ok(at_index(
+                    response::json(StatusCode::OK, &SecretPut { name: name.to_string(), revision }),
+                    view.index(),
+                ));
+            }
+        }
+    }
+    Err(Rejection::SecretsChanged.into())
+}
+
+pub(crate) async fn delete(api: &Context, head: &Head<'_>, path: Params<'_>) -> Result<Response, ApiError> {
+    let name = secret_name(path)?;
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let specs = api.specs_in_use(view.state()).await?.specs;
+    if let Some(users) = secrets::users(view.state(), &specs).remove(&name) {
+        return Err(InputError::SecretInUse { name: name.to_string(), users }.into());
+    }
+    let index = commit(api, head, SecretsCommand::Delete { name }, headers::idempotency(head, b"")?).await?;
+    Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
+}
+
+/// Makes a new key current, unless an earlier rotation is unfinished, and encrypts the secrets with it. Without
+/// any key for the old values, the new key still serves new ones.
+pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let started = Instant::now();
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    let state = view.state();
+    let behind = |current: KeyId| state.secrets.iter().filter(move |(_, secret)| secret.key != current);
+    let key = match state.secrets.current_key().filter(|current| behind(*current).next().is_some()) {
+        Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::NoKey)?,
+        None => use_new_key(api, head, state).await?,
+    };
+    let (all, mut resealed) = (behind(key.id()).collect::<Vec<_>>(), 0);
+    for batch in all.chunks(RESEALED_AT_ONCE) {
+        let key = &key;
+        try_join_all(batch.iter().map(|(name, secret)| async move {
+            let sealed =
+                seal(api, key, (name, secret.revision), &api.parts.secret_keys.reveal(state, name).await?);
+            let (name, before) = ((*name).clone(), secret.sealed.clone());
+            commit(api, head, SecretsCommand::Reseal { name, before, key: key.id(), sealed }, None).await
+        }))
+        .await?;
+        resealed += batch.len();
+        if started.elapsed() > ROTATE_MAX {
+            break;
+        }
+    }
+    let index = commit(api, head, SecretsCommand::RetireKeys, None).await?;
+    let count = |count: usize| u32::try_from(count).expect("secrets are bounded");
+    let rotated = SecretsRotated {
+        key: key.id().to_string(),
+        resealed: count(resealed),
+        left: count(all.len() - resealed),
+    };
+    Ok(at_index(response::json(StatusCode::OK, &rotated), index))
+}
+
+async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Key, ApiError> {
+    if !state.allows(BUDGETS) {
+        return Err(InputError::from(Refusal::NeedsVersion { what: "a secret".to_owned() }).into());
+    }
+    let key = api.parts.secret_keys.create().await.map_err(SecretError::NoKey)?;
+    commit(api, head, SecretsCommand::UseKey { key: key.id(), replaces: state.secrets.current_key() }, None)
+        .await?;
+    Ok(key)
+}
+
+fn seal(api: &Context, key: &Key, (name, revision): (&SecretName, u64), value: &[u8]) -> Bytes {
+    let nonce = *api.parts.entropy.u128().to_be_bytes().first_chunk().expect("a nonce has 12 bytes");
+    key.seal(name, revision, value, nonce)
+}
+
+/// Returns the log index.
+async fn commit(
+    api: &Context,
+    head: &Head<'_>,
+    command: SecretsCommand,
+    idempotency: Option<Idempotency>,
+) -> Result<u64, ApiError> {
+    let committed = api
+        .parts
+        .cluster
+        .propose(Command::Secrets(command), auth::options_for(head, idempotency, None))
+        .await?;
+    Ok(committed.reply.map(|_| committed.index)?)
+}
+
+fn secret_name([first, second]: Params<'_>) -> Result<SecretName, InputError> {
+    let path = if second.is_empty() { first.to_owned() } else { format!("{first}/{second}") };
+    Ok(decode_segment(&path)?.parse()?)
+}

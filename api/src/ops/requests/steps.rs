@@ -1,0 +1,136 @@
+//! The outline of a request in the steps format: each child request in the place of its job.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    archive,
+    ids::RequestId,
+    rows::LoadError,
+    steps::{Frame, Shape, Step},
+    workflow::{ChildRow, chain::JobPlace, job::JobState, terms::Terms},
+};
+use capstan_raft_store::handle::View;
+use capstan_types::cluster::{OutlineItem, OutlineKind, RequestOutline};
+
+use super::outline::of_chain;
+
+/// The newest child of each job of a family, by the job's id.
+type Children = BTreeMap<String, ChildRow>;
+
+pub(super) fn outline(view: &View, request: RequestId, terms: &Terms) -> Result<RequestOutline, LoadError> {
+    let children = archive::descendants(view, terms.parent.map_or(request, |parent| parent.root))?;
+    let children = children.into_iter().map(|child| (child.job.to_string(), child)).collect();
+    Ok(counted(items(view, request, terms, &children)?))
+}
+
+/// `outline` is that of the frame's chain.
+pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutline {
+    for (place, item) in (1..).map(JobPlace).zip(&mut outline.items) {
+        frame.step(place).into_iter().for_each(|step| describe(item, step));
+    }
+    counted(unguarded(frame, outline.items))
+}
+
+fn items(
+    view: &View,
+    request: RequestId,
+    terms: &Terms,
+    children: &Children,
+) -> Result<Vec<OutlineItem>, LoadError> {
+    let mut items = of_chain(view, request)?.unwrap_or_default().items;
+    let Some(frame) = &terms.frame else { return Ok(items) };
+    // The ids of the jobs that stand in the place of their parents.
+    let mut replaced = BTreeMap::new();
+    for (place, item) in (1..).map(JobPlace).zip(&mut items) {
+        let Some(step) = frame.step(place) else { continue };
+        describe(item, step);
+        if let (Shape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
+            item.element
+                .insert("item".to_owned(), element.to_plain().chars().take(100).collect::<String>().into());
+        }
+        item.after.iter_mut().for_each(|id| *id = replaced.get(id).unwrap_or(id).clone());
+        let Some(child) = children.get(&item.id).filter(|child| child.try_no.0 == item.try_no) else {
+            continue;
+        };
+        let of_child = archive::terms(view.state(), view, child.id)?;
+        let mut inner = self::items(view, child.id, &of_child, children)?;
+        match of_child.frame.as_ref().map(|frame| &frame.shape) {
+            Some(Shape::Single) if !inner.is_empty() => {
+                replaced.insert(item.id.clone(), inner[0].id.clone());
+                *item = OutlineItem {
+                    after: item.after.clone(),
+                    element: item.element.clone(),
+                    ..inner.remove(0)
+                };
+            }
+            Some(Shape::Each { parallel, .. }) => {
+                (item.kind, item.parallel, item.items) = (OutlineKind::Repeat, *parallel, inner);
+            }
+            _ => (item.kind, item.items) = (OutlineKind::Sequence, inner),
+        }
+    }
+    Ok(unguarded(frame, items))
+}
+
+/// Gives an item the words of the file. The steps of a group have no jobs before its child starts, so they get
+/// ids of their own, such as `0003.1`.
+fn describe(item: &mut OutlineItem, step: &Step) {
+    step.called().clone_into(&mut item.called);
+    if step.inner().is_empty() || step.each.is_some() {
+        return;
+    }
+    let id = |number: u32| format!("{}.{number}", item.id);
+    let is_done = item.state == JobState::Complete.name();
+    let inner = (0..).zip(step.inner()).map(|(number, step)| {
+        let mut inner = OutlineItem {
+            id: id(number),
+            kind: OutlineKind::Job,
+            name: step.name.to_string(),
+            after: step.needs.iter().copied().map(id).collect(),
+            // A group can be complete without a child: it was skipped, or a retry has kept it.
+            state: if is_done { JobState::Complete } else { JobState::Pending }.name().to_owned(),
+            try_no: 0,
+            continued: false,
+            element: Default::default(),
+            items: Vec::new(),
+            ..item.clone()
+        };
+        describe(&mut inner, step);
+        inner
+    });
+    (item.kind, item.items) = (OutlineKind::Sequence, inner.collect());
+}
+
+/// Shows the steps before `finally` as those of the request itself.
+fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
+    let Some(mut last) = items.pop_if(|_| frame.shape == Shape::Guarded) else { return items };
+    let mut items = items.pop().map(|guarded| guarded.items).unwrap_or_default();
+    let is_last = |item: &&OutlineItem| items.iter().all(|other| !other.after.contains(&item.id));
+    last.after = items.iter().filter(is_last).map(|item| item.id.clone()).collect();
+    let names: Vec<String> = items.iter().filter(is_last).take(3).map(|item| item.name.clone()).collect();
+    let waits = last.items.iter_mut().filter_map(|item| item.waits.as_mut());
+    waits
+        .filter(|wait| wait.jobs == [capstan_model::steps::GUARDED])
+        .for_each(|wait| wait.jobs.clone_from(&names));
+    items.push(last);
+    items
+}
+
+/// Counts the jobs of all groups again.
+fn counted(mut items: Vec<OutlineItem>) -> RequestOutline {
+    let mut counts = BTreeMap::<String, u32>::new();
+    for item in &mut items {
+        if item.kind == OutlineKind::Job {
+            *counts.entry(item.state.clone()).or_default() += 1;
+            continue;
+        }
+        // A group of Spin Cycle's that is nested too deeply has counts, but no items.
+        if !item.items.is_empty() {
+            RequestOutline { counts: item.counts, items: item.items } =
+                counted(std::mem::take(&mut item.items));
+        }
+        item.waits = None;
+        item.counts.iter().for_each(|(state, count)| *counts.entry(state.clone()).or_default() += count);
+    }
+    RequestOutline { counts, items }
+}

@@ -1,0 +1,62 @@
+//! Triggers as callers see them.
+
+use std::iter;
+
+use capstan_model::{
+    state::State,
+    triggers::{self, Trigger, When},
+};
+use capstan_types::cluster::{DueTime, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun};
+
+use crate::http::times::utc;
+
+/// Each with its next time.
+pub(crate) fn list(state: &State) -> TriggerList {
+    TriggerList {
+        triggers: state.triggers.iter().map(|(name, trigger)| shown(state, name, trigger, 1)).collect(),
+    }
+}
+
+/// `times` is the number of due times.
+pub(crate) fn shown(state: &State, name: &str, trigger: &Trigger, times: usize) -> TriggerEntry {
+    let (kind, when) = match &trigger.when {
+        When::Cron { cron, zone, .. } => ("cron", format!("{cron} {zone}")),
+        When::Webhook { .. } => ("webhook", format!("POST /cluster/v1/hooks/{name}")),
+        When::After { subject, states, .. } => {
+            ("after", format!("after {subject} {}", states.join(", ")).trim_end().to_owned())
+        }
+    };
+    let next = trigger.when.schedule().filter(|_| trigger.paused.is_none()).map(|schedule| {
+        let due = iter::successors(trigger.next, |at| schedule.after(*at).filter(|_| times > 1));
+        due.take(times).map(|at| DueTime { at: utc(at), local: schedule.show(at) }).collect()
+    });
+    let request = triggers::request_type(name);
+    TriggerEntry {
+        request: request.to_owned(),
+        name: name[request.len()..].trim_start_matches('/').to_owned(),
+        kind: kind.to_owned(),
+        when,
+        next: next.unwrap_or_default(),
+        paused: trigger
+            .paused
+            .as_ref()
+            .map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
+        last: trigger.last.map(|last| {
+            let now = last
+                .ended
+                .map(|(state, _)| state)
+                .or_else(|| Some(state.requests.get(&last.request)?.state()));
+            TriggerRun {
+                id: last.request.to_string(),
+                state: now.map_or("UNKNOWN", |state| state.name()).to_owned(),
+                created_at: utc(last.at),
+                finished_at: last.ended.map(|(_, at)| utc(at)),
+            }
+        }),
+        missed: trigger.missed.as_ref().map(|missed| TriggerMiss {
+            at: utc(missed.at),
+            count: missed.count,
+            reason: missed.reason.to_string(),
+        }),
+    }
+}

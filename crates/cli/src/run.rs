@@ -1,0 +1,190 @@
+//! `capstan run FILE [ARG…]`: runs a file in the steps format without a push, and shows its output.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use capstan_client::{
+    Client,
+    cluster::{RunFile, SpecText},
+    input,
+};
+use capstan_model::{
+    spec::{self, Sequence, lint_ad_hoc},
+    steps::Step,
+};
+use serde_json::{Value, json};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::{Instant, sleep},
+};
+
+use crate::{
+    CallOptions,
+    console::Console,
+    failure::{Exit, Failure},
+    options::Output,
+    ports::{LocalNode, SpecFile, SpecTools},
+    request,
+    spec::lint,
+    text::arg,
+};
+
+/// The longest wait for the start of a temporary node.
+const LOCAL_START_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, clap::Args)]
+pub struct Run {
+    /// File in the steps format
+    #[arg(required_unless_present = "command", conflicts_with = "command")]
+    file: Option<PathBuf>,
+    /// Args: NAME=TEXT, or NAME:=JSON for lists and other values
+    #[arg(value_name = "ARG", value_parser = input::arg::parse)]
+    args: Vec<(String, Value)>,
+    /// Run on a temporary node on this machine; `secrets: {KEY: name}` reads the environment variable KEY
+    #[arg(long)]
+    local: bool,
+    /// With --local, the directory with the job plugins
+    #[arg(long, value_name = "DIR", requires = "local")]
+    jobs: Option<PathBuf>,
+    /// Print the id of the request, and do not wait
+    #[arg(short, long, conflicts_with = "local")]
+    detach: bool,
+    /// Instead of a file, a program and its arguments after `--`
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+pub(crate) async fn run(
+    run: Run,
+    options: &CallOptions,
+    tools: &dyn SpecTools,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (spec, files) = match &run.file {
+        Some(file) => read(file, tools)?,
+        None => of_command(&run.command),
+    };
+    let job_types = lint::job_types(run.jobs.as_deref(), tools).await?;
+    let linted = lint_ad_hoc(
+        &spec,
+        files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
+        &job_types,
+    );
+    for finding in &linted.findings {
+        let level = if finding.level == spec::Level::Error { "error" } else { "warning" };
+        console.note(&crate::text::escape::line(&format!("{level}: {finding}")))?;
+    }
+    let Some(sequence) = linted.built().next().filter(|_| linted.is_ok()) else {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("{spec} has errors; nothing was started"),
+            "correct them, and run it again",
+        ));
+    };
+    let files =
+        files.into_iter().filter_map(|(path, text)| Some(SpecText { path, text: text.ok()? })).collect();
+    let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
+    let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref())).transpose().map_err(no_node)?;
+    let client = match &mut node {
+        Some(node) => local_client(&mut **node, sequence).await?,
+        None => options.client()?,
+    };
+    // From here on, ctrl-C must not leave a request behind.
+    let mut interrupts = signal(SignalKind::interrupt())?;
+    let request = client.run_file(&file).await?;
+    if run.detach {
+        match options.output {
+            Output::Json => console.json(&request)?,
+            Output::Table => console.line(&request.id)?,
+        }
+        return Ok(console.note(&format!("next: capstan request log {} --follow", request.id))?);
+    }
+    console.note(&format!("started {} request {}", request.kind, request.id))?;
+    let stop = async {
+        interrupts.recv().await;
+        eprintln!("stopping; a second ctrl-C skips 'finally'");
+        client.stop_request(&request.id).await?;
+        interrupts.recv().await;
+        client.force_stop_request(&request.id).await?;
+        interrupts.recv().await;
+        Err(Failure::new(
+            Exit::Unknown,
+            "the request is still being stopped",
+            format!("capstan request wait {}", request.id),
+        ))
+    };
+    tokio::select! {
+        followed = request::follow_to_end(&client, &request.id, run.local, options, console) => followed,
+        stopped = stop => stopped,
+    }
+}
+
+/// The name of the spec, and all files to send.
+fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), Failure> {
+    let unreadable =
+        |reason| Failure::new(Exit::Usage, reason, "name a file in the steps format, or a command after --");
+    let name = file
+        .file_name()
+        .filter(|_| file.is_file())
+        .ok_or_else(|| unreadable(format!("there is no file {}", file.display())))?;
+    Ok((name.to_string_lossy().into_owned(), tools.read(file).map_err(unreadable)?.files))
+}
+
+fn of_command(command: &[String]) -> (String, Vec<SpecFile>) {
+    // JSON is YAML, and the words stay text.
+    let words: Vec<String> = command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
+    let spec = "command.yaml".to_owned();
+    (spec.clone(), vec![(spec, Ok(json!({ "steps": { "command": { "run": words } } }).to_string()))])
+}
+
+/// Waits until the node can run steps, and gives it the secrets of the file.
+async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<Client, Failure> {
+    let client = Client::new(vec![node.address().to_owned()])?;
+    let began = Instant::now();
+    while !is_usable(node.address()).await {
+        let late = || (began.elapsed() > LOCAL_START_MAX).then(|| "it is not ready in time".to_owned());
+        node.failure().or_else(late).map_or(Ok(()), |reason| Err(no_node(reason)))?;
+        sleep(Duration::from_millis(5)).await;
+    }
+    let of_steps = sequence
+        .frame
+        .iter()
+        .flat_map(|frame| frame.all_steps().map(|step: &Step| &step.environment).chain([&frame.environment]));
+    let named: Vec<_> = of_steps
+        .flat_map(|environment| environment.secrets.env.iter().chain(&environment.secrets.files))
+        .collect();
+    for secret in named.iter().map(|(_, secret)| *secret).collect::<std::collections::BTreeSet<_>>() {
+        let variables =
+            || named.iter().filter(|(_, of)| *of == secret).map(|(name, _)| name.replace(['.', '-'], "_"));
+        let Some(value) = variables().find_map(std::env::var_os) else {
+            let next = format!("export {}=...", variables().next().unwrap_or_default());
+            return Err(Failure::new(
+                Exit::Usage,
+                format!("a local run takes secret {secret} from the environment"),
+                next,
+            ));
+        };
+        client.put_secret(secret.as_str(), value.into_encoded_bytes()).await?;
+    }
+    Ok(client)
+}
+
+async fn is_usable(address: &str) -> bool {
+    let options = capstan_client::ClientOptions { connect_patience: Duration::ZERO, ..Default::default() };
+    let Ok(client) = Client::with_options(vec![address.to_owned()], options) else { return false };
+    client.ready().await.is_ok_and(|answer| answer.ready)
+        && client
+            .cluster_status()
+            .await
+            .is_ok_and(|status| status.version >= Some(capstan_model::versions::BUDGETS))
+}
+
+fn no_node(reason: String) -> Failure {
+    Failure::new(
+        Exit::Unavailable,
+        format!("cannot start a temporary node: {reason}"),
+        "check that the temporary directory has room",
+    )
+}

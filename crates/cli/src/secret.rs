@@ -1,0 +1,169 @@
+//! `capstan secret`: values that processes get and nobody can read.
+
+use std::{fs, io::Read, path::PathBuf};
+
+use capstan_client::{ReadOptions, cluster::SecretEntry, words::ago};
+use capstan_model::secrets::SECRET_BYTES_MAX;
+
+use crate::{
+    CallOptions,
+    console::Console,
+    failure::{Exit, Failure},
+    keys,
+    options::Output,
+    request::answer::{self, PromptInput},
+    text::{
+        escape,
+        table::{Cell, Table},
+    },
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum SecretCommand {
+    /// Set a secret from standard input, a prompt or a file; never from the command line
+    Put {
+        /// Name of the secret, such as shop/db
+        name: String,
+        /// Read the value from this file, byte for byte; one line from standard input loses its line ending
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// List secrets and their users
+    Ls,
+    /// Delete a secret that nothing uses
+    Rm {
+        /// Name of the secret
+        name: String,
+    },
+    /// Encrypt all secrets with a new key; or finish an interrupted rotation
+    Rotate,
+}
+
+pub(crate) async fn run(
+    command: SecretCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, is_json) = (options.client()?, options.output == Output::Json);
+    match command {
+        SecretCommand::Put { name, file } => {
+            let put = client.put_secret(&name, value(&name, file, console)?).await?;
+            if is_json {
+                console.json(&put)?;
+            } else {
+                console.line(format!("set {}, revision {}", put.name, put.revision))?;
+            }
+        }
+        SecretCommand::Ls => {
+            let secrets = client.secrets(ReadOptions::default()).await?.secrets;
+            if is_json { console.json(&secrets)? } else { list(&secrets, console)? }
+        }
+        SecretCommand::Rm { name } => {
+            client.delete_secret(&name).await?;
+            if is_json {
+                console.json(&serde_json::json!({ "name": name }))?;
+            } else {
+                console.line(format!("deleted {name}"))?;
+            }
+        }
+        SecretCommand::Rotate => {
+            let mut rotated = client.rotate_secrets().await?;
+            while rotated.left > 0 {
+                console.note(&format!("{} secrets are left", rotated.left))?;
+                let before = rotated.resealed;
+                rotated = client.rotate_secrets().await?;
+                rotated.resealed += before;
+            }
+            if is_json {
+                console.json(&rotated)?;
+            } else {
+                console.line(format!(
+                    "key {} is current; secrets encrypted again: {}",
+                    rotated.key, rotated.resealed
+                ))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec<u8>, Failure> {
+    let mut value = Vec::new();
+    // One byte more, so that the cluster refuses a value that is too large.
+    let bytes_max = SECRET_BYTES_MAX as u64 + 1;
+    if let Some(file) = file {
+        let read = fs::File::open(&file).and_then(|opened| opened.take(bytes_max).read_to_end(&mut value));
+        read.map_err(|error| {
+            Failure::new(
+                Exit::Usage,
+                format!("cannot read {}: {error}", file.display()),
+                "name a readable file",
+            )
+        })?;
+    } else if console.terminal.input {
+        value = prompt(name, console)?.into_bytes();
+    } else {
+        // A line ending does not count.
+        (&mut console.input).take(bytes_max + 2).read_to_end(&mut value)?;
+        let line = value.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+        if let Some(length) = line.filter(|line| !line.contains(&b'\n')).map(<[u8]>::len) {
+            value.truncate(length);
+        }
+    }
+    Ok(value)
+}
+
+/// Reads a line without showing it.
+fn prompt(name: &str, console: &mut Console) -> Result<String, Failure> {
+    let keys = (console.take_keys)()?;
+    write!(console.err, "value of {}: ", escape::line(name))?;
+    console.err.flush()?;
+    let mut nowhere = std::io::sink();
+    let answer = answer::read(&mut console.input, keys.is_some().then_some(&mut nowhere as _))?;
+    writeln!(console.err)?;
+    let reason = match answer {
+        PromptInput::Text(text) => return Ok(text),
+        PromptInput::Interrupted => {
+            drop(keys);
+            keys::interrupt();
+            "nothing was entered"
+        }
+        PromptInput::End => "nothing was entered",
+        PromptInput::Refused(reason) => {
+            keys.inspect(keys::Keys::discard);
+            reason
+        }
+    };
+    Err(Failure::new(
+        Exit::Usage,
+        format!("cannot set the secret: {reason}"),
+        "pass the value with --file FILE",
+    ))
+}
+
+fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
+    if secrets.is_empty() {
+        return Ok(console.note("no secrets")?);
+    }
+    let mut table = Table::new(&["NAME", "REVISION", "CHANGED", "USED BY"]);
+    for secret in secrets {
+        let users = Some(secret.used_by.join(", ")).filter(|users| !users.is_empty());
+        table.row([
+            Cell::text(&secret.name),
+            Cell::number(secret.revision),
+            Cell::text(ago(secret.changed_at, (console.now)())),
+            Cell::maybe(users),
+        ]);
+    }
+    console.line(table.draw(console))?;
+    for secret in secrets {
+        for old in &secret.outdated {
+            console.note(&format!(
+                "! instances of {} that still have an older revision of {}: {}",
+                old.process_guid, secret.name, old.instances
+            ))?;
+            console.note(&format!("next: capstan lrp restart {}", old.process_guid))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! `capstan trigger`: the schedules, webhooks and other triggers that the specs declare.
+
+use capstan_client::{
+    Client, ReadOptions,
+    cluster::TriggerEntry,
+    spin_cycle::UtcTime,
+    words::{ago, between, duration},
+};
+
+use crate::{
+    CallOptions,
+    console::Console,
+    failure::{Exit, Failure},
+    options::Output,
+    request,
+    text::{
+        escape,
+        table::{Cell, Table},
+    },
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum TriggerCommand {
+    /// List triggers with their next and last runs
+    Ls,
+    /// Show a trigger
+    Show(Named),
+    /// Show the next five times of a schedule
+    Next(Named),
+    /// Start no requests until it is resumed, also after a push
+    Pause(Named),
+    /// End a pause; the starts during it do not happen
+    Resume(Named),
+    /// Start the request of a trigger now
+    #[command(after_help = crate::EXIT_CODES)]
+    Run {
+        #[command(flatten)]
+        named: Named,
+        /// Wait until the request ends; the exit code is 0 only if it is complete
+        #[arg(short, long)]
+        wait: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Named {
+    /// REQUEST/NAME, or REQUEST if it has one trigger
+    trigger: String,
+}
+
+pub(crate) async fn run(
+    command: TriggerCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, is_json, now) = (options.client()?, options.output == Output::Json, (console.now)());
+    let trigger = match &command {
+        TriggerCommand::Ls => {
+            let triggers = client.triggers(ReadOptions::default()).await?.triggers;
+            return Ok(match &triggers[..] {
+                _ if is_json => console.json(&triggers),
+                [] => console.note("no triggers"),
+                _ => console.line(table(&triggers, now).draw(console)),
+            }?);
+        }
+        TriggerCommand::Show(named) | TriggerCommand::Next(named) => {
+            let (request, name) = named.find(&client).await?;
+            client.trigger(&request, &name, ReadOptions::default()).await?
+        }
+        TriggerCommand::Pause(named) | TriggerCommand::Resume(named) => {
+            let (request, name) = named.find(&client).await?;
+            client.pause_trigger(&request, &name, matches!(command, TriggerCommand::Pause(_))).await?
+        }
+        TriggerCommand::Run { named, wait } => {
+            let (request, name) = named.find(&client).await?;
+            return request::started(
+                &client,
+                &client.run_trigger(&request, &name).await?,
+                *wait,
+                options,
+                console,
+            )
+            .await;
+        }
+    };
+    match command {
+        _ if is_json => console.json(&trigger)?,
+        TriggerCommand::Next(_) if trigger.next.is_empty() => {
+            let message = format!(
+                "{}/{} has no next time: it is paused, or not a schedule",
+                trigger.request, trigger.name
+            );
+            return Err(Failure::new(Exit::Refused, message, "capstan trigger ls"));
+        }
+        TriggerCommand::Next(_) => trigger
+            .next
+            .iter()
+            .try_for_each(|due| console.line(format!("{}, {}", due.local, ago(due.at, now))))?,
+        _ => console.line(facts(&trigger, now))?,
+    }
+    Ok(())
+}
+
+impl Named {
+    /// The request type and the name.
+    async fn find(&self, client: &Client) -> Result<(String, String), Failure> {
+        if let Some((request, name)) = self.trigger.rsplit_once('/') {
+            return Ok((request.to_owned(), name.to_owned()));
+        }
+        let triggers = client.triggers(ReadOptions::default()).await?.triggers;
+        match &triggers.iter().filter(|trigger| trigger.request == self.trigger).collect::<Vec<_>>()[..] {
+            [only] => Ok((only.request.clone(), only.name.clone())),
+            [] => Err(Failure::new(
+                Exit::NotFound,
+                format!("request {} has no triggers", self.trigger),
+                "capstan trigger ls",
+            )),
+            _ => Err(Failure::new(
+                Exit::Usage,
+                format!("request {} has several triggers", self.trigger),
+                "name one as REQUEST/NAME",
+            )),
+        }
+    }
+}
+
+fn table(triggers: &[TriggerEntry], now: UtcTime) -> Table {
+    let mut table = Table::new(&["REQUEST", "TRIGGER", "WHEN", "NEXT", "LAST"]);
+    for trigger in triggers {
+        let is_newest = |at| trigger.last.as_ref().is_none_or(|last| last.created_at < at);
+        let missed = trigger
+            .missed
+            .as_ref()
+            .filter(|missed| is_newest(missed.at))
+            .map(|missed| format!("MISSED {}", ago(missed.at, now)));
+        let [request, name, when] = [&trigger.request, &trigger.name, &trigger.when].map(Cell::text);
+        table.row([
+            request,
+            name,
+            when,
+            Cell::maybe(next(trigger, now)),
+            Cell::maybe(missed.or_else(|| last(trigger, now))),
+        ]);
+    }
+    table
+}
+
+fn facts(trigger: &TriggerEntry, now: UtcTime) -> String {
+    let facts = [
+        ("trigger", Some(format!("{}/{}", trigger.request, trigger.name))),
+        ("when", Some(trigger.when.clone())),
+        ("next", next(trigger, now)),
+        (
+            "last",
+            trigger.last.as_ref().zip(last(trigger, now)).map(|(last, words)| format!("{} {words}", last.id)),
+        ),
+        (
+            "missed",
+            trigger
+                .missed
+                .as_ref()
+                .map(|missed| format!("{}, {}: {}", missed.count, ago(missed.at, now), missed.reason)),
+        ),
+    ];
+    let known =
+        facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<10}{}", escape::line(&value?))));
+    known.collect::<Vec<_>>().join("\n")
+}
+
+fn next(trigger: &TriggerEntry, now: UtcTime) -> Option<String> {
+    let paused = trigger.paused.as_ref().map(|pause| format!("paused {}", ago(pause.since, now)));
+    paused.or_else(|| trigger.next.first().map(|due| format!("{}, {}", due.local, ago(due.at, now))))
+}
+
+fn last(trigger: &TriggerEntry, now: UtcTime) -> Option<String> {
+    let last = trigger.last.as_ref()?;
+    let took = last
+        .finished_at
+        .and_then(|end| between(last.created_at, end))
+        .map(|took| format!(", took {}", duration(took)));
+    Some(format!("{} {}{}", last.state, ago(last.created_at, now), took.unwrap_or_default()))
+}

@@ -1,0 +1,133 @@
+//! The commands about secrets, and the decisions on them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{KeyId, KeyIds, SECRET_BYTES_MAX, SECRETS_MAX, Secret, SecretName, Secrets, key::OVERHEAD_BYTES};
+use crate::{rejection::Rejection, time::Timestamp};
+
+/// The most earlier keys that State remembers.
+const EARLIER_KEYS_MAX: usize = 100;
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecretsCommand {
+    /// Sets a value. It must have the next revision and the current key.
+    Put {
+        name: SecretName,
+        revision: u64,
+        key: KeyId,
+        sealed: Bytes,
+    },
+    Delete {
+        name: SecretName,
+    },
+    /// Makes a key current that a majority of the voters has stored.
+    UseKey {
+        key: KeyId,
+        replaces: Option<KeyId>,
+    },
+    /// Stores the same value under the current key. Changes nothing if the value is no longer `before`.
+    Reseal {
+        name: SecretName,
+        before: Bytes,
+        key: KeyId,
+        sealed: Bytes,
+    },
+    /// Marks the earlier keys that no secret needs, so that members drop them later.
+    RetireKeys,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum SecretsEvent {
+    Put { name: SecretName, secret: Arc<Secret> },
+    Resealed { name: SecretName, secret: Arc<Secret> },
+    Deleted { name: SecretName },
+    KeysChanged(Arc<KeyIds>),
+}
+
+/// Refuses the first name without a secret.
+pub(crate) fn require<'a>(
+    secrets: &Secrets,
+    mut names: impl Iterator<Item = &'a SecretName>,
+) -> Result<(), Rejection> {
+    let missing = names.find(|name| secrets.get(name.as_str()).is_none());
+    missing.map_or(Ok(()), |name| Err(Rejection::NoSuchSecret { name: name.clone() }))
+}
+
+pub(crate) fn handle(
+    secrets: &Secrets,
+    at: Timestamp,
+    command: &SecretsCommand,
+) -> Result<Option<SecretsEvent>, Rejection> {
+    let mut keys = secrets.keys.as_deref().cloned().unwrap_or_default();
+    Ok(match command {
+        SecretsCommand::Put { name, revision, key, sealed } => {
+            check_sealed(secrets, name, *key, sealed)?;
+            let old = secrets.get(name.as_str());
+            if *revision != old.map_or(0, |old| old.revision) + 1 {
+                return Err(Rejection::SecretsChanged);
+            }
+            if old.is_none() && secrets.by_name.len() >= SECRETS_MAX {
+                return Err(Rejection::TooMany { what: "secrets".to_owned(), count_max: SECRETS_MAX as u64 });
+            }
+            let secret =
+                Arc::new(Secret { revision: *revision, key: *key, sealed: sealed.clone(), changed_at: at });
+            Some(SecretsEvent::Put { name: name.clone(), secret })
+        }
+        SecretsCommand::Delete { name } => {
+            require(secrets, [name].into_iter())?;
+            Some(SecretsEvent::Deleted { name: name.clone() })
+        }
+        SecretsCommand::UseKey { key, replaces } => {
+            if keys.current != *replaces || keys.current == Some(*key) || keys.earlier.contains_key(key) {
+                return Err(Rejection::SecretsChanged);
+            }
+            if keys.earlier.len() >= EARLIER_KEYS_MAX {
+                keys.earlier.retain(|earlier, _| !secrets.is_dropped(*earlier, at));
+            }
+            if keys.earlier.len() >= EARLIER_KEYS_MAX {
+                return Err(Rejection::TooMany {
+                    what: "rotations in a day".to_owned(),
+                    count_max: EARLIER_KEYS_MAX as u64,
+                });
+            }
+            keys.earlier.extend(keys.current.replace(*key).map(|earlier| (earlier, None)));
+            Some(SecretsEvent::KeysChanged(Arc::new(keys)))
+        }
+        SecretsCommand::Reseal { name, before, key, sealed } => {
+            check_sealed(secrets, name, *key, sealed)?;
+            secrets.get(name.as_str()).filter(|old| old.sealed == *before).map(|old| {
+                let secret = Arc::new(Secret { key: *key, sealed: sealed.clone(), ..(**old).clone() });
+                SecretsEvent::Resealed { name: name.clone(), secret }
+            })
+        }
+        SecretsCommand::RetireKeys => {
+            for (key, unused) in keys.earlier.iter_mut().filter(|(_, unused)| unused.is_none()) {
+                *unused = secrets.iter().all(|(_, secret)| secret.key != *key).then_some(at);
+            }
+            secrets
+                .keys
+                .as_ref()
+                .filter(|before| ***before != keys)
+                .map(|_| SecretsEvent::KeysChanged(Arc::new(keys)))
+        }
+    })
+}
+
+fn check_sealed(secrets: &Secrets, name: &SecretName, key: KeyId, sealed: &[u8]) -> Result<(), Rejection> {
+    if secrets.current_key() != Some(key) && !mutant!("sealed-with-dropped-key") {
+        sometimes!("a secret was sealed with a key that is no longer current");
+        return Err(Rejection::SecretsChanged);
+    }
+    match sealed.len().saturating_sub(OVERHEAD_BYTES) {
+        ..=SECRET_BYTES_MAX => Ok(()),
+        bytes => Err(Rejection::TooLarge {
+            what: format!("secret {name}"),
+            bytes: bytes as u64,
+            bytes_max: SECRET_BYTES_MAX as u64,
+        }),
+    }
+}

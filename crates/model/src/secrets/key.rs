@@ -1,0 +1,67 @@
+//! Encrypts secrets with AES-256-GCM. The name and the revision are associated data, so nobody can move a
+//! value to another secret, or bring an older one back.
+
+use std::fmt;
+
+use bytes::Bytes;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::{Secret, SecretName};
+
+/// The bytes that [`Key::seal`] adds to a value: the nonce and the tag.
+pub(super) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Key(pub [u8; 32]);
+
+/// The first bytes of a key's SHA-256. So a node can check a key that it gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeyId(pub u64);
+
+impl Key {
+    pub fn id(&self) -> KeyId {
+        KeyId(u64::from_be_bytes(*Sha256::digest(self.0).first_chunk().expect("a hash has 32 bytes")))
+    }
+
+    /// `nonce` must be random.
+    pub fn seal(&self, name: &SecretName, revision: u64, value: &[u8], nonce: [u8; NONCE_LEN]) -> Bytes {
+        let mut sealed = value.to_vec();
+        self.cipher()
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                context(name, revision),
+                &mut sealed,
+            )
+            .expect("a secret is far below the limit of the cipher");
+        [&nonce[..], &sealed].concat().into()
+    }
+
+    /// The value; `None` if the secret was sealed with another key, or was changed.
+    pub fn open(&self, name: &SecretName, secret: &Secret) -> Option<Vec<u8>> {
+        let (nonce, sealed) = secret.sealed.split_first_chunk()?;
+        let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+        Some(self.cipher().open_in_place(nonce, context(name, secret.revision), &mut sealed).ok()?.to_vec())
+    }
+
+    fn cipher(&self) -> LessSafeKey {
+        LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &self.0).expect("the key has 256 bits"))
+    }
+}
+
+fn context(name: &SecretName, revision: u64) -> Aad<String> {
+    Aad::from(format!("{name} {revision}"))
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Key({})", self.id())
+    }
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}

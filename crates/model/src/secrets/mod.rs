@@ -1,0 +1,216 @@
+//! Secrets: values that processes get and no caller can read.
+//!
+//! The node that gets a value encrypts it with a [`Key`] before it proposes it. State has only the results and
+//! the ids of the keys. The keys themselves stay in a file of each member (`docs/adr/0039-secrets.md`).
+
+mod handle;
+mod key;
+
+use std::{borrow::Borrow, collections::BTreeMap, fmt, str::FromStr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::handle::handle;
+pub use self::{
+    handle::{SecretsCommand, SecretsEvent},
+    key::{Key, KeyId},
+};
+use crate::{
+    ids::InvalidId,
+    rows::{self, KeyReader, LoadError, RowSink, Table},
+    steps::Template,
+    time::Timestamp,
+};
+
+/// The largest value, in bytes.
+pub const SECRET_BYTES_MAX: usize = 64 * 1024;
+pub const SECRETS_MAX: usize = 10_000;
+/// Nodes keep a key for this time after its last use, for backups that were begun before.
+pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
+
+/// Such as `shop/db`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+pub struct SecretName(Arc<str>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret {
+    /// Counts the values of this name, from 1.
+    pub revision: u64,
+    pub key: KeyId,
+    /// The result of [`Key::seal`].
+    pub sealed: Bytes,
+    /// When it got its value, in log time. A new key does not change this.
+    pub changed_at: Timestamp,
+}
+
+/// The secrets of a process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretRefs {
+    /// By environment variable.
+    pub env: BTreeMap<Arc<str>, SecretName>,
+    /// By the name of a file in `$CAPSTAN_SECRETS`.
+    pub files: BTreeMap<Arc<str>, SecretName>,
+}
+
+/// The secrets of a job in Spin Cycle's format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobSecrets {
+    pub refs: SecretRefs,
+    /// The args that contain secrets. With any, the node creates the job when a try starts.
+    pub templates: BTreeMap<Arc<str>, Template>,
+}
+
+/// The ids of the keys that members must have.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyIds {
+    /// The key for new values; `None` before the first.
+    pub current: Option<KeyId>,
+    /// Earlier keys, each with the time since which no secret needs it.
+    pub earlier: BTreeMap<KeyId, Option<Timestamp>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Secrets {
+    by_name: OrdMap<SecretName, Arc<Secret>>,
+    /// `None` before the first key.
+    keys: Option<Arc<KeyIds>>,
+}
+
+impl Secrets {
+    pub fn get(&self, name: &str) -> Option<&Arc<Secret>> {
+        self.by_name.get(name)
+    }
+
+    /// By name.
+    pub fn iter(&self) -> impl Iterator<Item = (&SecretName, &Arc<Secret>)> {
+        self.by_name.iter()
+    }
+
+    pub fn current_key(&self) -> Option<KeyId> {
+        self.keys.as_ref()?.current
+    }
+
+    /// The keys that a member must have at this log time.
+    pub fn needed_keys(&self, now: Timestamp) -> impl Iterator<Item = KeyId> {
+        let earlier = self.keys.iter().flat_map(|keys| &keys.earlier);
+        let needed =
+            earlier.filter(move |(_, unused)| unused.is_none_or(|since| now < since.after(RETIRED_KEY_KEPT)));
+        self.current_key().into_iter().chain(needed.map(|(id, _)| *id))
+    }
+
+    /// Whether members may delete a key. One that State does not know may be about to become current.
+    pub fn is_dropped(&self, key: KeyId, now: Timestamp) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.earlier.contains_key(&key))
+            && self.needed_keys(now).all(|needed| needed != key)
+    }
+
+    pub(crate) fn evolve(&mut self, event: &SecretsEvent, sink: &mut RowSink) {
+        match event {
+            SecretsEvent::Put { name, secret } | SecretsEvent::Resealed { name, secret } => {
+                let old = self.by_name.insert(name.clone(), secret.clone());
+                sink.replace(&row_key(name), old.as_ref(), Some(secret));
+            }
+            SecretsEvent::Deleted { name } => {
+                sink.replace(&row_key(name), self.by_name.remove(name).as_ref(), None);
+            }
+            SecretsEvent::KeysChanged(keys) => {
+                let old = self.keys.replace(keys.clone());
+                sink.replace(&rows::Key::new(Table::SecretKeys), old.as_ref(), Some(keys));
+            }
+        }
+    }
+
+    pub(crate) fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        if table == Table::SecretKeys {
+            self.keys = Some(rows::decode(key, value)?);
+            return Ok(());
+        }
+        let name = str::from_utf8(KeyReader::new(key).rest()).ok().and_then(|name| name.parse().ok());
+        self.by_name.insert(name.ok_or_else(|| LoadError::unknown_key(key))?, rows::decode(key, value)?);
+        Ok(())
+    }
+
+    /// Writes every row as if it were new.
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|(name, secret)| sink.replace(&row_key(name), None, Some(secret)));
+        sink.replace(&rows::Key::new(Table::SecretKeys), None, self.keys.as_ref());
+    }
+
+    /// Returns a secret whose key members may drop.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let is_kept = |key| {
+            self.keys
+                .as_ref()
+                .is_some_and(|keys| keys.current == Some(key) || keys.earlier.get(&key) == Some(&None))
+        };
+        let lost = self.iter().find(|(_, secret)| !is_kept(secret.key));
+        lost.map_or(Ok(()), |(name, secret)| Err(format!("secret {name} has key {}", secret.key)))
+    }
+}
+
+fn row_key(name: &SecretName) -> rows::Key {
+    rows::Key::new(Table::Secret).fixed(name.0.as_bytes())
+}
+
+impl SecretRefs {
+    pub fn is_empty(&self) -> bool {
+        self.env.is_empty() && self.files.is_empty()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &SecretName> {
+        self.env.values().chain(self.files.values())
+    }
+}
+
+impl SecretName {
+    pub const LEN_MAX: usize = 256;
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<Arc<str>> for SecretName {
+    type Error = InvalidId;
+
+    fn try_from(text: Arc<str>) -> Result<Self, InvalidId> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.bytes().all(is_legal);
+        if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) {
+            return Ok(Self(text));
+        }
+        Err(crate::ids::invalid(
+            &text,
+            "a secret name such as shop/db: up to 256 characters of A-Z a-z 0-9 . _ - and / between them",
+        ))
+    }
+}
+
+impl FromStr for SecretName {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        Arc::<str>::from(text).try_into()
+    }
+}
+
+impl From<SecretName> for Arc<str> {
+    fn from(name: SecretName) -> Self {
+        name.0
+    }
+}
+
+impl Borrow<str> for SecretName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for SecretName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,122 @@
+//! Checks the names that one file uses and another defines: request types, job types and locks.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    ArgKind, Finding, JobSignature, JobTypes, Level, Position, Rule, Sequence, did_you_mean,
+    finding::Findings, options::Call, parse::Parsed,
+};
+
+/// `built` has the sequences without errors. Without `knows_all`, other request types may exist.
+pub(super) fn check(
+    parsed: &Parsed,
+    built: &BTreeMap<Arc<str>, Sequence>,
+    (jobs, knows_all): (&JobTypes, bool),
+    findings: &mut Findings,
+) {
+    let mut calls = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for call in parsed.mentions.iter().flat_map(|(_, mentions)| &mentions.requests) {
+        calls.entry(&call.from).or_default().insert(&call.called);
+    }
+    let requests = || built.values().filter(|sequence| sequence.is_request).map(|sequence| &*sequence.name);
+    let unknown = |name: &str| {
+        let is_missing = knows_all && !parsed.may_define(name);
+        is_missing.then(|| format!("there is no request type '{name}'{}", did_you_mean(name, requests())))
+    };
+    let mut locks = BTreeMap::new();
+    for (file, mentions) in &parsed.mentions {
+        let mut add = |level, rule, at: Position, message: String| {
+            findings.push(Finding {
+                level,
+                rule,
+                file: file.clone(),
+                at: Some(at),
+                sequence: None,
+                node: None,
+                message,
+            });
+        };
+        for call in &mentions.requests {
+            let problems = match built.get(&call.called) {
+                _ if knows_all && leads_to(&calls, &call.called, &call.from) => {
+                    vec![format!(
+                        "'{}' would start itself through '{}'; remove one of the steps",
+                        call.from, call.called
+                    )]
+                }
+                Some(called) if knows_all => wrong_args(call, called),
+                _ => unknown(&call.called).into_iter().collect(),
+            };
+            problems.into_iter().for_each(|problem| add(parsed.strict_level, Rule::P4, call.at, problem));
+        }
+        for awaited in &mentions.awaited {
+            unknown(&awaited.value)
+                .into_iter()
+                .for_each(|problem| add(parsed.strict_level, Rule::P4, awaited.at, problem));
+        }
+        for call in &mentions.job_types {
+            wrong_job(call, jobs)
+                .into_iter()
+                .for_each(|(rule, problem)| add(Level::Error, rule, call.at, problem));
+        }
+        for lock in &mentions.locks {
+            let (max, first) = locks.entry(&lock.value.name).or_insert((lock.value.max, file));
+            if *max != lock.value.max {
+                let message =
+                    format!("lock '{}' has max {max} in {first}; each job follows its own", lock.value.name);
+                add(Level::Warning, Rule::P5, lock.at, message);
+            }
+        }
+    }
+}
+
+fn leads_to(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> bool {
+    let (mut seen, mut left) = (BTreeSet::new(), vec![from]);
+    while let Some(name) = left.pop() {
+        if seen.insert(name) {
+            left.extend(calls.get(name).into_iter().flatten());
+        }
+    }
+    seen.contains(to)
+}
+
+fn wrong_args(call: &Call, called: &Sequence) -> Vec<String> {
+    if !called.is_request {
+        return vec![format!("'{}' is not a request; give it 'request: true'", call.called)];
+    }
+    let settable = || called.args.iter().filter(|arg| arg.kind != ArgKind::Static).map(|arg| &*arg.name);
+    let unknown = call.args.iter().filter(|given| settable().all(|known| known != &***given));
+    let unknown = unknown
+        .map(|given| format!("'{}' has no arg '{given}'{}", call.called, did_you_mean(given, settable())));
+    let missing =
+        called.args.iter().filter(|arg| arg.kind == ArgKind::Required && !call.args.contains(&arg.name));
+    unknown
+        .chain(missing.map(|arg| format!("'{}' needs an arg; add with: {{{}: …}}", call.called, arg.name)))
+        .collect()
+}
+
+fn wrong_job(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {
+    let name = &call.called;
+    match jobs.known.get(name) {
+        Some(JobSignature::Described { args, .. }) => {
+            let missing = args.iter().filter(|arg| !call.args.contains(arg));
+            missing
+                .map(|arg| (Rule::J2, format!("job type '{name}' needs an arg; add with: {{{arg}: …}}")))
+                .collect()
+        }
+        Some(JobSignature::Unusable(reason)) => vec![(Rule::J1, format!("job type '{name}': {reason}"))],
+        None if !jobs.others.include(name) => {
+            vec![(
+                Rule::J1,
+                format!(
+                    "there is no job type '{name}'{}",
+                    did_you_mean(name, jobs.known.keys().map(|known| &**known))
+                ),
+            )]
+        }
+        Some(JobSignature::Silent(_)) | None => Vec::new(),
+    }
+}

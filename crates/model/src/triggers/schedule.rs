@@ -1,0 +1,172 @@
+//! The times of a cron expression in a time zone.
+//!
+//! `croner` matches wall-clock times without a zone, and `jiff` finds the moments at which they occur. Where
+//! daylight saving skips or repeats an hour, the rules are those of Vixie cron:
+//!
+//! | schedule | skipped hour | repeated hour |
+//! |---|---|---|
+//! | fixed times, as in `30 2 * * *` | once, at the first moment after the gap | once, the first time |
+//! | with `*` or `/` in the minute or the hour | not at all | both times |
+//!
+//! Unlike the rest of this crate, `jiff` reads a file: the machine's zone data. So apply never calls this.
+
+use croner::{
+    Cron,
+    parser::{CronParser, Seconds, Year},
+};
+use jiff::{
+    SignedDuration, ZonedDateTime,
+    civil::DateTime,
+    tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
+};
+
+use super::Cause;
+use crate::time::Timestamp;
+
+/// The most due times that one [`Cause::Due`] counts: a week of minutes.
+const PASSED_MAX: u32 = 10_080;
+
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    cron: Cron,
+    zone: TimeZone,
+    /// Whether the minute or the hour has a `*` or a `/`.
+    has_steps: bool,
+    /// Whether the hour is `*`.
+    is_hourly: bool,
+}
+
+impl Schedule {
+    /// # Errors
+    /// The message says what to write instead.
+    pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
+        let found = TimeZone::get(zone)
+            .or_else(|_| TimeZoneDatabase::bundled().get(zone))
+            .ok()
+            .filter(|zone| !zone.is_unknown());
+        let zone = found.ok_or_else(|| {
+            format!("there is no time zone '{zone:.64}'; write a name such as Europe/Berlin or UTC")
+        })?;
+        let fields: Vec<&str> = match cron.trim() {
+            "@hourly" => "0 * * * *",
+            "@daily" | "@midnight" => "0 0 * * *",
+            "@weekly" => "0 0 * * 0",
+            "@monthly" => "0 0 1 * *",
+            "@yearly" | "@annually" => "0 0 1 1 *",
+            other => other,
+        }
+        .split_whitespace()
+        .collect();
+        let form = "a schedule has five fields: minute, hour, day, month and weekday, as in \"30 2 * * *\"";
+        match fields[..] {
+            [first, ..] if first.contains("TZ=") => {
+                return Err(
+                    "write the zone beside it: {cron: \"30 2 * * *\", zone: Europe/Berlin}".to_owned()
+                );
+            }
+            [_, _, _, _, _] if cron.len() <= 512 => {}
+            [_, _, _, _, _, _] => return Err(format!("{form}; remove the seconds, the year or the command")),
+            _ => return Err(format!("{form}; or write @hourly, @daily, @weekly, @monthly or @yearly")),
+        }
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed)
+            .sloppy_ranges(true)
+            .build();
+        let cron = parser
+            .parse(&fields.join(" "))
+            .map_err(|error| format!("{}; {form}", error.to_string().trim_end_matches('.')))?;
+        let schedule = Self {
+            cron,
+            zone,
+            has_steps: fields[..2].concat().contains(['*', '/']),
+            is_hourly: fields[1].starts_with('*'),
+        };
+        schedule
+            .after(Timestamp::ZERO)
+            .map(|_| schedule)
+            .ok_or_else(|| "this date never occurs; check the day and the month".to_owned())
+    }
+
+    /// The first due time after a moment.
+    pub fn after(&self, moment: Timestamp) -> Option<Timestamp> {
+        let moment = instant(moment);
+        let mut wall = self.zone.to_datetime(moment);
+        // In a repeated hour, earlier wall-clock times are still to come.
+        if let AmbiguousOffset::Fold { before, after } = self.zone.to_ambiguous_timestamp(wall).offset() {
+            wall = wall.checked_sub(before.duration_since(after)).ok()?;
+        }
+        let mut repeat: Option<jiff::Timestamp> = None;
+        // No gap hides more than a day of minutes.
+        for _ in 0..2 * 24 * 60 {
+            wall = self.cron.find_next_occurrence(&wall, false).ok()?;
+            let [first, second] = self.moments(wall).map(|found| found.filter(|found| *found > moment));
+            repeat = repeat.or(second);
+            if let Some(first) = first {
+                let next = repeat.map_or(first, |repeat| repeat.min(first));
+                return u64::try_from(next.as_nanosecond()).ok().map(Timestamp);
+            }
+        }
+        None
+    }
+
+    /// The moments at which the schedule starts for a wall-clock time that it matches.
+    fn moments(&self, wall: DateTime) -> [Option<jiff::Timestamp>; 2] {
+        match self.zone.to_ambiguous_timestamp(wall).offset() {
+            AmbiguousOffset::Unambiguous { offset } => [offset.to_timestamp(wall).ok(), None],
+            AmbiguousOffset::Fold { before, after } => {
+                [before.to_timestamp(wall).ok(), after.to_timestamp(wall).ok().filter(|_| self.has_steps)]
+            }
+            AmbiguousOffset::Gap { .. } if self.has_steps => [None, None],
+            AmbiguousOffset::Gap { after, .. } => {
+                let change = after
+                    .to_timestamp(wall)
+                    .ok()
+                    .and_then(|before_gap| self.zone.following(before_gap).next());
+                [change.map(|change| change.timestamp()), None]
+            }
+        }
+    }
+
+    /// The due times from `first` to `now`. After a long outage it stops counting, and skips to the last day.
+    pub fn due(&self, first: Timestamp, now: Timestamp) -> Cause {
+        let (mut newest, mut passed) = (first, 0);
+        loop {
+            if passed == PASSED_MAX {
+                let last_day = self.after(now.before(SignedDuration::from_hours(24).unsigned_abs()));
+                newest = last_day.filter(|due| *due <= now).map_or(newest, |due| due.max(newest));
+            }
+            match self.after(newest) {
+                Some(next) if next <= now => (newest, passed) = (next, passed + 1),
+                next => return Cause::Due { first, newest, passed, next },
+            }
+        }
+    }
+
+    /// A warning if daylight saving makes the schedule miss or repeat its steps.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        // Any recent year will do: the linter has no clock.
+        let changes = self.zone.following(jiff::Timestamp::from_second(1_798_761_600).ok()?).take(2);
+        let is_hit = changes.filter(|_| self.has_steps && !self.is_hourly).any(|change| {
+            let before = self.zone.to_offset(change.timestamp() - SignedDuration::from_secs(1));
+            let hour = before.min(change.offset()).to_datetime(change.timestamp()).hour();
+            self.cron.pattern.hour_match(hour.unsigned_abs().into()).unwrap_or(false)
+        });
+        is_hit.then(|| "daylight saving skips an hour of this schedule once a year, and repeats it once; use fixed times or UTC".to_owned())
+    }
+
+    /// A moment in the schedule's zone, as in `Sat 19 Dec 02:30 CET`.
+    pub fn show(&self, moment: Timestamp) -> String {
+        ZonedDateTime::new(instant(moment), self.zone.clone()).strftime("%a %-d %b %H:%M %Z").to_string()
+    }
+}
+
+fn instant(moment: Timestamp) -> jiff::Timestamp {
+    jiff::Timestamp::from_nanosecond(moment.0.into())
+        .expect("64 bits of nanoseconds end before the year 9999")
+}
+
+/// A moment in UTC, to the second.
+pub fn rfc3339(moment: Timestamp) -> String {
+    format!("{:.0}", instant(moment))
+}

@@ -1,0 +1,94 @@
+//! A temporary node for `capstan run --local`: a development cluster of one, in a directory that ends with it.
+
+use std::{
+    fs,
+    io::{self, Read},
+    net::{Ipv4Addr, TcpListener},
+    os::unix::{fs::DirBuilderExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use capstan_cli::ports::LocalNode;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use toml::toml;
+
+/// Dropping it stops the node and removes its data.
+pub struct TemporaryNode {
+    process: Child,
+    directory: PathBuf,
+    address: String,
+}
+
+impl TemporaryNode {
+    /// Starts the process. `jobs` is a directory with plugins.
+    ///
+    /// # Errors
+    /// The directory or the process cannot be made.
+    pub fn start(jobs: Option<&Path>) -> io::Result<Self> {
+        let directory = std::env::temp_dir().join(format!("capstan-local-{:016x}", rand::random::<u64>()));
+        fs::DirBuilder::new().mode(0o700).create(&directory)?;
+        let listeners = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
+        let [http, peer] = listeners.map(|listener| Ok::<_, io::Error>(listener?.local_addr()?.to_string()));
+        let (address, peer, data) = (http?, peer?, directory.join("data").display().to_string());
+        let (listen, peer_listen, http) = (address.clone(), peer.clone(), address.clone());
+        let config = toml! {
+            node = { id = 1, data = data }
+            http = { listen = listen }
+            peer = { listen = peer_listen }
+            work = { isolate = false }
+            cell = { allow_root = true }
+            log = { level = "error" }
+            voter = [{ id = 1, peer = peer, http = http }]
+        };
+        fs::write(directory.join("capstan.toml"), config.to_string())?;
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("capstan")
+            .args(["server", "--supervised", "--config"])
+            .arg(directory.join("capstan.toml"));
+        // The settings of the user's own cluster must not reach this one.
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"CAPSTAN_"))
+        {
+            command.env_remove(name);
+        }
+        command.envs(jobs.map(|jobs| ("CAPSTAN_JOBS_DIRECTORY", jobs)));
+        // In its own group, so that ctrl-C stops the request first.
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(fs::File::create(directory.join("log"))?)
+            .process_group(0);
+        Ok(Self { process: command.spawn()?, directory, address })
+    }
+}
+
+impl LocalNode for TemporaryNode {
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    fn failure(&mut self) -> Option<String> {
+        let status = self.process.try_wait().ok()??;
+        let mut log = String::new();
+        // Without the log, the status is all there is to say.
+        let _ = fs::File::open(self.directory.join("log")).and_then(|mut file| file.read_to_string(&mut log));
+        Some(format!("{status}: {}", log.trim()))
+    }
+}
+
+impl Drop for TemporaryNode {
+    fn drop(&mut self) {
+        // The node may have ended already. Its guardian ends all that it has started.
+        if let (Ok(None), Ok(pid)) = (self.process.try_wait(), i32::try_from(self.process.id())) {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+        let _ = self.process.wait();
+        // On an error the directory stays in the system's temporary one.
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}
