@@ -38,6 +38,7 @@ mod misbehaving_jobs;
 mod networks;
 mod operators_night;
 mod owner_lost;
+mod pipelines;
 mod reads;
 mod request_control;
 mod requests;

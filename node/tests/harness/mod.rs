@@ -30,7 +30,7 @@ pub(crate) use self::{
 /// The time limit of each wait, enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// The time between two checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Clusters in one process run one at a time, because two would slow each other down.
 static TURN: Mutex<()> = Mutex::const_new(());

@@ -1,0 +1,346 @@
+//! Specs in the steps format, with secrets, limits and triggers, on real processes.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+};
+
+use capstan_client::{ReadOptions, cluster::RequestDetail, spin_cycle::CreateRequest};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    net::{TcpListener, TcpStream},
+};
+
+use crate::harness::{Cluster, LOOK_EVERY, cli::User, until, wire::Wire};
+
+const PASSWORD: &str = "postgres://shop:planted-password@db";
+const HOSTILE: &str = "\"; touch x; $(id)\n${{ 1 }}";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_notifies_of_its_end_and_a_second_one_waits() {
+    let mut world = World::with_release().await;
+    world.hold("migrate-1.0.0");
+    world.hold("smoke-1.0.1.fails");
+    let good = world.release("1.0.0").await;
+    world.began("migrate-1.0.0").await;
+    let bad = world.release("1.0.1").await;
+    let waiting = world.shown(&bad).await;
+    assert_eq!(
+        (&*waiting.state, waiting.waits.map(|wait| wait.holders)),
+        ("PENDING", Some(vec![good.clone()]))
+    );
+    world.open("migrate-1.0.0");
+    assert_eq!(world.ended(&good).await.state, "COMPLETE");
+    assert_eq!(world.ended(&bad).await.state, "FAIL");
+
+    assert_eq!(world.server.body_of("/notify-1.0.0"), json!({ "state": "COMPLETE", "error": "" }));
+    let notice = world.server.body_of("/notify-1.0.1");
+    assert!(notice["state"] == "FAIL" && notice["error"].as_str().unwrap().contains("500"), "{notice}");
+    let log = world.user.done(&["request", "log", &good]).await;
+    assert!(log.contains("connected with ***"), "{log}");
+
+    fs::remove_file(world.gates.join("smoke-1.0.1.fails.held")).unwrap();
+    world.user.done(&["request", "retry", &bad, "--wait"]).await;
+    assert_eq!(["build-1.0.1", "smoke-1.0.1", "notify-1.0.1"].map(|step| world.starts(step)), [1, 2, 2]);
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_completes_although_the_leader_is_killed_in_each_step() {
+    let mut world = World::with_release().await;
+    let steps = ["build", "migrate", "deploy", "smoke", "notify"].map(|step| format!("{step}-2.0.0"));
+    steps.iter().for_each(|step| world.hold(step));
+    let id = world.release("2.0.0").await;
+    for step in &steps {
+        world.began(step).await;
+        let leader = world.cluster.leader().await;
+        world.cluster.node(leader).kill();
+        world.cluster.leader_other_than(Some(leader)).await;
+        world.cluster.node(leader).start();
+        world.cluster.all_ready().await;
+        world.open(step);
+    }
+    assert_eq!(world.ended(&id).await.state, "COMPLETE");
+    assert_eq!(world.server.body_of("/notify-2.0.0")["state"], "COMPLETE");
+    assert_eq!(world.lrp().await["annotation"], "shop:2.0.0");
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_arg_stays_text_wherever_a_step_uses_it() {
+    let mut world = World::start().await;
+    let file = world.write(
+        "text.yaml",
+        r#"
+args: {text: , gates: , server: }
+steps:
+  script: printf %s "$text" >"$gates/script"; test ! -e x
+  list: [sh, -c, 'printf %s "$1" >"$gates/list"', sh, "${{ args.text }}"]
+  call:
+    http: {method: POST, url: "http://${{ args.server }}/call?q=${{ args.text }}", body: {text: "${{ args.text }}"}}
+  manifest:
+    apply: {file: web.yaml, set: {annotation: "${{ args.text }}", env.0.value: "${{ args.gates }}/web"}}
+"#,
+    );
+    let (gates, server) =
+        (format!("gates={}", world.gates.display()), format!("server={}", world.server.address));
+    world.user.done(&["run", &file, &format!("text={HOSTILE}"), &gates, &server]).await;
+    for step in ["script", "list"] {
+        assert_eq!(fs::read_to_string(world.gates.join(step)).unwrap(), HOSTILE, "{step}");
+    }
+    let query = "q=%22%3B%20touch%20x%3B%20%24%28id%29%0A%24%7B%7B%201%20%7D%7D";
+    assert_eq!(world.server.body_of(&format!("/call?{query}")), json!({ "text": HOSTILE }));
+    assert_eq!(world.lrp().await["annotation"], HOSTILE);
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_is_in_no_file_and_no_response() {
+    let mut world = World::start().await;
+    let client = world.cluster.node(1).client();
+    let planted: Vec<String> = (0..12).map(|number| format!("planted-value-{number:02}")).collect();
+    for (number, value) in planted.iter().enumerate() {
+        client.put_secret(&format!("shop/s{number}"), value.clone()).await.unwrap();
+    }
+    assert_eq!(client.rotate_secrets().await.unwrap().resealed, 12);
+    // The other nodes must have got the new key.
+    world.cluster.node(1).kill();
+    let names = |prefix: &str, numbers: std::ops::Range<u32>| {
+        Value::from_iter(numbers.map(|number| (format!("{prefix}{number}"), format!("shop/s{number}"))))
+    };
+    let spec = json!({ "steps": {
+        "print": {
+            "run": r#"env | grep ^S >&2; cat "$CAPSTAN_SECRETS"/*; echo "out=$S0" >>"$CAPSTAN_OUTPUT""#,
+            "secrets": names("S", 0..6),
+            "secret_files": names("f", 6..11),
+        },
+        "again": ["echo", "${{ steps.print.out }}"],
+        "call": {
+            "http": { "method": "POST", "url": format!("http://{}/call", world.server.address),
+                      "body": { "token": "${{ secrets.T11 }}" } },
+            "secrets": names("T", 11..12),
+        },
+    }});
+    let file = world.write("leak.yaml", &spec.to_string());
+    let id = world.user.done(&["run", "--detach", &file]).await.trim().to_owned();
+    assert_eq!(world.ended(&id).await.state, "COMPLETE");
+    assert_eq!(world.server.body_of("/call"), json!({ "token": planted[11] }));
+    let mut seen = world.user.done(&["request", "log", &id]).await;
+    assert_eq!(seen.matches("***").count(), 12, "{seen}");
+
+    let of_request = ["", "/tries", "/outline"].map(|part| format!("/cluster/v1/requests/{id}{part}"));
+    let others = ["/cluster/v1/secrets".to_owned(), format!("/ui/requests/{id}"), "/ui/secrets".to_owned()];
+    for path in of_request.iter().chain(&others) {
+        let answer = Wire::to(world.cluster.running().http).call("GET", path, &[], b"").await.unwrap();
+        assert_eq!(answer.status, 200, "{path}");
+        seen += &answer.text();
+    }
+    assert!(!seen.contains("planted-value"), "{seen}");
+    let files = files_below(world.cluster.directory.path());
+    assert_eq!(files.iter().filter(|file| file.ends_with("secrets.keys")).count(), 3);
+    for file in files {
+        let text = String::from_utf8_lossy(&fs::read(&file).unwrap_or_default()).into_owned();
+        assert!(!text.contains("planted-value"), "{}", file.display());
+    }
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_starts_a_request_whose_end_starts_another() {
+    let mut world = World::start().await;
+    world.cluster.node(1).client().put_secret("hook", "a-shared-secret").await.unwrap();
+    world.write(
+        "build.yaml",
+        "args: {tag: }\ntriggers: {push: {webhook: hook, args: {tag: '${{ body.tag }}'}}}\nsteps: {build: exit 3}",
+    );
+    let notify = json!({
+        "args": { "text": null },
+        "triggers": { "failed": { "after": "request/*", "state": "FAIL", "args": { "text": "${{ args.tag }}" } } },
+        "steps": { "post": { "http": {
+            "method": "POST", "url": format!("http://{}/chat", world.server.address), "body": ["${{ args.text }}"],
+        }}},
+    });
+    world.write("notify.yaml", &notify.to_string());
+    world.push().await;
+    let address = world.cluster.node(2).http;
+    let deliver = async |proof: &str| {
+        let headers = [("X-Gitlab-Token", proof), ("X-Gitlab-Event-UUID", "one")];
+        Wire::to(address)
+            .call("POST", "/cluster/v1/hooks/build/push", &headers, br#"{"tag":"v7"}"#)
+            .await
+            .unwrap()
+    };
+    assert_eq!(deliver("a-guess").await.status, 401);
+    let (first, repeat) = (deliver("a-shared-secret").await, deliver("a-shared-secret").await);
+    assert_eq!((first.status, first.text()), (201, repeat.text()));
+    world.began("chat").await;
+    assert_eq!(world.server.body_of("/chat"), json!(["v7"]));
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_runs_without_a_cluster_and_its_failure_is_the_exit_code() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("local.yaml");
+    let steps = "steps:\n  list: printf 'a\\nb\\n'\n  each: {each: '${{ steps.list.lines }}', run: 'echo \"got $item\"'}\n";
+    let user = User::of(&[]);
+    for (last, code) in [("true", 0), ("false", 1)] {
+        fs::write(&file, format!("{steps}  last: exec {last}\n")).unwrap();
+        let ran = user.run(&["run", "--local", file.to_str().unwrap()]).await;
+        assert!(ran.code == code && ran.out.contains("got a") && ran.out.contains("got b"), "{ran:?}");
+    }
+}
+
+/// A cluster, a directory of specs, and a server for `http` steps.
+struct World {
+    cluster: Cluster,
+    user: User,
+    specs: PathBuf,
+    /// A step appends a line to `NAME.began` here, and waits while `NAME.held` exists.
+    gates: PathBuf,
+    server: Server,
+}
+
+impl World {
+    async fn start() -> Self {
+        let cluster = Cluster::start().await;
+        let [specs, gates] = ["pipelines", "gates"].map(|name| cluster.directory.path().join(name));
+        fs::create_dir(&specs).and_then(|()| fs::create_dir(&gates)).unwrap();
+        let server = Server::start(gates.clone()).await;
+        let world = Self { user: User::of(&cluster.addresses(&[1, 2, 3])), cluster, specs, gates, server };
+        world.write("web.yaml", include_str!("pipelines/web.yaml"));
+        let is_newest = |status: &capstan_client::cluster::ClusterStatus| {
+            status.version == Some(capstan_model::versions::NEWEST)
+        };
+        until("the newest version", async || {
+            world.cluster.statuses().await.iter().all(is_newest).then_some(())
+        })
+        .await;
+        world
+    }
+
+    async fn with_release() -> Self {
+        let mut world = Self::start().await;
+        world.cluster.node(2).client().put_secret("shop/db", PASSWORD).await.unwrap();
+        world.write("release.yaml", include_str!("pipelines/release.yaml"));
+        world.write("gate.sh", include_str!("pipelines/gate.sh"));
+        world.user.done(&["spec", "push", "--yes", world.specs.to_str().unwrap()]).await;
+        world
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        let path = self.specs.join(name);
+        fs::write(&path, text).unwrap();
+        path.display().to_string()
+    }
+
+    async fn push(&self) {
+        fs::remove_file(self.specs.join("web.yaml")).unwrap();
+        self.user.done(&["spec", "push", "--yes", self.specs.to_str().unwrap()]).await;
+    }
+
+    /// Starts it through the leader, which so becomes its owner.
+    async fn release(&mut self, version: &str) -> String {
+        let args = json!({ "version": version, "gates": self.gates, "server": self.server.address });
+        let create = CreateRequest { kind: "release".to_owned(), args: args.as_object().cloned() };
+        let leader = self.cluster.leader().await;
+        self.cluster.node(leader).client().create_request(&create).await.unwrap().id
+    }
+
+    fn hold(&self, step: &str) {
+        fs::write(self.gates.join(format!("{step}.held")), "").unwrap();
+    }
+
+    fn open(&self, step: &str) {
+        fs::remove_file(self.gates.join(format!("{step}.held"))).unwrap();
+    }
+
+    fn starts(&self, step: &str) -> usize {
+        fs::read(self.gates.join(format!("{step}.began"))).map_or(0, |lines| lines.len())
+    }
+
+    async fn began(&self, step: &str) {
+        until(step, async || (self.starts(step) > 0).then_some(())).await;
+    }
+
+    async fn shown(&mut self, id: &str) -> RequestDetail {
+        self.cluster.running().client().request_detail(id, ReadOptions::default()).await.unwrap()
+    }
+
+    async fn ended(&mut self, id: &str) -> RequestDetail {
+        until("a request to end", async || Some(self.shown(id).await).filter(|it| it.finished_at.is_some()))
+            .await
+    }
+
+    async fn lrp(&mut self) -> Value {
+        let answer =
+            Wire::to(self.cluster.running().http).call("GET", "/v1/desired_lrps/web", &[], b"").await;
+        serde_json::from_slice(&answer.unwrap().body).unwrap()
+    }
+}
+
+/// Treats each path as a step with gates, and answers 500 while `NAME.fails.held` exists.
+struct Server {
+    address: SocketAddr,
+    calls: Calls,
+}
+
+/// The target and the body of each call.
+type Calls = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
+
+impl Server {
+    async fn start(gates: PathBuf) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Self { address: listener.local_addr().unwrap(), calls: Calls::default() };
+        let calls = Arc::clone(&server.calls);
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(Self::answer(BufReader::new(stream), gates.clone(), Arc::clone(&calls)));
+            }
+        });
+        server
+    }
+
+    /// Fails if the caller's node is killed.
+    async fn answer(mut stream: BufReader<TcpStream>, gates: PathBuf, calls: Calls) -> std::io::Result<()> {
+        let mut head = String::new();
+        while stream.read_line(&mut head).await? > 2 {}
+        let target = head.split(' ').nth(1).unwrap_or_default().to_owned();
+        let length =
+            head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+        let mut body = vec![0; length.unwrap_or(0)];
+        stream.read_exact(&mut body).await?;
+        let step = target.split(['/', '?']).nth(1).unwrap_or_default().to_owned();
+        let gate = |ending: &str| gates.join(format!("{step}.{ending}"));
+        calls.lock().unwrap().push((target, body));
+        std::io::Write::write_all(
+            &mut fs::File::options().append(true).create(true).open(gate("began"))?,
+            b"\n",
+        )?;
+        while gate("held").exists() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        let status = if gate("fails.held").exists() { 500 } else { 200 };
+        stream.write_all(format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n").as_bytes()).await
+    }
+
+    /// The JSON body of the first call to `target`.
+    fn body_of(&self, target: &str) -> Value {
+        let calls = self.calls.lock().unwrap();
+        let call = calls.iter().find(|(called, _)| called == target);
+        serde_json::from_slice(&call.unwrap_or_else(|| panic!("no call to {target} in {calls:?}")).1).unwrap()
+    }
+}
+
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = entries.flat_map(|entry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => files_below(&entry.path()),
+        Ok(kind) if kind.is_file() => vec![entry.path()],
+        _ => Vec::new(),
+    });
+    files.collect()
+}
