@@ -18,6 +18,7 @@ use http::{HeaderValue, StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
+    SpecsInUse,
     context::{Context, auth, read},
     http::{
         error::{ApiError, ArchiveError, InputError},
@@ -91,6 +92,10 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
         Ok(record) => record.id,
         Err(error) => return Ok(refused(error, view.index())),
     };
+    // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
+    if let Ok(specs) = SpecsInUse::default().version(view.state(), Some(to)).await {
+        check_needs(api, &specs).await?;
+    }
     let command = Command::RevertSpecs(RevertSpecs { to, expected, by: head.caller().name });
     propose(api, command, options).await
 }
