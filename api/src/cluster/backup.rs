@@ -20,8 +20,10 @@ use crate::{
 /// Responds with a whole backup, or breaks the connection.
 pub(crate) async fn save(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let consistency = consistency(head.query)?;
+    let with_keys = !query::bare_flag(head.query, "without_keys")?;
     let open = api.streams.open(&api.parts.cluster, &api.parts.health, head)?;
-    let Backup { header, pieces } = api.parts.cluster.backup(consistency).await?;
+    let keys = api.parts.secret_keys.for_backup(&api.parts.cluster, with_keys);
+    let Backup { header, pieces } = api.parts.cluster.backup_with(consistency, keys).await?;
     let pieces = Pieces::unfold(Reader { open, pieces }, Reader::piece);
     Ok(at_index(response::in_pieces(response::OCTETS, pieces), header.index))
 }

@@ -54,19 +54,23 @@ pub(crate) async fn put(
     let idempotency = headers::idempotency(head, b"")?;
     for _ in 0..ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-        let Some(current) = view.state().secrets.current_key() else {
+        let key = match view.state().secrets.current_key() {
+            Some(current) => api.parts.secret_keys.get(current).await.ok(),
+            None => None,
+        };
+        // There is no key before the first secret, and after the restore of a backup without keys.
+        let Some(key) = key else {
             match use_new_key(api, head, view.state()).await {
                 Ok(_) | Err(ApiError::Refused(Rejection::SecretsChanged)) => continue,
                 Err(error) => return Err(error),
             }
         };
-        let key = api.parts.secret_keys.get(current).await.map_err(SecretError::NoKey)?;
         let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
         let sealed = seal(api, &key, (&name, revision), value);
         match commit(
             api,
             head,
-            SecretsCommand::Put { name: name.clone(), revision, key: current, sealed },
+            SecretsCommand::Put { name: name.clone(), revision, key: key.id(), sealed },
             idempotency.clone(),
         )
         .await

@@ -27,6 +27,7 @@ use super::{
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
         LOCATION, LOST, NEXT, OF_EVENTS, OF_EXPORTS, OF_JOB_OUTPUT, OF_SUMMARIES, OPERATION, PREFIX, STALE,
+        WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
@@ -375,7 +376,7 @@ pub(super) const ROUTES: &[Route] = &[
     // Backups and support.
     get("get_backup", "/cluster/v1/backup", Granted(Administer), "Take a backup of the cluster")
         .counted_as("backup")
-        .with(&[STALE])
+        .with(&[STALE, WITHOUT_KEYS])
         .responses(&[(200, Bytes)])
         .by(serve!(|api, call| backup::save(api, call.head).await)),
     post(

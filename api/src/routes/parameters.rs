@@ -150,6 +150,12 @@ pub(super) const STALE: Parameter = query(
     "Use the state of the called node as it is. Works without a majority, and may lack the newest writes",
 );
 
+pub(super) const WITHOUT_KEYS: Parameter = query(
+    "without_keys",
+    Form::OneOf(&["", "true", "false"]),
+    "Leave out the keys of secrets. After a restore, all secrets must be put again",
+);
+
 pub(super) const OF_ENDPOINTS: &[Parameter] = &[
     query("after", Form::From(0), "Wait for a newer version than this one: `index` of an earlier response"),
     query("wait", Form::Text, "The longest wait, such as `60s`, which is the default; at most `10m`"),

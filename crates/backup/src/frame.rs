@@ -17,6 +17,8 @@ use crate::BackupError;
 pub(crate) const ROWS: u8 = 1;
 /// The kind of the last frame.
 pub(crate) const LAST: u8 = 2;
+/// The kind of the frame with the keys of secrets.
+pub(crate) const KEYS: u8 = 3;
 /// The most content of a frame, with its kind.
 pub(crate) const CONTENT_BYTES_MAX: usize = 1 << 20;
 /// The fastest of zstd's ordinary levels, because a backup shares its processor with the cluster.

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | 1 | rows: `u32` length of the key, `u32` length of the value, key, value |
 //! | 2 | the last frame: a [`Summary`] in postcard |
+//! | 3 | the keys of secrets, in postcard; the first frame, unless the backup has no keys |
 //!
 //! A row may continue in the next frame. Numbers are little-endian. Each checksum continues that of the frame
 //! before, and the first one that of the two lines.

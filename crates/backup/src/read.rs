@@ -1,11 +1,11 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 use bytes::BytesMut;
-use capstan_model::mutant;
+use capstan_model::{mutant, secrets::Key};
 
 use crate::{
     BackupError, FIRST_LINE, Header, Row, Summary,
-    frame::{FrameReader, LAST, ROWS},
+    frame::{FrameReader, KEYS, LAST, ROWS},
     rows::{Tally, take},
 };
 
@@ -19,6 +19,7 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Each returned row is intact. Only the end of the iteration shows whether rows are missing.
 pub struct Reader<R> {
     header: Header,
+    keys: Vec<Key>,
     frames: FrameReader<BufReader<R>>,
     /// The part of the stream after the last row that was returned.
     stream: BytesMut,
@@ -50,6 +51,7 @@ impl<R: Read> Reader<R> {
             .map_err(|error| damaged(format!("its second line is not a header: {error}")))?;
         let mut reader = Self {
             header,
+            keys: Vec::new(),
             frames: FrameReader::new(input, &lines)?,
             stream: BytesMut::new(),
             tally: Tally::default(),
@@ -63,6 +65,11 @@ impl<R: Read> Reader<R> {
 
     pub fn header(&self) -> &Header {
         &self.header
+    }
+
+    /// The keys of secrets.
+    pub fn keys(&self) -> &[Key] {
+        &self.keys
     }
 
     /// Reads the remaining rows, and returns the summary. Succeeds only if the whole file is intact.
@@ -115,6 +122,11 @@ impl<R: Read> Reader<R> {
             Some((&ROWS, part)) => {
                 self.tally.hash(part);
                 self.stream.extend_from_slice(part);
+                Ok(())
+            }
+            Some((&KEYS, keys)) => {
+                self.keys = postcard::from_bytes(keys)
+                    .map_err(|error| damaged(format!("its keys cannot be decoded: {error}")))?;
                 Ok(())
             }
             Some((&LAST, summary)) => {

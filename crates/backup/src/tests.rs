@@ -118,6 +118,22 @@ fn an_intact_backup_is_accepted_with_all_its_rows() {
     assert_eq!(reader.finish().unwrap(), verified.summary);
 }
 
+#[test]
+fn a_backup_has_the_keys_that_it_was_given() {
+    let (header, rows) = sample();
+    let key = capstan_model::secrets::Key([7; 32]);
+    for keys in [vec![], vec![key]] {
+        let mut writer = Writer::new(Vec::new(), &header).unwrap();
+        writer.content_bytes_max = FRAME_BYTES;
+        writer.keys(&keys).unwrap();
+        rows.iter().for_each(|(key, value)| writer.row(key, value).unwrap());
+        let written = writer.finish().unwrap();
+        assert_eq!(Reader::new(&written[..]).unwrap().keys(), keys);
+        assert_eq!(verify(&written[..]).unwrap().header, header);
+        assert_eq!(written == file(&header, &rows), keys.is_empty(), "only keys change the format");
+    }
+}
+
 /// Damages a file. Place and kind follow from the seed.
 fn damage(file: &[u8], seed: u64) -> Vec<u8> {
     let draw = |what: u64, below: usize| {

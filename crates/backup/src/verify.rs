@@ -14,6 +14,8 @@ use crate::{BackupError, Header, Reader, Row, Summary};
 pub struct Verified {
     pub header: Header,
     pub summary: Summary,
+    /// The number of secrets whose key is not in the backup.
+    pub secrets_without_key: usize,
 }
 
 /// Reads a whole backup, and checks that a cluster can start from it.
@@ -23,7 +25,7 @@ pub struct Verified {
 /// LRPs, tasks, 128 MiB of specs, and some small tables. Each variable adds eight bytes.
 pub fn verify(input: impl Read) -> Result<Verified, BackupError> {
     let mut reader = Reader::new(input)?;
-    let header = reader.header().clone();
+    let (header, keys) = (reader.header().clone(), reader.keys().to_vec());
     if header.version > versions::NEWEST {
         return Err(BackupError::NewerVersion { found: header.version, known: versions::NEWEST });
     }
@@ -40,7 +42,11 @@ pub fn verify(input: impl Read) -> Result<Verified, BackupError> {
     compare(&header, &state, state.checksum().wrapping_add(alone.checksum))?;
     invariant::check_loaded(&state).map_err(invalid)?;
     invariant::check_revisions(alone.revisions, state.variables.revision()).map_err(invalid)?;
-    Ok(Verified { header, summary: reader.finish()? })
+    Ok(Verified {
+        header,
+        summary: reader.finish()?,
+        secrets_without_key: state.secrets.count_without(&keys),
+    })
 }
 
 /// The facts about rows that were checked one by one.

@@ -1,8 +1,10 @@
 use std::io::{self, Write};
 
+use capstan_model::secrets::Key;
+
 use crate::{
     FIRST_LINE, Header,
-    frame::{CONTENT_BYTES_MAX, FrameWriter, LAST, ROWS},
+    frame::{CONTENT_BYTES_MAX, FrameWriter, KEYS, LAST, ROWS},
     rows::{Tally, head},
 };
 
@@ -25,6 +27,14 @@ impl<W: Write> Writer<W> {
             content_bytes_max: CONTENT_BYTES_MAX,
             tally: Tally::default(),
         })
+    }
+
+    /// Adds the keys of secrets, before the first row. Without keys, older binaries can read the file.
+    pub fn keys(&mut self, keys: &[Key]) -> io::Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        self.frames.write(&postcard::to_extend(keys, vec![KEYS]).expect("keys are serialisable"))
     }
 
     /// Adds a row. Rows must come in the order of their keys.

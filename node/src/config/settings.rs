@@ -184,6 +184,9 @@ pub struct BackupSettings {
     /// Also write each change to the directory, so that any moment between two backups can be restored
     #[arg(id = "backup.log", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub log: bool,
+    /// Put the keys of secrets into the backups; without them, all secrets must be put again after a restore
+    #[arg(id = "backup.keys", long, value_name = "BOOL", action = Set, default_value_t = true)]
+    pub keys: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]

@@ -22,6 +22,20 @@ impl KeyFile {
     pub fn of(data: &Path) -> Self {
         Self { data: data.to_owned() }
     }
+
+    /// Adds keys to those in the file, and returns all.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn add(&self, keys: &[Key]) -> io::Result<Vec<Key>> {
+        let known = self.load()?;
+        let all: Vec<Key> =
+            known.iter().chain(keys.iter().filter(|key| !known.contains(key))).cloned().collect();
+        if all != known {
+            self.save(&all)?;
+        }
+        Ok(all)
+    }
 }
 
 impl KeyStore for KeyFile {

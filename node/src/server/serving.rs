@@ -110,7 +110,7 @@ impl Prepared {
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
-        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone(), keyring));
+        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone(), keyring.clone()));
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
         vital.send_replace(Some(Vital { cluster: cluster.clone(), actors: pulse, data }));
@@ -130,7 +130,7 @@ impl Prepared {
         let options = HttpOptions { connections_max: callers_max, drain_max: HTTP_DRAIN, tls };
         let (stop, stopped) = watch::channel(false);
         let task = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
-        start_helpers(&node, shown, machine, backups, hangup);
+        start_helpers(&node, shown, machine, backups, keyring, hangup);
         Ok(Serving { node, guardian_end, actors, cell, health, http: HttpServer { stop, task } })
     }
 }
@@ -279,6 +279,7 @@ fn start_helpers(
     shown: Shown,
     machine: Arc<Machine>,
     backups: Option<Backups>,
+    keyring: Keyring,
     hangup: Signal,
 ) {
     let OpenNode { config, cluster, .. } = node;
@@ -288,7 +289,7 @@ fn start_helpers(
         tokio::spawn(traces::export(cluster.clone(), collector));
     }
     if let Some(backups) = backups {
-        tokio::spawn(backups.follow(cluster.clone()));
+        tokio::spawn(backups.follow(cluster.clone(), Arc::new(keyring)));
     }
     tokio::spawn(shown.specs.seed(cluster.clone()));
     tokio::spawn(specs::answer_hangups(hangup));

@@ -45,6 +45,7 @@ mod requests;
 mod restarts;
 mod restored;
 mod retention;
+mod secret_backups;
 mod snapshot;
 mod spec_pushes;
 mod spinc;

@@ -7,6 +7,7 @@ use capstan_backup::{Header, Writer};
 use capstan_model::{
     ids::{ClusterId, NodeId},
     rows::{Key, Table},
+    secrets,
     state::State,
 };
 use openraft::metrics::{RaftMetrics, WaitError};
@@ -61,6 +62,16 @@ impl ClusterHandle {
     /// Begins a backup of the state, at least as new as `consistency` demands. Takes a snapshot first, unless
     /// there is one that is new enough. That can last minutes if the state is large.
     pub async fn backup(&self, consistency: Consistency) -> Result<Backup, BackupFailure> {
+        self.backup_with(consistency, async { Vec::new() }).await
+    }
+
+    /// As [`Self::backup`], with keys of secrets. It awaits them after the snapshot, so that they are not
+    /// older than its secrets.
+    pub async fn backup_with(
+        &self,
+        consistency: Consistency,
+        keys: impl Future<Output = Vec<secrets::Key>>,
+    ) -> Result<Backup, BackupFailure> {
         let view = self.read(consistency).await?;
         let cluster = view.state().cluster.ok_or(BackupFailure::NotFounded)?.id;
         let index = view.index();
@@ -69,7 +80,9 @@ impl ClusterHandle {
         let snapshot = self.snapshot_at(index).await?;
         let (disk, node) = (self.shared.store.disk(), self.node_id());
         let opened = runtime::spawn_blocking(move || BackupFile::open(&*disk, snapshot, cluster, node)).await;
-        let (header, file) = opened.flatten()?;
+        let (header, mut file) = opened.flatten()?;
+        let keys = keys.await;
+        file.writer.as_mut().expect("no piece is made yet").keys(&keys)?;
         let (sender, pieces) = mpsc::channel(PIECES_READY);
         runtime::spawn(send(file, self.shared.store.clone(), sender));
         Ok(Backup { header, pieces })

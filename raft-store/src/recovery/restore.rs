@@ -24,6 +24,7 @@ use capstan_model::{
     members::{KeyHash, free_id},
     mutant,
     rejection::Rejection,
+    secrets::Secrets,
     time::Timestamp,
 };
 use openraft::vote::RaftLeaderId;
@@ -67,13 +68,15 @@ pub struct Later<'a> {
 }
 
 /// A new cluster on this disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Restored {
     pub cluster: ClusterId,
     /// The id of its first node, which no node of the old cluster had.
     pub node: NodeId,
     /// The log time of the last entry of the old cluster in it.
     pub time: Timestamp,
+    /// Its secrets. The caller restores their keys.
+    pub secrets: Secrets,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -160,6 +163,7 @@ pub fn restore(
     }
 
     let (node, time) = (free_id(state.state())?, state.state().log_time());
+    let secrets = state.state().secrets.clone();
     // Entries after the backup may have a higher term.
     save_vote(&*log, state.term(), node).map_err(failed("write the vote"))?;
     let Restore { key, address, is_held, now } = wanted;
@@ -169,7 +173,7 @@ pub fn restore(
     let identity = Identity { cluster: Some(cluster), node, disk: DiskId(entropy.u128()), boot: 0 };
     identity::write(&**disk, &identity).map_err(failed("write the identity"))?;
     generation::switch_to(&generation).map_err(failed("write the pointer to the state"))?;
-    Ok(Restored { cluster, node, time })
+    Ok(Restored { cluster, node, time, secrets })
 }
 
 /// Opens the log, which also locks the directory. Refuses a directory with data.

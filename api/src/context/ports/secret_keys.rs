@@ -4,7 +4,8 @@ use capstan_model::{
     secrets::{Key, KeyId, SecretName},
     state::State,
 };
-use futures::future::BoxFuture;
+use capstan_raft_store::handle::ClusterHandle;
+use futures::future::{BoxFuture, join_all};
 
 use crate::http::error::SecretError;
 
@@ -17,6 +18,17 @@ pub trait SecretKeys: Send + Sync + 'static {
 }
 
 impl dyn SecretKeys {
+    /// The keys for a backup, if it is `wanted` with keys. A lost key is left out, so that backups continue.
+    pub async fn for_backup(&self, cluster: &ClusterHandle, wanted: bool) -> Vec<Key> {
+        let mut gets = Vec::new();
+        if wanted {
+            let view = cluster.view();
+            gets.extend(view.state().secrets.needed_keys(view.state().log_time()).map(|id| self.get(id)));
+        }
+        let warn = |reason: &String| tracing::warn!(reason, "a backup lacks a key of the secrets");
+        join_all(gets).await.into_iter().filter_map(|key| key.inspect_err(warn).ok()).collect()
+    }
+
     /// The value of a secret. Only processes and the check of a webhook may get it.
     ///
     /// # Errors

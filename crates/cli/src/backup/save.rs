@@ -32,6 +32,9 @@ pub struct Save {
     /// Take the state of the called node as it is, which works without a majority
     #[arg(long)]
     stale: bool,
+    /// Leave out the keys of secrets; after a restore, all secrets must be put again
+    #[arg(long)]
+    without_keys: bool,
 }
 
 /// Where a backup goes.
@@ -77,7 +80,7 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
         let message = "a backup is not text, and the output is a terminal";
         return Err(Failure::new(Exit::Usage, message, "name a file, or pipe the output to a program"));
     }
-    let backup = begin(save.stale, options).await?;
+    let backup = begin(save, options).await?;
     let bytes = match &target {
         Target::Standard => return copy(backup, &mut console.out, "to standard output").await.map(drop),
         Target::Stream(stream) => copy(backup, &mut &*stream, &file).await?,
@@ -98,17 +101,19 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
 
 /// Lets a follower take the backup, because the leader has more to do. If it cannot, one of the given nodes
 /// takes it.
-async fn begin(stale: bool, options: &CallOptions) -> Result<BackupStream, Failure> {
+async fn begin(save: &Save, options: &CallOptions) -> Result<BackupStream, Failure> {
+    let Save { stale, without_keys, .. } = *save;
     let given = options.client()?;
     if !stale {
         let status = given.cluster_status().await?;
         if let Some(address) = follower(&status)
-            && let Ok(backup) = options.for_all_nodes().await.client_of(address)?.backup(false).await
+            && let Ok(backup) =
+                options.for_all_nodes().await.client_of(address)?.backup(false, without_keys).await
         {
             return Ok(backup);
         }
     }
-    given.backup(stale).await.map_err(|error| {
+    given.backup(stale, without_keys).await.map_err(|error| {
         let is_without_majority = error.code() == Some("no_leader");
         let failure = Failure::from(error);
         if is_without_majority {

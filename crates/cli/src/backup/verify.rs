@@ -16,7 +16,8 @@ use crate::{
 
 pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let verified = verify(source.open(console)?);
-    let Verified { header, summary } = verified.map_err(|error| source.refused(&error))?;
+    let Verified { header, summary, secrets_without_key } =
+        verified.map_err(|error| source.refused(&error))?;
     let rows = rows(&summary);
     match options.output {
         Output::Json => console.json(&json!({ "valid": true, "header": header, "rows": rows }))?,
@@ -24,6 +25,11 @@ pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console)
             let (cluster, time) = (escape::line(&header.cluster), shown(&header.time, console));
             console.line(format!("valid: {rows} rows of cluster {cluster} at {time}"))?;
         }
+    }
+    if secrets_without_key > 0 {
+        console.note(&format!(
+            "! secrets without a key in this backup, which must be put again after a restore: {secrets_without_key}"
+        ))?;
     }
     Ok(())
 }

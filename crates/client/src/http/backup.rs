@@ -18,12 +18,15 @@ pub struct BackupStream(Opened);
 
 impl Client {
     /// Takes a backup. It has every write that was answered before, unless it is `stale`: then the called
-    /// node uses its own state, and needs no majority.
-    pub async fn backup(&self, stale: bool) -> Result<BackupStream, CallError> {
+    /// node uses its own state, and needs no majority. It has the keys of secrets, unless it is `without_keys`.
+    pub async fn backup(&self, stale: bool, without_keys: bool) -> Result<BackupStream, CallError> {
         let mut call = HttpRequest::read("/cluster/v1/backup".to_owned(), ReadOptions::default());
         call.begins_within = Some(BEGINS_WITHIN);
         if stale {
             call.query.push(("stale", "true".to_owned()));
+        }
+        if without_keys {
+            call.query.push(("without_keys", "true".to_owned()));
         }
         Ok(BackupStream(self.open(&call, None).await?))
     }

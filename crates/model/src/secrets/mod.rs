@@ -93,6 +93,12 @@ impl Secrets {
         self.keys.as_ref()?.current
     }
 
+    /// The number of secrets that none of these keys decrypts.
+    pub fn count_without(&self, keys: &[Key]) -> usize {
+        let ids: Vec<KeyId> = keys.iter().map(Key::id).collect();
+        self.iter().filter(|(_, secret)| !ids.contains(&secret.key)).count()
+    }
+
     /// The keys that a member must have at this log time.
     pub fn needed_keys(&self, now: Timestamp) -> impl Iterator<Item = KeyId> {
         let earlier = self.keys.iter().flat_map(|keys| &keys.earlier);

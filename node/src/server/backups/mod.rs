@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_api::metrics::Metric;
+use capstan_api::{metrics::Metric, ports::SecretKeys};
 use capstan_client::{cluster::BackupStatus, spin_cycle::UtcTime};
 use capstan_model::time::Timestamp;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
@@ -61,10 +61,11 @@ struct Inner {
     every: Duration,
     keep: usize,
     has_log: bool,
+    has_keys: bool,
     since: Timestamp,
     progress: Mutex<Progress>,
-    /// Notified if a backup is needed before its time: changes are missing in the log, or the cluster version
-    /// is about to rise.
+    /// Notified if a backup is needed before its time: changes are missing in the log, secrets have a new
+    /// key, or the cluster version is about to rise.
     wanted: Notify,
 }
 
@@ -88,6 +89,7 @@ impl Backups {
             every: *settings.every,
             keep: usize::try_from(settings.keep).unwrap_or(usize::MAX),
             has_log: settings.log,
+            has_keys: settings.keys,
             since: SystemClock.wall(),
             progress: Mutex::default(),
             wanted: Notify::new(),
@@ -145,11 +147,14 @@ impl Backups {
     }
 
     /// Makes backups for as long as the node runs.
-    pub(super) async fn follow(self, cluster: ClusterHandle) {
+    pub(super) async fn follow(self, cluster: ClusterHandle, keys: Arc<dyn SecretKeys>) {
         let folder = self.folder_of(&cluster).await;
         tokio::spawn(self.clone().report_age());
         if self.0.has_log {
             tokio::spawn(Changes::new(folder.clone(), cluster.clone(), self.clone()).follow());
+        }
+        if self.0.has_log && self.0.has_keys {
+            tokio::spawn(self.clone().follow_key(cluster.clone()));
         }
         let mut due = Instant::now() + self.until_due(&folder).await;
         loop {
@@ -164,7 +169,7 @@ impl Backups {
                 let _ = timeout_at(due, self.0.wanted.notified()).await;
             }
             let now = SystemClock.wall();
-            let saved = save::save(&cluster, &folder, now).await;
+            let saved = save::save(&cluster, keys.for_backup(&cluster, self.0.has_keys), &folder, now).await;
             let pause = match saved {
                 Ok(header) => {
                     info!(index = header.index, directory = %self.directory().display(), "made a backup");
@@ -205,6 +210,18 @@ impl Backups {
         };
         self.progress().newest = Some(newest);
         self.every().saturating_sub(now.since(newest))
+    }
+
+    /// Requests a backup for each new key of secrets. The log has the secrets that need it, but not the key.
+    async fn follow_key(self, cluster: ClusterHandle) {
+        let current = || cluster.view().state().secrets.current_key();
+        let mut known = current();
+        loop {
+            sleep(LOOK_EVERY).await;
+            if std::mem::replace(&mut known, current()) != known {
+                self.0.wanted.notify_one();
+            }
+        }
     }
 
     async fn report_age(self) {

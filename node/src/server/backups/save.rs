@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use capstan_backup::{BackupError, Header, verify};
-use capstan_model::time::Timestamp;
+use capstan_model::{secrets::Key, time::Timestamp};
 use capstan_raft_store::{
     backup::{Backup, BackupFailure},
     handle::{ClusterHandle, Consistency},
@@ -32,6 +32,7 @@ pub(super) enum SaveError {
 /// Writes a backup of the cluster, verifies it, and then gives it its name.
 pub(super) async fn save(
     cluster: &ClusterHandle,
+    keys: impl Future<Output = Vec<Key>>,
     folder: &Folder,
     now: Timestamp,
 ) -> Result<Header, SaveError> {
@@ -40,7 +41,7 @@ pub(super) async fn save(
     let path = part.clone();
     let opened = spawn_blocking(move || open_part(&path)).await.map_err(io::Error::other).flatten();
     opened.map_err(|source| SaveError::Write { path: part.clone(), source })?;
-    let Backup { header, pieces } = cluster.backup(Consistency::Linearizable).await?;
+    let Backup { header, pieces } = cluster.backup_with(Consistency::Linearizable, keys).await?;
     let written = spawn_blocking(move || write(&folder, pieces, now)).await.map_err(io::Error::other);
     written.unwrap_or_else(|source| Err(SaveError::Write { path: part, source }))?;
     Ok(header)

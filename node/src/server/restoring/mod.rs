@@ -13,9 +13,9 @@ use std::{
     sync::Arc,
 };
 
-use capstan_backup::verify;
+use capstan_backup::{Reader, verify};
 use capstan_client::input::search::quoted;
-use capstan_model::time::Timestamp;
+use capstan_model::{secrets::Key, time::Timestamp};
 use capstan_raft_store::{
     engine::{Disk, RocksDisk},
     ports::Clock,
@@ -31,6 +31,7 @@ use crate::{
     clock::SystemClock,
     config::{Config, Restoration},
     entropy::SystemEntropy,
+    keyring::KeyFile,
     tls::NodeKey,
 };
 
@@ -55,19 +56,30 @@ pub(super) async fn begin(
     let restored =
         spawn_blocking(move || run(&restoration, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
     let restored = restored.await.map_err(io::Error::other);
-    let restored =
+    let (restored, keys) =
         restored.map_err(|source| ServerError::System { attempt: "restore the backup", source })??;
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&restored, &config.data));
+    let lost = restored.secrets.count_without(&keys);
+    if lost > 0 {
+        let _ = writeln!(
+            io::stdout(),
+            "! the backup has no key for {lost} of the secrets: put them again before the release\n\
+             next: list them: capstan secret ls\n\
+             next: set each one: capstan secret put NAME\n\
+             next: retire the lost key: capstan secret rotate"
+        );
+    }
     Ok(Member { node: restored.node, host })
 }
 
+/// Also returns the keys of secrets that the node has now.
 fn run(
     restoration: &Restoration,
     data: &Path,
     first: Restore,
     disk: &Arc<dyn Disk>,
-) -> Result<Restored, ServerError> {
+) -> Result<(Restored, Vec<Key>), ServerError> {
     let Files { backup, logs } = Files::choose(&restoration.from, restoration.until)?;
     info!(backup = %backup.display(), logs = logs.len(), "restoring");
     let file = if restoration.is_stdin() {
@@ -75,7 +87,12 @@ fn run(
     } else {
         File::open(&backup).and_then(|file| if backup.is_file() { Ok(file) } else { spool(file, data) })
     };
-    let file = file.map_err(|error| failed(&backup, RestoreError::Backup(error.into())))?;
+    let unusable = |error| failed(&backup, RestoreError::Backup(error));
+    let mut file = file.map_err(|error| unusable(error.into()))?;
+    // The keys come first, because a node that crashes after the restore does not repeat it.
+    let keys = KeyFile::of(data).add(Reader::new(&file).map_err(unusable)?.keys());
+    let keys = keys.map_err(|source| ServerError::Data { path: data.to_owned(), source })?;
+    file.rewind().map_err(|error| unusable(error.into()))?;
     let mut logs_ended = false;
     let mut entries = files::entries(logs).chain(iter::from_fn(|| {
         logs_ended = true;
@@ -89,7 +106,7 @@ fn run(
         let (end, until) = (files::shown(restored.time), files::shown(until));
         warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
     }
-    Ok(restored)
+    Ok((restored, keys))
 }
 
 /// Finds the errors that [`begin`] would find in the files, and writes nothing. It leaves a pipe unread.
@@ -119,7 +136,7 @@ fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
 
 /// The text for the operator, who may have lost the admin token together with the old machines.
 fn greeting(restored: &Restored, data: &Path) -> String {
-    let Restored { cluster, node, time } = restored;
+    let Restored { cluster, node, time, .. } = restored;
     format!(
         "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
          Nothing runs yet, because jobs that ended after that time would run again.\n\
@@ -146,6 +163,7 @@ mod tests {
             cluster: ClusterId(0x4c53_2f13 << 96),
             node: NodeId(4),
             time: Timestamp(1_797_595_500_000_000_000),
+            secrets: Default::default(),
         };
         let text = greeting(&restored, Path::new("/d"));
         let first = "restored the state of 2026-12-18T12:05:00Z as the new cluster 4c532f13, \
