@@ -10,7 +10,7 @@ use capstan_node::{
     dev,
     guardian::{self, GuardianArgs},
     init,
-    instance::{host, network::relay},
+    instance::{host, network::relay, secrets::launcher},
     isolate::{self, IsolateArgs},
     jobs, lost,
     recover::{self, RecoverArgs},
@@ -69,6 +69,8 @@ fn main() -> ExitCode {
         Some("__guardian") => return capstan_guardian::command::main(args),
         Some("__keep") => return capstan_guardian::keeper::main(args),
         Some(host::TRANSFER_ARGUMENT) => return host::main_transfer(),
+        Some(launcher::ARGUMENT) => return launcher::main(args),
+        Some(launcher::PARENT_ARGUMENT) => return launcher::main_parent(args),
         Some(relay::ARGUMENT) => return relay::main(),
         Some(argument) => {
             if let Some(exit_code) = jobs::run_process(argument) {

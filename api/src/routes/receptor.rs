@@ -36,7 +36,7 @@ pub(super) const ROUTES: &[Route] = &[
     .writes()
     .takes(json::<DesiredLrpCreate>(), REQUEST_BYTES_MAX)
     .responses(&[(201, Empty)])
-    .refuses(&[409])
+    .refuses(&[404, 409])
     .by(serve!(|api, call| desired_lrps::create(api, call.head, &call.body).await)),
     get("list_desired_lrps", "/v1/desired_lrps", Granted(Read), "List the desired LRPs")
         .counted_as("list_lrps")
@@ -145,7 +145,7 @@ pub(super) const ROUTES: &[Route] = &[
         .writes()
         .takes(json::<TaskCreate>(), REQUEST_BYTES_MAX)
         .responses(&[(201, Empty)])
-        .refuses(&[409])
+        .refuses(&[404, 409])
         .by(serve!(|api, call| tasks::create(api, call.head, &call.body).await)),
     get("list_tasks", "/v1/tasks", Granted(Read), "List tasks")
         .reads()

@@ -54,7 +54,13 @@ fn stored_bytes_of_lrps_are_as_shipped() {
         lines.push(format!("row {} = {}", hex(key), hex(value)));
     }
     lines.extend(updates());
+    lines.extend(with_secrets().map(line));
     compare("lrps.txt", &(lines.join("\n") + "\n"));
+}
+
+#[test]
+fn secrets_of_lrps_and_tasks_need_version_4() {
+    assert_eq!(with_secrets().map(|command| command.since()), [capstan_model::versions::BUDGETS; 2]);
 }
 
 fn first_lrp() -> LrpCommand {
@@ -434,6 +440,7 @@ fn definition() -> Definition {
         log_source: "APP".into(),
         metrics_guid: "metrics".into(),
         egress_rules: egress_rules(),
+        ..Definition::default()
     }
 }
 
@@ -454,7 +461,18 @@ fn task_definition() -> TaskDefinition {
         metrics_guid: "metrics".into(),
         annotation: "note".into(),
         egress_rules: egress_rules(),
+        ..TaskDefinition::default()
     }
+}
+
+/// Commands with added fields.
+fn with_secrets() -> [Command; 2] {
+    let refs = |key: &str| BTreeMap::from([(key.into(), "shop/db".parse().unwrap())]);
+    let definition = Arc::new(Definition { secrets: refs("DB"), secret_files: refs("db"), ..definition() });
+    let lrp = Desire { guid: guid("a-guid"), definition, changeable: changeable(2), draw: 300 };
+    let definition = TaskDefinition { secrets: refs("DB"), secret_files: refs("db"), ..task_definition() };
+    let task = DesireTask { guid: guid("a-guid"), definition: Arc::new(definition) };
+    [Command::Lrp(LrpCommand::Desire(Arc::new(lrp))), Command::Task(TaskCommand::Desire(Arc::new(task)))]
 }
 
 /// The bytes must decode to the command again.
@@ -465,8 +483,8 @@ fn line(command: Command) -> String {
         other => panic!("not about LRPs: {other:?}"),
     };
     let stored = Stored::V1 { idempotency: None, command };
-    let bytes = postcard::to_stdvec(&stored).unwrap();
-    assert_eq!(postcard::from_bytes::<Stored>(&bytes).as_ref(), Ok(&stored));
+    let bytes = encoding::encode(&stored);
+    assert_eq!(encoding::decode::<Stored>(&bytes).as_ref(), Ok(&stored));
     let end = name.find(|c: char| !c.is_alphanumeric()).unwrap_or(name.len());
     format!("{} = {}", &name[..end], hex(&bytes))
 }

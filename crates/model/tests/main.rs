@@ -24,6 +24,7 @@ mod history;
 mod lrp;
 mod lrp_golden;
 mod lrp_properties;
+mod lrp_secrets;
 mod members;
 mod properties;
 mod restarts;

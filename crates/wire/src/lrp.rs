@@ -28,6 +28,12 @@ pub struct DesiredLrpCreate {
     /// Environment variables of every process of an instance.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub env: Vec<EnvironmentVariable>,
+    /// Names of secrets by environment variable. Every process of an instance gets their values.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    pub secrets: BTreeMap<String, String>,
+    /// Names of secrets by file name. The files are in memory, under `$CAPSTAN_SECRETS`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    pub secret_files: BTreeMap<String, String>,
     /// The action that runs before `action`.
     pub setup: Option<Action>,
     /// The action that an instance runs.

@@ -1,5 +1,7 @@
 //! Tasks: their manifests and states.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Action, EgressRule, EnvironmentVariable, null_is_empty};
@@ -43,6 +45,12 @@ pub struct TaskCreate {
     /// Environment variables of every process of the task.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub env: Vec<EnvironmentVariable>,
+    /// Names of secrets by environment variable. Every process of the task gets their values.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    pub secrets: BTreeMap<String, String>,
+    /// Names of secrets by file name. The files are in memory, under `$CAPSTAN_SECRETS`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    pub secret_files: BTreeMap<String, String>,
     /// The connections that the task may open.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,

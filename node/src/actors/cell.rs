@@ -32,7 +32,7 @@ use crate::{
         plan::{CellAction, Held, Unit, plan},
         report::{Reporter, Subject},
     },
-    instance::{run::InstanceRun, stop::StopRules, task::TaskRun},
+    instance::{run::InstanceRun, secrets::WithSecrets, stop::StopRules, task::TaskRun},
 };
 
 /// The time between looks without a change of the state: an announcement may have to be repeated.
@@ -168,10 +168,11 @@ impl Cell {
             }
         };
         let (observations, seen) = mpsc::unbounded_channel();
+        let refs = program.definition.secret_refs();
         let run = InstanceRun {
             definition: program.definition,
             health: program.health,
-            driver: Arc::clone(&driven.driver),
+            driver: WithSecrets::around(Arc::clone(&driven.driver), refs, &self.tools, continues),
             continues,
             was_healthy: continues && is_known_as_healthy(record, &driven.net),
             checks: Arc::clone(&self.cell.checks),
@@ -206,7 +207,12 @@ impl Cell {
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
-        let driver = self.cell.drivers.task(task);
+        let refs = task.definition.secret_refs();
+        let driver = self
+            .cell
+            .drivers
+            .task(task)
+            .map(|driver| WithSecrets::around(driver, refs, &self.tools, continues));
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
         let ended = self.cell.shutdown.waits_for(async move {

@@ -6,6 +6,7 @@
 //! * [`steps`]: the tree of actions, with a file for each kind.
 //! * [`driver`]: the machine, as the steps use it; [`host`]: this machine, with processes of the guardian.
 //! * [`environment`], [`ports`], [`network`]: the variables, ports and network of the processes.
+//! * [`secrets`]: their secrets.
 //!
 //! The guardian may keep an instance while its node restarts. The next incarnation then runs it again from
 //! the beginning, and the driver continues the processes instead of starting new ones.
@@ -20,6 +21,7 @@ pub mod observation;
 pub mod ports;
 pub mod readiness;
 pub mod run;
+pub mod secrets;
 pub mod steps;
 pub mod stop;
 pub mod task;

@@ -78,9 +78,11 @@ impl TaskRun {
     /// Reads a text file as the task's own user: the result must not show more of the machine than its
     /// processes see.
     async fn read(&self, file: &str) -> Option<String> {
+        // Masking shortens the text. A file that was cut here must still be too large then.
+        let bytes = if self.definition.secret_refs().is_empty() { RESULT_BYTES_MAX + 1 } else { 16 << 20 };
         let reader = Process {
             path: "head".into(),
-            args: vec!["-c".into(), (RESULT_BYTES_MAX + 1).to_string().into(), "--".into(), file.into()],
+            args: vec!["-c".into(), bytes.to_string().into(), "--".into(), file.into()],
             dir: "".into(),
             env: vec![],
             user: user_of(&self.definition.action),

@@ -46,6 +46,7 @@ mod restarts;
 mod restored;
 mod retention;
 mod secret_backups;
+mod secret_processes;
 mod snapshot;
 mod spec_pushes;
 mod spinc;

@@ -168,7 +168,9 @@ impl Work {
             self.disk.heal();
             self.disk.crash(Loss::Power);
             match result {
-                Ok(Restored { cluster, node, time, .. }) => return Ok(Begun { cluster, node, time: Some(time) }),
+                Ok(Restored { cluster, node, time, .. }) => {
+                    return Ok(Begun { cluster, node, time: Some(time) });
+                }
                 Err(RestoreError::Disk { .. }) if failures > 0 => {
                     sometimes!("a restore is cut short, and begins anew");
                     (failures, has_failed) = (failures - 1, true);

@@ -4,11 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::work::Work;
 use crate::{
-    ids::Incarnation,
+    ids::{Incarnation, NodeId},
     lrp::{
         Lrps,
-        actual::{Actual, Needs},
+        actual::{Actual, ActualKey, Needs},
         cell::{Capacity, Cell, RootfsProviders, Used},
+        crash::node_without_key,
         guid::ProcessGuid,
     },
     state::State,
@@ -57,6 +58,8 @@ pub struct Auction {
     pub(super) zones: Vec<Arc<str>>,
     /// By LRP; only instances on open cells.
     pub(super) instances: BTreeMap<ProcessGuid, Spread>,
+    /// The indices whose last node lacked a key of their secrets, with that node.
+    pub(super) avoided: BTreeMap<ActualKey, NodeId>,
 }
 
 /// How the instances of an LRP are spread.
@@ -76,7 +79,7 @@ impl Auction {
         let mut zones: Vec<Arc<str>> = cells.iter().map(|cell| cell.zone.clone()).collect();
         zones.sort();
         zones.dedup();
-        Self { cells, zones, instances: BTreeMap::new() }
+        Self { cells, zones, instances: BTreeMap::new(), avoided: BTreeMap::new() }
     }
 
     /// An auction among the cells of State.
@@ -91,7 +94,9 @@ impl Auction {
             return;
         }
         self.instances.insert(guid.clone(), Spread::default());
-        for (_, group) in lrps.groups_of(guid) {
+        for (key, group) in lrps.groups_of(guid) {
+            let avoided = group.instance.as_ref().and_then(|actual| node_without_key(&actual.crash_reason));
+            self.avoided.extend(avoided.map(|node| (key.clone(), node)));
             let version = group.instance.as_ref().map(|actual| actual.version);
             let stays = |actual: &Actual| version.is_none_or(|version| actual.version == version);
             for (_, actual) in group.records().filter(|(_, actual)| stays(actual)) {

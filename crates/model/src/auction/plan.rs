@@ -12,7 +12,10 @@ use super::{
     score::score,
     work::{Item, Work},
 };
-use crate::{ids::Incarnation, lrp::actual::Needs};
+use crate::{
+    ids::{Incarnation, NodeId},
+    lrp::actual::Needs,
+};
 
 /// No cell takes new work.
 const NO_CELL: &str = "found no compatible cell";
@@ -99,10 +102,15 @@ impl Auction {
         let mut zones: Vec<(u32, &Vec<usize>)> =
             compatible.iter().map(|(zone, cells)| (spread.in_zone(*zone), cells)).collect();
         zones.sort_by_key(|(count, _)| *count);
-        zones.chunk_by(|left, right| left.0 == right.0).find_map(|tied| {
-            let cells = tied.iter().flat_map(|(_, cells)| *cells);
-            self.best_of(cells, work.needs, |cell| spread.on_cell(cell))
-        })
+        let best_without = |node: Option<&NodeId>| {
+            zones.chunk_by(|left, right| left.0 == right.0).find_map(|tied| {
+                let cells = tied.iter().flat_map(|(_, cells)| *cells);
+                let cells =
+                    cells.filter(|cell| node.is_none_or(|node| self.cells[**cell].incarnation.node != *node));
+                self.best_of(cells, work.needs, |cell| spread.on_cell(cell))
+            })
+        };
+        self.avoided.get(key).and_then(|node| best_without(Some(node))).or_else(|| best_without(None))
     }
 
     /// The cell with the lowest score of those that have room, the first of equals.

@@ -4,7 +4,9 @@
 //! order and other types of texts and numbers. So [`both_ways`] takes only the names. Each use of it stands
 //! below the stored type.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::secrets::SecretName;
 
 /// The same value in the other form.
 pub(crate) trait Convert<To> {
@@ -39,6 +41,19 @@ impl Convert<Arc<str>> for String {
 impl Convert<String> for Arc<str> {
     fn convert(&self) -> String {
         self.to_string()
+    }
+}
+
+/// Validation refuses an invalid name, so a map without it is never stored.
+impl Convert<BTreeMap<Arc<str>, SecretName>> for BTreeMap<String, String> {
+    fn convert(&self) -> BTreeMap<Arc<str>, SecretName> {
+        self.iter().filter_map(|(key, name)| Some((key.as_str().into(), name.parse().ok()?))).collect()
+    }
+}
+
+impl Convert<BTreeMap<String, String>> for BTreeMap<Arc<str>, SecretName> {
+    fn convert(&self) -> BTreeMap<String, String> {
+        self.iter().map(|(key, name)| (key.to_string(), name.to_string())).collect()
     }
 }
 

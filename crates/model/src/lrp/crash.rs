@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::actual::{Actual, Phase};
-use crate::time::Timestamp;
+use crate::{ids::NodeId, time::Timestamp};
 
 /// From this crash in a row on, the restart waits. Earlier ones lead to a restart at once.
 pub const WAITS_FROM: u32 = 3;
@@ -21,6 +21,19 @@ pub fn count_after(crashed: &Actual, at: Timestamp) -> u32 {
     }
     let forgotten = crashed.is_running() && at.since(crashed.since) > FORGOTTEN_AFTER;
     if forgotten { 1 } else { crashed.crash_count.saturating_add(1) }
+}
+
+/// Begins the reason of an instance that did not start because its node lacks a key of the secrets.
+const NO_KEY: &str = "cannot be placed on node ";
+
+/// That reason. The next auction prefers the other nodes.
+pub fn reason_without_key(node: NodeId, cause: &str) -> String {
+    format!("{NO_KEY}{}: {cause}", node.0)
+}
+
+/// The node in a reason from [`reason_without_key`].
+pub(crate) fn node_without_key(reason: &str) -> Option<NodeId> {
+    reason.strip_prefix(NO_KEY)?.split_once(':')?.0.parse().ok().map(NodeId)
 }
 
 pub(super) fn phase_after(count: u32) -> Phase {

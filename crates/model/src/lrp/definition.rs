@@ -12,6 +12,10 @@ use super::{
     convert::{Convert, both_ways},
     egress::EgressRule,
 };
+use crate::{
+    encoding::added,
+    secrets::{SecretName, SecretRefs},
+};
 
 /// The part that only a new [`super::version`] changes, as a whole.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +50,12 @@ pub struct Definition {
     /// The use of resources is reported under this name; empty for no reports.
     pub metrics_guid: Arc<str>,
     pub egress_rules: Vec<EgressRule>,
+    /// By environment variable.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub secrets: BTreeMap<Arc<str>, SecretName>,
+    /// By the name of a file in `$CAPSTAN_SECRETS`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub secret_files: BTreeMap<Arc<str>, SecretName>,
 }
 
 /// The part that the owner may change.
@@ -65,6 +75,12 @@ pub struct Update {
     pub instances: Option<u32>,
     pub routes: Option<BTreeMap<Arc<str>, Arc<str>>>,
     pub annotation: Option<Arc<str>>,
+}
+
+impl Definition {
+    pub fn secret_refs(&self) -> SecretRefs {
+        SecretRefs { env: self.secrets.clone(), files: self.secret_files.clone() }
+    }
 }
 
 impl Changeable {
@@ -87,6 +103,7 @@ impl Changeable {
 both_ways! {
     Definition = DesiredLrpCreate {
         domain, rootfs, env, setup, action, monitor, start_timeout_secs, disk_mb, memory_mb, cpu_weight, privileged,
-        ports, log_guid, log_source, metrics_guid, egress_rules; ..capstan_types::DesiredLrpCreate::default()
+        ports, log_guid, log_source, metrics_guid, egress_rules, secrets, secret_files;
+        ..capstan_types::DesiredLrpCreate::default()
     }
 }

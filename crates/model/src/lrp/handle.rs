@@ -97,6 +97,7 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft
         return Err(too_many("desired LRPs", DESIRED_MAX as u64));
     }
     check_instances(state, 0, changeable.instances)?;
+    state.secrets.require(&definition.secret_refs())?;
     let mut draft = Draft::new(state, at);
     draft.record(LrpEvent::DesiredCreated(Arc::new(Desired {
         guid: guid.clone(),

@@ -93,6 +93,11 @@ impl Secrets {
         self.keys.as_ref()?.current
     }
 
+    /// Refuses the secrets of a process unless all exist.
+    pub(crate) fn require(&self, refs: &SecretRefs) -> Result<(), crate::rejection::Rejection> {
+        handle::require(self, refs.names())
+    }
+
     /// The number of secrets that none of these keys decrypts.
     pub fn count_without(&self, keys: &[Key]) -> usize {
         let ids: Vec<KeyId> = keys.iter().map(Key::id).collect();

@@ -2,17 +2,21 @@
 //!
 //! postcard encodes this type by position, so a released field is never moved, changed or removed.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_types::TaskCreate;
 use serde::{Deserialize, Serialize};
 
-use crate::lrp::{
-    action::{Action, EnvVar},
-    actual::Needs,
-    convert::{Convert, both_ways},
-    egress::EgressRule,
-    guid::Guid,
+use crate::{
+    encoding::added,
+    lrp::{
+        action::{Action, EnvVar},
+        actual::Needs,
+        convert::{Convert, both_ways},
+        egress::EgressRule,
+        guid::Guid,
+    },
+    secrets::{SecretName, SecretRefs},
 };
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,12 +49,19 @@ pub struct TaskDefinition {
     /// Any text of the owner's, at most 10,240 bytes.
     pub annotation: Arc<str>,
     pub egress_rules: Vec<EgressRule>,
+    /// By environment variable.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub secrets: BTreeMap<Arc<str>, SecretName>,
+    /// By the name of a file in `$CAPSTAN_SECRETS`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub secret_files: BTreeMap<Arc<str>, SecretName>,
 }
 
 both_ways! {
     TaskDefinition = TaskCreate {
         domain, rootfs, env, action, disk_mb, memory_mb, cpu_weight, privileged, result_file, completion_callback_url,
-        log_guid, log_source, metrics_guid, annotation, egress_rules; ..TaskCreate::default()
+        log_guid, log_source, metrics_guid, annotation, egress_rules, secrets, secret_files;
+        ..TaskCreate::default()
     }
 }
 
@@ -58,6 +69,10 @@ impl TaskDefinition {
     /// The resources that the task takes of a cell.
     pub fn needs(&self) -> Needs {
         Needs { memory_mb: self.memory_mb, disk_mb: self.disk_mb }
+    }
+
+    pub fn secret_refs(&self) -> SecretRefs {
+        SecretRefs { env: self.secrets.clone(), files: self.secret_files.clone() }
     }
 
     /// The manifest that creates this task.

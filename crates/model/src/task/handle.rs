@@ -45,6 +45,7 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
     if state.tasks.len() >= TASKS_MAX {
         return Err(Rejection::TooMany { what: "tasks".to_owned(), count_max: TASKS_MAX as u64 });
     }
+    state.secrets.require(&definition.secret_refs())?;
     Ok(vec![TaskEvent::Created(Arc::new(Task {
         guid: guid.clone(),
         definition: definition.clone(),

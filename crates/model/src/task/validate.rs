@@ -32,6 +32,7 @@ pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
     faults.count("memory_mb", task.memory_mb);
     faults.count("disk_mb", task.disk_mb);
     faults.env(&definition.env);
+    faults.secrets(&task.secrets, &task.secret_files);
     faults.none()?;
     Ok((guid.expect("a text that is not a guid is a fault"), definition))
 }

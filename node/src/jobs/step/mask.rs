@@ -56,7 +56,7 @@ impl Masks {
 
     /// Takes bytes out of a stream's buffer, and masks them. Unless the stream has ended, an end that may be
     /// the beginning of a secret stays.
-    pub(super) fn take(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
+    pub(crate) fn take(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
         let longest = self.patterns.iter().map(Vec::len).max().unwrap_or(0);
         let open_from = |from: usize| {
             let mut starts = from.max(buffer.len().saturating_sub(longest))..buffer.len();

@@ -34,6 +34,7 @@ pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Deci
     let had = desired.instances();
     let has = changeable.instances.unwrap_or(had);
     handle::check_instances(state, had, has)?;
+    state.secrets.require(&definition.secret_refs())?;
     let mut draft = Draft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
     change.rollout.rules = *rules;
@@ -115,6 +116,9 @@ pub(in crate::lrp) fn revert(state: &State, at: Timestamp, of: &OfVersion, to: O
     };
     if to == change.rollout.wanted && change.rollout.stage != Stage::Halted {
         return Ok(vec![]);
+    }
+    if let Some(program) = change.program(to) {
+        state.secrets.require(&program.definition.secret_refs())?;
     }
     change.begin(to, &Update::default(), None);
     change.report(to, UpdateStep::Begun { by: of.by.clone() });

@@ -11,6 +11,7 @@ mod egress;
 mod faults;
 mod manifest;
 mod routes;
+mod secrets;
 mod url;
 mod variable;
 
@@ -75,6 +76,7 @@ fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> 
     faults.count("disk_mb", lrp.disk_mb);
     faults.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
     faults.env(&definition.env);
+    faults.secrets(&lrp.secrets, &lrp.secret_files);
     let changeable =
         Changeable { instances, routes: compacted(&lrp.routes), annotation: lrp.annotation.convert() };
     Some(ValidDesired { process_guid: process_guid?, definition, changeable })

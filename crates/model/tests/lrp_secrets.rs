@@ -1,0 +1,109 @@
+//! The rules for the secrets of LRPs and tasks.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auction::{self, Auction, work::work},
+    command::{Act, Command, Entry},
+    ids::{ClusterId, NodeId},
+    lrp::{
+        actual::{ActualKey, InstanceKey},
+        cell::{Announcement, Capacity, RootfsProviders},
+        command::{Desire, LrpCommand},
+        crash, validate,
+    },
+    members::{KeyHash, Raise},
+    rejection::Rejection,
+    secrets::{KeyId, SecretsCommand},
+    settings::PlainHttp,
+    task::{
+        self,
+        command::{DesireTask, TaskCommand},
+    },
+    time::Timestamp,
+    versions,
+};
+
+use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};
+
+const BODY: &str = r#"{"process_guid": "web", "task_guid": "t", "domain": "d", "rootfs": "preloaded:host",
+    "instances": 1, "action": {"run": {"path": "p", "user": "u"}}, "secrets": {"DB": "shop/db"}}"#;
+
+fn apply(replica: &mut Replica, command: Command) -> Result<(), Rejection> {
+    let index = replica.state.index() + 1;
+    let seq = if command.has_natural_key() { 0 } else { index };
+    let command = sealed(command_id(1, 1, seq), None, command);
+    replica.apply(index, &entry(index, vec![], vec![command])).replies[0].1.clone().map(drop)
+}
+
+/// Two cells at version 4.
+fn cluster() -> Replica {
+    let mut replica = Replica::default();
+    for node in 1..=2 {
+        apply(&mut replica, Command::NodeJoined(joined(node, 1))).unwrap();
+        let cell = Announcement {
+            incarnation: incarnation(node, 1),
+            zone: "z".into(),
+            capacity: Capacity { memory_mb: 1_000, disk_mb: 1_000, containers: 10 },
+            rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
+            isolation: Default::default(),
+        };
+        apply(&mut replica, Command::Lrp(LrpCommand::AnnounceCell(Box::new(cell)))).unwrap();
+    }
+    apply(&mut replica, Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
+    let keys = [1, 2].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
+    let raise = Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
+    let raise = Entry::V2 { time: replica.state.log_time(), act: Act::Raise(Box::new(raise)) };
+    replica.apply(replica.state.index() + 1, &raise);
+    replica
+}
+
+fn put_secret(replica: &mut Replica) {
+    let (name, key) = ("shop/db".parse().unwrap(), KeyId(1));
+    apply(replica, Command::Secrets(SecretsCommand::UseKey { key, replaces: None })).unwrap();
+    let put = SecretsCommand::Put { name, revision: 1, key, sealed: vec![0; 40].into() };
+    apply(replica, Command::Secrets(put)).unwrap();
+}
+
+fn desire_lrp() -> Command {
+    let lrp = validate::desired(&serde_json::from_str(BODY).unwrap()).unwrap();
+    let (guid, definition) = (lrp.process_guid, Arc::new(lrp.definition));
+    Command::Lrp(LrpCommand::Desire(Arc::new(Desire {
+        guid,
+        definition,
+        changeable: lrp.changeable,
+        draw: 1,
+    })))
+}
+
+#[test]
+fn lrps_and_tasks_need_their_secrets() {
+    let (guid, definition) = task::validate::task(&serde_json::from_str(BODY).unwrap()).unwrap();
+    let task = TaskCommand::Desire(Arc::new(DesireTask { guid, definition: Arc::new(definition) }));
+    for command in [desire_lrp(), Command::Task(task)] {
+        let mut replica = cluster();
+        let missing = Rejection::NoSuchSecret { name: "shop/db".parse().unwrap() };
+        assert_eq!(apply(&mut replica, command.clone()), Err(missing));
+        put_secret(&mut replica);
+        assert_eq!(apply(&mut replica, command), Ok(()));
+    }
+}
+
+#[test]
+fn an_instance_leaves_a_node_without_the_key() {
+    let mut replica = cluster();
+    put_secret(&mut replica);
+    apply(&mut replica, desire_lrp()).unwrap();
+    let key = ActualKey { guid: "web".parse().unwrap(), index: 0 };
+    let place = |replica: &mut Replica, draw| -> InstanceKey {
+        let work = work(&replica.state, Timestamp::ZERO, 1);
+        let outcomes = auction::plan(&mut Auction::about(&replica.state, &work), work);
+        auction::commands(outcomes, || draw).into_iter().for_each(|command| apply(replica, command).unwrap());
+        replica.state.lrps.group(&key).unwrap().instance.as_ref().unwrap().instance().unwrap()
+    };
+    let first = place(&mut replica, 1);
+    let reason = crash::reason_without_key(first.cell.node, "no key").into();
+    let refused = LrpCommand::Crashed { key: key.clone(), instance: first, reason, draw: 2 };
+    apply(&mut replica, Command::Lrp(refused)).unwrap();
+    assert_ne!(place(&mut replica, 3).cell, first.cell);
+}
