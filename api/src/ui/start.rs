@@ -7,6 +7,7 @@ use capstan_model::{
     auth::Operation,
     ids::RequestId,
     spec::{Sequence, nearest},
+    steps::ArgType,
     workflow::{
         chain::JobSpec,
         json::{JsonMap, JsonText},
@@ -17,7 +18,7 @@ use capstan_ui::{
     page::Page,
     pages::request::{
         Address,
-        start::{self, Form, FormArg, Plan},
+        start::{self, Accepted, Form, FormArg, Plan},
     },
 };
 use serde_json::{Map, Value};
@@ -67,12 +68,14 @@ pub(super) async fn page(reading: &Reading, request_type: &str) -> Result<Page, 
     let sequence = specs.sequence(request_type);
     let args = declared.into_iter().map(|arg| FormArg {
         is_list: sequence.is_some_and(|sequence| is_list(sequence, &arg.name)),
+        accepts: sequence.and_then(|sequence| accepted(sequence, &arg.name)).unwrap_or_default(),
         value: given.get(&arg.name).cloned(),
         wrong: wrong.remove(&arg.name),
         declared: arg,
     });
     let form = Form {
         request_type: request_type.to_owned(),
+        description: sequence.map(|sequence| sequence.description.to_string()).unwrap_or_default(),
         args: args.collect(),
         from: from.map(|from| from.to_string()),
         plan,
@@ -106,6 +109,16 @@ async fn plan(
 /// Whether a spec repeats steps for the elements of an arg, itself or in a sequence that it calls.
 fn is_list(sequence: &Sequence, arg: &str) -> bool {
     sequence.args.iter().any(|declared| *declared.name == *arg && declared.is_list)
+}
+
+/// `None` in Spin Cycle's format, whose args accept any value.
+fn accepted(sequence: &Sequence, arg: &str) -> Option<Accepted> {
+    let rules = sequence.args.iter().find(|declared| *declared.name == *arg)?.rules.as_ref()?;
+    Some(Accepted {
+        is_boolean: rules.value_type == ArgType::Boolean,
+        choices: rules.choices.iter().map(ToString::to_string).collect(),
+        pattern: rules.pattern.as_deref().map(str::to_owned),
+    })
 }
 
 #[cfg(test)]

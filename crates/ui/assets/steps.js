@@ -77,6 +77,9 @@ function morph(old, fresh) {
     old.setAttribute(name, value);
     if (name === "value") old.value = value;
   }
+  // After a click, these no longer follow their attributes.
+  if (old.type === "checkbox") old.checked = fresh.checked;
+  if (old.matches("option")) old.selected = fresh.defaultSelected;
   morphChildren(old, fresh);
 }
 

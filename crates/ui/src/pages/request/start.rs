@@ -35,6 +35,8 @@ const ASKED_CHARS_MAX: usize = 60;
 #[derive(Debug, Clone)]
 pub struct Form {
     pub request_type: String,
+    /// Empty if the spec has none.
+    pub description: String,
     /// The args that callers may set.
     pub args: Vec<FormArg>,
     /// The request whose args are in the form.
@@ -50,9 +52,19 @@ pub struct FormArg {
     pub declared: RequestArg,
     /// Whether the spec repeats steps for its elements.
     pub is_list: bool,
+    pub accepts: Accepted,
     pub value: Option<Value>,
     /// What the user typed instead of a value.
     pub wrong: Option<Wrong>,
+}
+
+/// The values that an arg accepts. The node checks them, because browsers have other regular expressions.
+#[derive(Debug, Clone, Default)]
+pub struct Accepted {
+    pub is_boolean: bool,
+    /// Empty for any value.
+    pub choices: Vec<String>,
+    pub pattern: Option<String>,
 }
 
 /// A text that is no value.
@@ -187,6 +199,7 @@ fn is_ready(arg: &FormArg) -> bool {
 fn fields(form: &Form) -> Markup {
     html! {
         div.head { h1 { "Start " (form.request_type) } }
+        @if !form.description.is_empty() { p.facts { (form.description) } }
         @if let Some(from) = &form.from {
             p.facts { "with the args of " a href={ "/ui/requests/" (from) } { code { (from) } } }
         }
@@ -215,12 +228,35 @@ fn field(at: usize, arg: &FormArg) -> Markup {
     let (id, field) = (format!("arg-{at}"), format!("{}{name}", shape.prefix()));
     let is_required = *kind == ArgKind::Required;
     let default = Some(plain(default)).filter(|text| !default.is_null() && !text.is_empty());
+    let Accepted { is_boolean, choices, pattern } = &arg.accepts;
+    // A value that a checkbox or a select cannot show stays in a text field.
+    let is_single = !arg.is_list && arg.wrong.is_none();
+    let as_text = format!("{}{name}", Shape::Text.prefix());
+    if *is_boolean && is_single && ["", "true", "false"].contains(&&*text) {
+        let is_checked = text == "true" || text.is_empty() && default.as_deref() == Some("true");
+        return html! {
+            div.field {
+                // An unchecked box sends nothing. Of two fields with one name, the last counts.
+                input type="hidden" name=(as_text) value="false";
+                label.plain {
+                    input type="checkbox" id=(id) name=(as_text) value="true" checked[is_checked]; b { (name) }
+                }
+                @if !desc.is_empty() { small.dim { (desc) } }
+            }
+        };
+    }
+    let is_select = is_single && !choices.is_empty() && (text.is_empty() || choices.contains(&text));
     let default = default.map(|text| format!("default: {text}"));
     html! {
         div.field {
             label for=(id) { b { (name) } @if is_required { " " small.asks { "required" } } }
             @if !desc.is_empty() { small.dim { (desc) } }
-            @if shape == Shape::Text && !text.contains('\n') {
+            @if is_select {
+                select id=(id) name=(as_text) required[is_required] {
+                    option value="" { (default.as_deref().unwrap_or("choose…")) }
+                    @for choice in choices { option value=(choice) selected[*choice == text] { (choice) } }
+                }
+            } @else if shape == Shape::Text && !text.contains('\n') {
                 input type="text" id=(id) name=(field) value=(text) placeholder=[&default]
                     required[is_required] autocomplete="off";
             } @else {
@@ -236,6 +272,8 @@ fn field(at: usize, arg: &FormArg) -> Markup {
                     }
                 }
             }
+            @if !is_select && !choices.is_empty() { small.dim { "choices: " (choices.join(", ")) } }
+            @if let Some(pattern) = pattern { small.dim { "must match " code { (pattern) } } }
             @if let Some(wrong) = &arg.wrong { (failure(&wrong.reason)) }
         }
     }
@@ -346,11 +384,19 @@ mod tests {
             "Value": null,
         });
         let value = (!value.is_null()).then_some(value);
-        FormArg { declared: serde_json::from_value(declared).unwrap(), is_list, value, wrong: None }
+        let declared = serde_json::from_value(declared).unwrap();
+        FormArg { declared, is_list, accepts: Accepted::default(), value, wrong: None }
     }
 
     fn form(args: Vec<FormArg>) -> Form {
-        Form { request_type: "pack-logs".to_owned(), args, from: None, plan: None, may_start: None }
+        Form {
+            request_type: "pack-logs".to_owned(),
+            description: String::new(),
+            args,
+            from: None,
+            plan: None,
+            may_start: None,
+        }
     }
 
     /// The parameters of a query, without decoding.
@@ -376,6 +422,31 @@ mod tests {
         let shown = page(&form, &Address::default()).content().into_string();
         assert!(shown.contains("name=\"json.hosts\"") && shown.contains(">[</textarea>"), "{shown}");
         assert!(shown.contains("This is not JSON.") && !shown.contains("capstan request start"), "{shown}");
+    }
+
+    #[test]
+    fn a_checkbox_can_turn_a_default_off() {
+        let shown = |value: Value| {
+            let mut arg = arg("force", false, value);
+            (arg.accepts.is_boolean, arg.declared.default) = (true, json!("true"));
+            field(0, &arg).into_string()
+        };
+        let checked = [json!(null), json!(true), json!("false"), json!(false)];
+        assert_eq!(checked.map(|value| shown(value).contains(" checked")), [true, true, false, false]);
+        assert!(shown(json!(null)).contains("type=\"hidden\" name=\"arg.force\" value=\"false\""));
+        assert_eq!(given(pairs("arg.force=false&arg.force=true")).0["force"], "true");
+    }
+
+    #[test]
+    fn a_value_that_is_no_choice_stays_visible() {
+        let shown = |value: Value| {
+            let mut arg = arg("stage", false, value);
+            arg.accepts.choices = vec!["<a>".to_owned(), "2".to_owned()];
+            field(0, &arg).into_string()
+        };
+        let (chosen, other) = (shown(json!(2)), shown(json!("qa")));
+        assert!(chosen.contains("<option value=\"2\" selected>") && !chosen.contains("<a>"), "{chosen}");
+        assert!(other.contains("value=\"qa\"") && other.contains("choices: &lt;a&gt;, 2"), "{other}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     samples::{at, counts, detail, group, job, outline, tried},
-    start::{Form, FormArg, Plan},
+    start::{Accepted, Form, FormArg, Plan},
     *,
 };
 
@@ -258,11 +258,13 @@ fn a_new_request() {
         }))
         .unwrap(),
         is_list: name == "hosts",
+        accepts: Accepted::default(),
         value,
         wrong: None,
     };
     let mut form = Form {
         request_type: "upgrade-fleet".to_owned(),
+        description: String::new(),
         args: vec![
             arg("hosts", "required", Value::Null, Some(json!(["web-01", "web-02"]))),
             arg("version", "optional", json!("4.2.1"), None),
