@@ -22,12 +22,14 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::handle::View;
+use capstan_types::cluster::RequestOutline;
 use capstan_ui::pages::{
+    request::first_failed,
     requests::{FailedJob, Failure, JobCounts, ListedRequest},
     text::{readable, shortened},
 };
 
-use crate::ops::requests::shapes;
+use crate::ops::requests::{outline::outline, shapes};
 
 /// The most steps of one search. Each takes about ten milliseconds.
 const STEPS_MAX: usize = 10;
@@ -103,9 +105,13 @@ impl Remembered {
             return Ok(ListedRequest {
                 request,
                 args: args(&live.created.args),
-                jobs: count(&written, live.jobs().map(|(_, job)| job.state())),
+                jobs: match steps(view, id)? {
+                    Some(steps) => count_steps(&steps),
+                    None => count(&written, live.jobs().map(|(_, job)| job.state())),
+                },
                 is_paused: live.control.paused.is_some(),
-                needs_approval: live.awaiting().next().is_some(),
+                is_queued: !live.may_begin(),
+                needs_approval: view.state().requests.family(id).any(|live| live.awaiting().next().is_some()),
                 failure: None,
             });
         }
@@ -122,6 +128,7 @@ impl Remembered {
             args: ended.args.clone(),
             jobs: ended.jobs,
             is_paused: false,
+            is_queued: false,
             needs_approval: false,
             failure: ended.failure.clone(),
         })
@@ -131,12 +138,31 @@ impl Remembered {
 fn read_ended(view: &View, id: RequestId) -> Result<Option<Ended>, LoadError> {
     let Some(detail) = archive::finished_request(view, id)? else { return Ok(None) };
     let outline = Outline::of(&detail.created.chain);
+    let steps = steps(view, id)?;
     let has_failed = detail.summary.state == RequestState::Failed;
     Ok(Some(Ended {
         args: args(&detail.created.args),
-        jobs: count(&written(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
-        failure: if has_failed { Some(failure(view, &detail, &outline)?) } else { None },
+        jobs: match &steps {
+            Some(steps) => count_steps(steps),
+            None => count(&written(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
+        },
+        failure: if has_failed { Some(failure(view, &detail, &outline, steps.as_ref())?) } else { None },
     }))
+}
+
+/// The outline of a request in the steps format, whose own chain lacks the steps of its children.
+fn steps(view: &View, id: RequestId) -> Result<Option<RequestOutline>, LoadError> {
+    if archive::terms(view.state(), view, id)?.frame.is_some() { outline(view, id) } else { Ok(None) }
+}
+
+fn count_steps(steps: &RequestOutline) -> JobCounts {
+    let of = |state: JobState| steps.counts.get(state.name()).copied().unwrap_or(0);
+    JobCounts {
+        total: steps.counts.values().sum(),
+        complete: of(JobState::Complete),
+        failed: of(JobState::Failed) + of(JobState::Unknown),
+        running: of(JobState::Running),
+    }
 }
 
 /// Whether an author wrote the job at each of `len` places.
@@ -171,7 +197,12 @@ pub(super) fn args(args: &[RequestArg]) -> String {
     shortened(&all.join(" "), ARGS_CHARS_MAX)
 }
 
-fn failure(view: &View, detail: &RequestDetail, outline: &Outline) -> Result<Failure, LoadError> {
+fn failure(
+    view: &View,
+    detail: &RequestDetail,
+    outline: &Outline,
+    steps: Option<&RequestOutline>,
+) -> Result<Failure, LoadError> {
     let (id, chain) = (detail.summary.id, &detail.created.chain);
     // Jobs of the author come first. One that Capstan added fails only if it would pass on too much data.
     let first_in = |state: JobState| {
@@ -181,8 +212,10 @@ fn failure(view: &View, detail: &RequestDetail, outline: &Outline) -> Result<Fai
     let failed = first_in(JobState::Failed);
     // A timeout stops the running jobs. A job may also stop by itself.
     let place = failed.or_else(|| first_in(JobState::Stopped));
-    let log = match place {
-        Some(place) => archive::newest_job_log(view, id, chain.job(place).id)?,
+    let step = steps.and_then(first_failed);
+    let job = step.as_ref().and_then(|step| step.id.parse().ok()).or(place.map(|place| chain.job(place).id));
+    let log = match job {
+        Some(job) => archive::newest_job_log(view, id, job)?,
         None => None,
     };
     let extras = archive::extras(view.state(), view, id)?;
@@ -193,13 +226,14 @@ fn failure(view: &View, detail: &RequestDetail, outline: &Outline) -> Result<Fai
         (Some(log), _) => reason(log),
         (None, _) => "no node continued the request in time".to_owned(),
     };
-    let job = place.map(|place| FailedJob {
+    // In the steps format, a job of the chain may be a group.
+    let job = place.filter(|_| steps.is_none()).map(|place| FailedJob {
         id: chain.job(place).id.to_string(),
         name: chain.job(place).name.to_string(),
         element: element(outline, place),
         try_no: detail.jobs[place.0 as usize].try_no.0,
     });
-    Ok(Failure { job, reason, output: log.as_ref().map(last_lines).unwrap_or_default() })
+    Ok(Failure { job: step.or(job), reason, output: log.as_ref().map(last_lines).unwrap_or_default() })
 }
 
 /// Why a try failed, in one line.

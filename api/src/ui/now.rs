@@ -34,10 +34,11 @@ use futures::future::join;
 use super::{
     Reading,
     listed::{self, Found, Remembered, find},
+    request::{acl, format_of},
     updates,
 };
 use crate::{
-    context::{archive, auth::requests::acl_of},
+    context::archive,
     http::{
         error::ApiError,
         query,
@@ -126,8 +127,9 @@ async fn approvals(reading: &Reading) -> (Counted<Approval>, Option<String>) {
     // Without specs, only callers with an admin role may decide.
     let specs = reading.api.specs_in_use(state).await.ok().map(|in_use| in_use.specs);
     let first = page.approvals.into_iter().map(|awaited| {
-        let acl = specs.as_ref().and_then(|specs| acl_of(specs, &awaited.request_type, state.auth.policy()));
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
+        let acl = live
+            .and_then(|live| acl(reading, specs.as_deref(), &awaited.request_type, format_of(&live.terms)));
         Approval {
             refused: reading.refusal(Operation::Start, acl.as_ref()),
             args: live.map(|live| listed::args(&live.created.args)).unwrap_or_default(),
@@ -159,14 +161,15 @@ fn of_requests(
     let mut open: Vec<RequestSummary> = failed.requests.iter().filter(is_open).cloned().collect();
     open.sort_by_key(|request| Reverse(request.finished_at));
     let live = &view.state().requests;
-    let oldest: Vec<RequestSummary> = live.iter().take(SHOWN_MAX).map(LiveRequest::summary).collect();
+    let roots = || live.iter().filter(|request| request.terms.parent.is_none());
+    let oldest: Vec<RequestSummary> = roots().take(SHOWN_MAX).map(LiveRequest::summary).collect();
     Ok(OfRequests {
         failed: Counted {
             first: remembered.list(view, &open[..open.len().min(SHOWN_MAX)])?,
             count: open.len(),
             has_more: is_cut(&failed),
         },
-        running: Counted { first: remembered.list(view, &oldest)?, count: live.len(), has_more: false },
+        running: Counted { first: remembered.list(view, &oldest)?, count: roots().count(), has_more: false },
         day: day(view, from, &failed, &stopped)?,
     })
 }

@@ -1,6 +1,9 @@
 //! The page of one request.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use capstan_model::{
     archive as model,
@@ -12,6 +15,8 @@ use capstan_model::{
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
     rows::LoadError,
+    spec::Specs,
+    workflow::{request::LiveRequest, terms::Terms},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
@@ -20,7 +25,7 @@ use capstan_types::{
 };
 use capstan_ui::{
     page::Page,
-    pages::request::{self as ui, Address, END_LINES_MAX, Gone, Shown, View as Screen},
+    pages::request::{self as ui, Address, END_LINES_MAX, Gone, Shown, SpecFormat, View as Screen},
 };
 use futures::future::join_all;
 use serde_json::{Map, Value};
@@ -58,10 +63,8 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     let wanted = address.clone();
     let read = archive::read(reading.view.clone(), move |view| Rows::read(view, request, &wanted)).await?;
     let Some(rows) = read else { return gone(reading, request).await };
-    let specs = reading.api.specs_in_use(reading.view.state()).await;
-    let acl = specs
-        .ok()
-        .and_then(|in_use| acl_of(&in_use.specs, &rows.detail.kind, reading.view.state().auth.policy()));
+    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
+    let acl = acl(reading, specs.as_deref(), &rows.detail.kind, rows.format);
     let outputs = Outputs { reading, request };
     let (statuses, ends, job_output, outputs) = tokio::join!(
         statuses(reading, request),
@@ -71,6 +74,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     );
     let shown = Shown {
         request: rows.detail,
+        format: rows.format,
         args: rows.args,
         outline: rows.outline,
         tries: rows.tries,
@@ -89,6 +93,25 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     Ok(ui::page(&shown, &address))
 }
 
+pub(super) fn format_of(terms: &Terms) -> SpecFormat {
+    match &terms.frame {
+        None => SpecFormat::Sequences,
+        Some(frame) if frame.is_ad_hoc => SpecFormat::AdHoc,
+        Some(_) => SpecFormat::Steps,
+    }
+}
+
+/// The ACL that decides about changes of a request. Without specs, only admins may make them.
+pub(super) fn acl(
+    reading: &Reading,
+    specs: Option<&Specs>,
+    request_type: &str,
+    format: SpecFormat,
+) -> Option<Acl> {
+    let policy = reading.view.state().auth.policy();
+    if format == SpecFormat::AdHoc { Acl::of_ad_hoc(policy) } else { acl_of(specs?, request_type, policy) }
+}
+
 /// The roles that the reader lacks for an operation; `None` if the reader may do it. `acl` is that of the
 /// request to start or stop.
 pub(super) fn missing_role(reading: &Reading, operation: Operation, acl: Option<&Acl>) -> Option<String> {
@@ -104,6 +127,7 @@ pub(super) fn missing_role(reading: &Reading, operation: Operation, acl: Option<
 /// The data of a request in the state and in the archive.
 struct Rows {
     detail: RequestDetail,
+    format: SpecFormat,
     outline: RequestOutline,
     tries: Vec<JobTry>,
     args: Vec<RequestArg>,
@@ -123,7 +147,11 @@ impl Rows {
         let (mut args, mut job_args) = (Vec::new(), Map::new());
         let job = address.shown_job().and_then(|job| job.parse::<JobId>().ok());
         if job.is_some() || address.view == Screen::Spec {
-            let Some(found) = model::request(view.state(), view, request)? else { return Ok(None) };
+            let holder = match job.filter(|_| address.view != Screen::Spec) {
+                Some(job) => model::holder(view, request, job)?,
+                None => request,
+            };
+            let Some(found) = model::request(view.state(), view, holder)? else { return Ok(None) };
             let chain = &found.created.chain;
             args = found.created.args.iter().map(shapes::arg).collect();
             if let Some(place) = job.and_then(|job| chain.place(job)) {
@@ -143,7 +171,8 @@ impl Rows {
         };
         let retry_refused = if address.view == Screen::Retry { refused_retry(view, request)? } else { None };
         let stopped_by = if detail.state == "STOPPED" { stopped_by(view, request)? } else { None };
-        Ok(Some(Self { detail, outline, tries, args, job_args, events, retry_refused, stopped_by }))
+        let format = format_of(&*model::terms(view.state(), view, request)?);
+        Ok(Some(Self { detail, format, outline, tries, args, job_args, events, retry_refused, stopped_by }))
     }
 }
 
@@ -169,11 +198,20 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
 
 /// The reports of running jobs, by job.
 async fn statuses(reading: &Reading, request: RequestId) -> BTreeMap<String, String> {
-    let live = reading.view.state().requests.get(&request);
-    let Some(owner) = live.and_then(|live| live.progress.owner) else { return BTreeMap::new() };
-    let reported = reading.api.parts.live_status.statuses(vec![owner.node], Some(request));
+    let requests = &reading.view.state().requests;
+    let owners: BTreeSet<_> =
+        requests.family(request).filter_map(|live| Some(live.progress.owner?.node)).collect();
+    if owners.is_empty() {
+        return BTreeMap::new();
+    }
+    // A node reports on one request or on all, and children are requests of their own.
+    let only = requests.children(request).next().is_none().then_some(request);
+    let reported = reading.api.parts.live_status.statuses(owners.into_iter().collect(), only);
     let reported = timeout(STATUS_WITHIN, reported).await.unwrap_or_default();
-    reported.into_iter().map(|tried| (tried.job.to_string(), tried.status)).collect()
+    let own = reported
+        .into_iter()
+        .filter(|tried| requests.get(&tried.request).map(LiveRequest::root) == Some(request));
+    own.map(|tried| (tried.job.to_string(), tried.status)).collect()
 }
 
 /// The last lines of a try, or why they cannot be read.

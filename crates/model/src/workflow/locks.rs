@@ -151,7 +151,7 @@ impl LiveRequest {
     }
 
     /// Whether it may get an owner.
-    pub(super) fn may_begin(&self) -> bool {
+    pub fn may_begin(&self) -> bool {
         self.starts_at().is_none() && self.awaited_limit().is_none()
     }
 }

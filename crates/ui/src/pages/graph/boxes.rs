@@ -97,6 +97,8 @@ impl Boxes<'_> {
         let tried = self.tries.get(job.id.as_str());
         let times = tried.map(|tried| (tried.started_at, tried.finished_at));
         match (look(job).0, times) {
+            _ if job.skipped => plain(html! { "skipped" }),
+            (Look::Bad, _) if job.continued => plain(html! { "failed, continued" }),
             (Look::Good, Some((from, to @ Some(_)))) => {
                 plain(html! { (called) " · " (took(from, to, self.now)) })
             }
@@ -136,6 +138,7 @@ fn reason(job: &OutlineItem) -> Option<&'static str> {
         WaitReason::Parallel => Some("waits for its turn"),
         WaitReason::Node => Some("waits for a node"),
         WaitReason::Pause => Some("paused"),
+        WaitReason::Lock => Some("waits for a lock"),
         _ => None,
     }
 }

@@ -42,7 +42,8 @@ impl Tally {
             }
             return;
         }
-        let (look, _) = look(step);
+        // A skipped step does not keep its group from being complete.
+        let look = if step.skipped { Look::Good } else { look(step).0 };
         self.jobs[look as usize] += 1;
         self.waiting += usize::from(look == Look::Idle && step.waits.is_some());
     }
@@ -80,6 +81,9 @@ impl Tally {
 
 /// The look of some steps together: that of the most urgent one. They are complete once all are.
 pub(super) fn look_of(steps: &[&OutlineItem]) -> Look {
+    if steps.iter().all(|step| step.skipped) {
+        return Look::Idle;
+    }
     // A list without elements has no jobs.
     let looks = steps.iter().map(|step| Tally::of(&[*step]).look().unwrap_or_else(|| look(step).0));
     looks.min_by_key(|look| (*look == Look::Good, *look)).unwrap_or(Look::Idle)

@@ -4,7 +4,7 @@ use capstan_types::{cluster::RequestDetail, spin_cycle::UtcTime};
 use maud::{Markup, html};
 
 use super::{
-    Shown,
+    Shown, SpecFormat,
     address::{Address, View},
 };
 use crate::{
@@ -54,7 +54,9 @@ pub(super) fn state(shown: &Shown) -> (Look, String) {
     }
     let (look, word) = match &*request.state {
         _ if request.paused.is_some() => (Look::Again, "Paused"),
+        _ if request.closing => (Look::Stopped, "Stopping"),
         "RUNNING" => (Look::Runs, "Running"),
+        _ if request.waits.is_some() => (Look::Idle, "Queued"),
         _ => (Look::Again, "Waits for a node"),
     };
     let failed = shown.outline.counts.get("FAIL").copied().unwrap_or(0);
@@ -70,12 +72,13 @@ pub(super) fn state(shown: &Shown) -> (Look, String) {
 fn actions(shown: &Shown, address: &Address) -> Markup {
     let request = &shown.request;
     if !is_over(request) {
-        return html! { (pause(shown).button()) (stop(shown).button()) };
+        let stop = if is_ending(shown) { force_stop(shown) } else { stop(shown) };
+        return html! { (pause(shown).button()) (stop.button()) };
     }
     let retry = Address { view: View::Retry, ..Address::default() };
     html! {
         @if request.state != "COMPLETE" && address.view != View::Retry { a.go href=(retry) { "Retry…" } }
-        a.go href=(again(request)) { "Start again…" }
+        @if shown.format != SpecFormat::AdHoc { a.go href=(again(request)) { "Start again…" } }
     }
 }
 
@@ -116,6 +119,24 @@ fn stop(shown: &Shown) -> Action {
     }
 }
 
+/// Whether only the steps of `finally` are left, which a plain stop does not end.
+fn is_ending(shown: &Shown) -> bool {
+    let has_begun = shown.outline.items.last().is_some_and(|last| last.name == "finally" && last.try_no > 0);
+    shown.request.closing || shown.format != SpecFormat::Sequences && has_begun
+}
+
+fn force_stop(shown: &Shown) -> Action {
+    let RequestDetail { id, kind, .. } = &shown.request;
+    let ask = format!(
+        "Force {kind} {id} to stop? The steps of finally end or never run, so they may not clean up."
+    );
+    Action {
+        method: "PUT",
+        refused: shown.may_stop.clone(),
+        ..Action::post("Force stop", format!("/cluster/v1/requests/{id}/force-stop"), ask)
+    }
+}
+
 /// When something started, and how long it took or has run.
 pub(super) fn ran(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> Markup {
     html! {
@@ -132,8 +153,19 @@ fn facts(shown: &Shown, jobs: &str) -> Vec<Markup> {
         None => vec![html! { "created " (since(request.created_at, now)) " ago" }],
     };
     facts.push(html! { (jobs) });
-    if !request.user.is_empty() {
+    // A trigger that fires by itself is also the user.
+    let is_trigger = request.trigger.as_ref().is_some_and(|name| request.user == format!("trigger {name}"));
+    if !request.user.is_empty() && !is_trigger {
         facts.push(html! { "by " (request.user) });
+    }
+    if let Some(trigger) = &request.trigger {
+        facts.push(html! { "trigger " a href={ "/ui/triggers?name=" (encoded(trigger)) } { (trigger) } });
+    }
+    if shown.format == SpecFormat::AdHoc {
+        facts.push(html! { "ad hoc run" });
+    }
+    if let Some(priority) = request.priority {
+        facts.push(html! { "priority " (priority) });
     }
     if let Some(stopped_by) = &shown.stopped_by {
         facts.push(html! { "stopped by " b { (stopped_by) } });

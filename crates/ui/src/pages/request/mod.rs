@@ -45,7 +45,7 @@ pub use self::{
 use self::{choice::Choice, timeline::Tries};
 use crate::{
     page::{Block, Page, Section},
-    pages::graph,
+    pages::{graph, requests::FailedJob},
     parts::{Tab, command, tabs},
 };
 
@@ -62,6 +62,7 @@ const ROW_BYTES: usize = 760;
 #[derive(Debug, Clone)]
 pub struct Shown {
     pub request: RequestDetail,
+    pub format: SpecFormat,
     pub args: Vec<RequestArg>,
     pub outline: RequestOutline,
     /// In the order of their start.
@@ -89,9 +90,30 @@ pub struct Shown {
     pub now: UtcTime,
 }
 
+/// The format of the spec from which a request was built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SpecFormat {
+    Sequences,
+    Steps,
+    /// Steps in a file that came with the request.
+    AdHoc,
+}
+
+/// The job that lists show as the cause of a failure.
+pub fn first_failed(outline: &RequestOutline) -> Option<FailedJob> {
+    let found = steps::failed(&outline.items, 1).pop()?;
+    let job = found.job;
+    Some(FailedJob {
+        id: job.id.clone(),
+        name: job.name.clone(),
+        element: found.elements(),
+        try_no: job.try_no,
+    })
+}
+
 /// The failed jobs whose last lines of output the page shows.
 pub fn jobs_with_ends(outline: &RequestOutline) -> Vec<String> {
-    let failed = steps::find(&outline.items, problems::NOTICES_MAX, &steps::has_failed);
+    let failed = steps::failed(&outline.items, problems::NOTICES_MAX);
     failed.iter().map(|found| found.job.id.clone()).collect()
 }
 

@@ -53,9 +53,12 @@ pub(super) fn blocks(shown: &Shown, tries: &Tries<'_>, address: &Address, bytes_
                 (tabs(tries, opened.copied(), address, shown.now))
             }
             @if let Some(opened) = opened { (facts(shown, &found, opened)) }
-            @if tries.is_empty() && found.job.waits.is_none() { p.dim { (never_ran(shown, id)) } }
+            @if tries.is_empty() && found.job.waits.is_none() && !found.job.skipped {
+                p.dim { (never_ran(shown, id)) }
+            }
             (approval(shown, id))
-            (args(&shown.job_args))
+            @if let Some(opened) = opened { (values("job-outputs", "Outputs", &opened.outputs, true)) }
+            (values("job-args", "Args", &shown.job_args, false))
         }
     };
     let mut blocks = vec![Block::new("job", content)];
@@ -73,6 +76,9 @@ fn top(shown: &Shown, found: &Found<'_>, address: &Address) -> Markup {
         div.head {
             h2 { (icon(shape, word)) " " (found.name()) }
             a.close href=(address.without_job()) aria-label="Close" title="Close" { "×" }
+        }
+        @if job.skipped {
+            p { "This step was skipped, because its " code { "if" } " or that of its group was false." }
         }
         @if let Some(waits) = &job.waits { p { "This job " (wait(waits, shown.now)) "." } }
         @if let Some(status) = shown.statuses.get(&job.id) { p { (shortened(status, VALUE_CHARS_MAX)) } }
@@ -164,13 +170,14 @@ pub(super) fn decision_line(subject: &str, decision: &ApprovalDecision) -> Marku
     }
 }
 
-fn args(args: &Map<String, Value>) -> Markup {
+/// The args of a job, or the outputs of a try.
+fn values(id: &str, title: &str, args: &Map<String, Value>, is_open: bool) -> Markup {
     if args.is_empty() {
         return html! {};
     }
     html! {
-        details id="job-args" {
-            summary { "Args" }
+        details id=(id) open[is_open] {
+            summary { (title) }
             dl.args {
                 @for (name, value) in args.iter().take(ARGS_MAX) {
                     dt { (name) }

@@ -10,7 +10,7 @@ use super::{
     END_LINES_MAX, Shown,
     address::Address,
     head::is_over,
-    steps::{Found, find, has_failed, is_failure},
+    steps::{self, Found, is_failure},
     timeline::Tries,
 };
 use crate::{
@@ -30,12 +30,13 @@ const LINE_CHARS_MAX: usize = 200;
 
 pub(super) fn block(shown: &Shown, tries: &Tries<'_>, address: &Address) -> Block {
     let request = &shown.request;
-    let failed = find(&shown.outline.items, NOTICES_MAX, &has_failed);
+    let failed = steps::failed(&shown.outline.items, NOTICES_MAX);
     let more_failed = all_failed(shown).saturating_sub(failed.len());
     let more_awaiting = request.awaiting.len().saturating_sub(NOTICES_MAX);
     let is_unexplained = request.state == "FAIL" && request.timed_out_at.is_none() && failed.is_empty();
     let content = html! {
         @if !is_over(request) { (not_running(shown)) }
+        @if request.closing { (closing()) }
         @if let Some(at) = request.timed_out_at { (timed_out(request, at)) }
         @for awaited in request.awaiting.iter().take(NOTICES_MAX) { (approval(shown, awaited, address)) }
         @for found in &failed { (failure(shown, found, tries.of_job(&found.job.id), address)) }
@@ -77,11 +78,20 @@ fn not_running(shown: &Shown) -> Markup {
     if request.state == "RUNNING" {
         return html! {};
     }
+    if let Some(waits) = &request.waits {
+        let headline = html! { "The request " (steps::wait(waits, now)) "." };
+        return problem(Look::Idle, "waits", headline, None, html! {});
+    }
     let headline = html! {
         "No node runs the request now. It continues as soon as a node can take it. "
         a href="/ui/cluster" { "Show the nodes" }
     };
     problem(Look::Again, "waits for a node", headline, None, html! {})
+}
+
+fn closing() -> Markup {
+    let headline = html! { "The request is stopping. It ends after the steps of " code { "finally" } "." };
+    problem(Look::Stopped, "stopping", headline, None, html! {})
 }
 
 fn timed_out(request: &RequestDetail, moment: UtcTime) -> Markup {
@@ -119,10 +129,13 @@ pub(super) fn decisions(shown: &Shown, awaited: &AwaitedApproval) -> Markup {
 
 fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Address) -> Markup {
     let (job, elements) = (found.job, found.elements());
+    // The steps of `finally` continue after a failure too, but it fails the request.
+    let is_tolerated = found.is_continued() && shown.request.state != "FAIL";
     let headline = html! {
         a href={ (address.to_job(&job.id)) "#job" } { b { (job.name) } }
         @if !elements.is_empty() { " for " b { (elements) } }
         " failed" @if tries.len() > 1 { " after " (tries.len()) " tries" }
+        @if is_tolerated { ", and the request continued" }
         @if let Some(tried) = tries.last() { ": " (reason(tried)) }
     };
     let lines = shown.ends.get(&job.id).map(Vec::as_slice).unwrap_or_default();
@@ -131,7 +144,13 @@ fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Addres
         .map(|line| shortened(&line.text, LINE_CHARS_MAX))
         .collect();
     let detail = (!lines.is_empty()).then(|| lines.join("\n"));
-    problem(Look::Bad, "failed", headline, detail.as_deref(), html! {})
+    problem(
+        if is_tolerated { Look::Again } else { Look::Bad },
+        "failed",
+        headline,
+        detail.as_deref(),
+        html! {},
+    )
 }
 
 /// A failure without a failed job: that of a `noop` around a group, which no author wrote.

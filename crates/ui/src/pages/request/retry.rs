@@ -4,7 +4,7 @@ use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
 use super::{
-    Shown,
+    Shown, SpecFormat,
     address::Address,
     choice::Choice,
     head::again,
@@ -57,6 +57,13 @@ pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
     let kept = counts.get("COMPLETE").copied().unwrap_or(0);
     let runs = counts.values().sum::<u32>() - kept;
     let jobs = count(runs.into(), "job");
+    // The outline does not show what a retry keeps of workspaces, `finally` and tolerated failures.
+    let has_preview = shown.format == SpecFormat::Sequences;
+    let effect = match has_preview {
+        true => format!("It runs {jobs}, and keeps {kept}."),
+        false => "It continues at the steps that ended this one. Workspaces and finally run again in full."
+            .to_owned(),
+    };
     let action = Action {
         refused: shown.may_start.clone(),
         is_main: true,
@@ -64,14 +71,19 @@ pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
         ..Action::post(
             "Retry",
             format!("/cluster/v1/requests/{}/retry", request.id),
-            format!("Retry {} {}? It runs {jobs}, and keeps {kept}.", request.kind, request.id),
+            format!("Retry {} {}? {effect}", request.kind, request.id),
         )
     };
     let content = html! {
         h2 { "Retry" }
         @if let Some(reason) = &shown.retry_refused {
             (failure(reason))
-            p { a href=(again(request)) { "Start a new request with these args" } }
+            @if shown.format != SpecFormat::AdHoc {
+                p { a href=(again(request)) { "Start a new request with these args" } }
+            }
+        } @else if !has_preview {
+            p { "A retry is a new request. " (effect) }
+            div.actions { (action.button()) }
         } @else {
             p {
                 "A retry is a new request. It runs " b { (jobs) }
@@ -82,7 +94,7 @@ pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
     };
     let choice = Choice::new(&shown.outline.items, address);
     let mut blocks = vec![Block::new("retry", content)];
-    if shown.retry_refused.is_none() {
+    if shown.retry_refused.is_none() && has_preview {
         blocks.extend(Table { choice: &choice, address, columns: &Kept }.blocks(Vec::new()));
     }
     blocks

@@ -6,7 +6,7 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::{Shown, panel::decision_line, steps::names};
+use super::{Shown, SpecFormat, panel::decision_line, steps::names};
 use crate::{page::Block, pages::text::shortened, parts::at};
 
 /// The most args, and the most decisions, that the page shows.
@@ -63,6 +63,9 @@ fn spec(shown: &Shown) -> Markup {
             dt { "Version" }
             dd {
                 @match &request.specs {
+                    _ if shown.format == SpecFormat::AdHoc => {
+                        "None: " code { "capstan run" } " sent the file with the request."
+                    }
                     Some(version) => {
                         a href={ "/ui/specs?version=" (version) } {
                             code { (version.get(..12).unwrap_or(version)) }

@@ -12,11 +12,13 @@ use serde_json::{Map, Value};
 
 use crate::{
     pages::text::shortened,
-    parts::{Look, until},
+    parts::{Look, at, until},
 };
 
 /// The longest name of an element, in characters.
 const ELEMENT_CHARS_MAX: usize = 60;
+/// The most holders of a lock or a limit that a wait names.
+const HOLDERS_MAX: usize = 3;
 
 /// A job, and the groups around it from the request inwards.
 #[derive(Debug, Clone)]
@@ -57,7 +59,20 @@ fn search<'a>(
     }
 }
 
+/// The first failed jobs. Those after which the request continued come last.
+pub(super) fn failed(items: &[OutlineItem], found_max: usize) -> Vec<Found<'_>> {
+    let mut failed = find(items, usize::MAX, &has_failed);
+    failed.sort_by_key(Found::is_continued);
+    failed.truncate(found_max);
+    failed
+}
+
 impl Found<'_> {
+    /// Whether the request continued after a failure of the job, or of a group around it.
+    pub(super) fn is_continued(&self) -> bool {
+        self.job.continued || self.groups.iter().any(|group| group.continued)
+    }
+
     /// The names of the elements to which the job belongs, such as `web-03`; empty outside of lists.
     pub(super) fn elements(&self) -> String {
         let names = self.groups.iter().copied().chain([self.job]).map(|step| element_name(&step.element));
@@ -122,6 +137,7 @@ pub(super) fn state_word(state: &str) -> &'static str {
 /// The look of a step, with its word.
 pub(in crate::pages) fn look(item: &OutlineItem) -> (Look, &'static str) {
     match &*item.state {
+        _ if item.skipped => return (Look::Idle, "skipped"),
         "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED" => {}
         _ if asks(item) => return (Look::Asks, "needs approval"),
         _ if waits_for(item, WaitReason::Retry) => return (Look::Again, "waits for its next try"),
@@ -129,6 +145,14 @@ pub(in crate::pages) fn look(item: &OutlineItem) -> (Look, &'static str) {
         _ => {}
     }
     (Look::of_state(&item.state), state_word(&item.state))
+}
+
+/// The note after a step that was skipped, or after whose failure the request continued.
+pub(super) fn outcome(item: &OutlineItem) -> Markup {
+    html! {
+        @if item.skipped { " · skipped" }
+        @if item.continued { " · " span.again { (state_word(&item.state)) ", continued" } }
+    }
 }
 
 /// The name of a step. An element of a list is named by the args in which it differs from the others, or else
@@ -146,7 +170,7 @@ fn element_name(element: &Map<String, Value>) -> String {
     shortened(&name, ELEMENT_CHARS_MAX)
 }
 
-/// Why a job does not run yet.
+/// Why a job or a request does not run yet.
 pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
     html! {
         @match wait.reason {
@@ -161,8 +185,26 @@ pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
             WaitReason::Approval => "waits for approval",
             WaitReason::Node => "waits for a node",
             WaitReason::Pause => "waits for the end of the pause",
-            WaitReason::Lock | WaitReason::Limit | WaitReason::Start | WaitReason::Unknown => (wait.turn(now).as_deref().unwrap_or("waits")),
+            WaitReason::Lock => { "waits for the lock " (held(wait)) }
+            WaitReason::Limit => { "waits for the limit of " (held(wait)) }
+            WaitReason::Start => {
+                "waits for its start time"
+                @if let Some(moment) = wait.until { ", " (at(moment)) ", in " (until(moment, now)) }
+            }
+            WaitReason::Unknown => "waits",
         }
+    }
+}
+
+/// A lock or a limit, with links to the requests that hold it.
+fn held(wait: &JobWait) -> Markup {
+    html! {
+        code { (wait.lock.as_deref().unwrap_or_default()) }
+        @for (number, id) in wait.holders.iter().take(HOLDERS_MAX).enumerate() {
+            (if number == 0 { ", held by " } else { ", " })
+            a href={ "/ui/requests/" (id) } { code { (id) } }
+        }
+        @if wait.holders.len() > HOLDERS_MAX { " and others" }
     }
 }
 

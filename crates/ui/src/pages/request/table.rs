@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::{
     address::Address,
     choice::{Choice, Line, Part},
-    steps::{is_group, is_list, look, title},
+    steps::{is_group, is_list, look, outcome, title},
 };
 use crate::{
     page::{Block, Row},
@@ -113,11 +113,11 @@ impl Table<'_> {
                     @if is_group(item) {
                         @let is_open = self.choice.open.contains(&*item.id);
                         a href=(self.toggled(item)) data-key="o" aria-expanded=(is_open) { (name) }
-                        " " small { (self.columns.about(item)) }
+                        " " small { (self.columns.about(item)) (outcome(item)) }
                     } @else {
                         @if let Some(link) = self.columns.link(item) { a href=(link) { (name) } }
                         @else { (name) }
-                        " " small { (item.called) (self.columns.note(item)) }
+                        " " small { (item.called) (outcome(item)) (self.columns.note(item)) }
                     }
                 }
                 (self.columns.cells(item))

@@ -79,6 +79,7 @@ fn line(stream: &str, text: &str) -> JobOutputLine {
 fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTry>) -> Shown {
     Shown {
         request: detail(state, changes),
+        format: SpecFormat::Sequences,
         args: Vec::new(),
         outline: outline(items),
         tries,
@@ -179,6 +180,71 @@ fn a_request_in_each_of_its_states() {
     for (name, shown) in cases {
         check(&mut files, name, &page(&shown, &Address::default()));
     }
+}
+
+#[test]
+fn steps_show_why_they_did_not_run_or_did_not_stop_the_request() {
+    let locked = json!({ "waits": { "reason": "lock", "lock": EVIL, "holders": ["dc05ckj8di16o61bq711"] } });
+    let items = vec![
+        job("build", "COMPLETE"),
+        named(job("confirm", "COMPLETE"), &json!({ "skipped": true, "try": 0 })),
+        named(job("lint", "FAIL"), &json!({ "continued": true })),
+        named(job("migrate", "PENDING"), &locked),
+    ];
+    let mut tries =
+        vec![tried("build", 1, "COMPLETE", 0, Some(900)), tried("lint", 1, "FAIL", 900, Some(999))];
+    tries[0].outputs.insert("image".to_owned(), EVIL.into());
+    let changes = json!({ "user": format!("trigger {EVIL}"), "trigger": EVIL, "priority": 7 });
+    let shown = Shown { format: SpecFormat::Steps, ..shown("RUNNING", &changes, items, tries) };
+    let page = page(&shown, &at_address("job=build"));
+    let markup = page.content().into_string();
+    for part in
+        [" · skipped", "failed, continued", "and the request continued", "held by <a", "<dt>image</dt>"]
+    {
+        assert!(markup.contains(part), "{part} in {markup}");
+    }
+    check(&mut golden(), "steps", &page);
+}
+
+#[test]
+fn a_failure_that_ended_the_request_comes_before_tolerated_ones() {
+    let tolerated =
+        named(group("checks", "sequence", vec![job("lint", "FAIL")]), &json!({ "continued": true }));
+    let outline = outline(vec![tolerated, job("deploy", "FAIL")]);
+    assert_eq!(jobs_with_ends(&outline), ["deploy", "lint"]);
+}
+
+#[test]
+fn a_queued_request_says_what_it_waits_for() {
+    for (waits, words) in [
+        (json!({ "reason": "limit", "lock": "release", "holders": ["a"] }), "waits for the limit of "),
+        (json!({ "reason": "start", "until": at(9_000_000) }), "waits for its start time"),
+    ] {
+        let changes = json!({ "node": null, "started_at": null, "waits": waits });
+        let page = page(&shown("PENDING", &changes, Vec::new(), Vec::new()), &Address::default());
+        let markup = page.content().into_string();
+        assert!(markup.contains(words) && !markup.contains("No node runs"), "{markup}");
+    }
+}
+
+#[test]
+fn only_a_forced_stop_ends_finally() {
+    let is_forced = |closing: bool, try_no: u32| {
+        let last =
+            named(group("finally", "sequence", vec![job("notify", "PENDING")]), &json!({ "try": try_no }));
+        let shown = shown("RUNNING", &json!({ "closing": closing }), vec![last], Vec::new());
+        let shown = Shown { format: SpecFormat::Steps, ..shown };
+        page(&shown, &Address::default()).content().into_string().contains("/force-stop")
+    };
+    assert_eq!([is_forced(false, 0), is_forced(true, 0), is_forced(false, 1)], [false, true, true]);
+}
+
+#[test]
+fn an_ad_hoc_run_has_no_form_to_start_it_again() {
+    let failed = shown("FAIL", &json!({ "finished_at": at(9), "specs": null }), Vec::new(), Vec::new());
+    let shown = Shown { format: SpecFormat::AdHoc, ..failed };
+    let markup = page(&shown, &at_address("view=spec")).content().into_string();
+    assert!(markup.contains("ad hoc run") && !markup.contains("/ui/start/"), "{markup}");
 }
 
 /// Below cluster version 2, requests have neither the elements of lists nor the nodes of tries.

@@ -17,6 +17,8 @@ pub struct ListedRequest {
     pub args: String,
     pub jobs: JobCounts,
     pub is_paused: bool,
+    /// Whether it waits for its limit or its start time.
+    pub is_queued: bool,
     /// Whether one of its jobs waits for an approval.
     pub needs_approval: bool,
     /// Why it failed; `None` for other requests.
@@ -62,6 +64,7 @@ impl ListedRequest {
             State::Stopped => (Look::Stopped, "stopped"),
             _ if self.is_paused => (Look::Again, "paused"),
             _ if self.needs_approval => (Look::Asks, "needs approval"),
+            _ if self.is_queued => (Look::Idle, "queued"),
             State::Running => (Look::Runs, "running"),
             State::Pending | State::Suspended => (Look::Again, "waits for a node"),
         }

@@ -47,6 +47,7 @@ pub(crate) fn listed(number: u8, state: State) -> ListedRequest {
         args: format!("host=db{number}"),
         jobs: JobCounts { total: 6, complete, failed, running },
         is_paused: false,
+        is_queued: false,
         needs_approval: false,
         failure: has_failed.then(failure),
     }
