@@ -17,6 +17,7 @@ pub(crate) mod error;
 mod events;
 mod listed;
 mod live;
+mod named;
 mod node;
 mod now;
 mod open_pages;

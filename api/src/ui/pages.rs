@@ -11,7 +11,7 @@ use capstan_model::{
 use capstan_ui::page::{Page, Section};
 
 use super::{
-    Reading, access, cluster, events, node, now, process, processes, request, requests, specs, start,
+    Reading, access, cluster, events, named, node, now, process, processes, request, requests, specs, start,
     variables,
 };
 use crate::http::{
@@ -39,7 +39,9 @@ pub(super) enum Screen {
     Node(String),
     Events,
     Specs,
+    Triggers,
     Variables,
+    Secrets,
     Access,
 }
 
@@ -66,7 +68,9 @@ impl Screen {
             ("nodes", Some(id)) => Self::Node(id),
             ("events", None) => Self::Events,
             ("specs", None) => Self::Specs,
+            ("triggers", None) => Self::Triggers,
             ("variables", None) => Self::Variables,
+            ("secrets", None) => Self::Secrets,
             ("access", None) => Self::Access,
             _ => return Err(InputError::UnknownRoute),
         })
@@ -79,14 +83,18 @@ impl Screen {
             Self::Requests | Self::Request(_) | Self::Start(_) => Section::Requests,
             Self::Processes | Self::Process(_) => Section::Processes,
             Self::Cluster | Self::Node(_) => Section::Cluster,
-            Self::Events | Self::Specs | Self::Variables | Self::Access => Section::More,
+            Self::Events | Self::Specs | Self::Triggers | Self::Variables | Self::Secrets | Self::Access => {
+                Section::More
+            }
         }
     }
 
     /// The operation that its readers must be allowed to do, as for the calls with the same data.
     fn needs(&self) -> Operation {
         match self {
-            Self::Requests | Self::Request(_) | Self::Start(_) | Self::Access => Operation::ReadRequests,
+            Self::Requests | Self::Request(_) | Self::Start(_) | Self::Triggers | Self::Access => {
+                Operation::ReadRequests
+            }
             Self::Now
             | Self::Processes
             | Self::Process(_)
@@ -94,7 +102,8 @@ impl Screen {
             | Self::Node(_)
             | Self::Events
             | Self::Specs
-            | Self::Variables => Operation::Read,
+            | Self::Variables
+            | Self::Secrets => Operation::Read,
         }
     }
 
@@ -125,6 +134,8 @@ impl Screen {
                 let version = |state: &State| (state.variables.revision(), state.variables.len());
                 version(now) != version(before)
             }
+            Self::Triggers => now.triggers != before.triggers || now.specs != before.specs,
+            Self::Secrets => now.secrets != before.secrets || now.specs != before.specs,
             Self::Access => now.auth != before.auth,
         }
     }
@@ -136,6 +147,8 @@ impl Screen {
             Self::Request(id) => live_request(state, id).map(|_| OUTPUT_EVERY),
             Self::Process(_) => Some(OUTPUT_EVERY),
             Self::Now | Self::Processes | Self::Cluster | Self::Node(_) => Some(NODES_EVERY),
+            // The state of a last request and the users of a secret: most entries may change them, and few do.
+            Self::Triggers | Self::Secrets => Some(NODES_EVERY),
             Self::Requests | Self::Start(_) | Self::Events | Self::Specs | Self::Variables | Self::Access => {
                 None
             }
@@ -166,6 +179,8 @@ pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, Api
         Screen::Events => events::page(reading).await,
         Screen::Specs => specs::page(reading).await,
         Screen::Variables => variables::page(reading).await,
+        Screen::Triggers => named::triggers(reading).await,
+        Screen::Secrets => named::secrets(reading).await,
         Screen::Access => access::page(reading).await,
     }
 }

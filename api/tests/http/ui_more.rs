@@ -1,6 +1,12 @@
-//! The pages of events, specs, variables and access.
+//! The pages of events, specs, triggers, variables, secrets and access.
 
 use bytes::Bytes;
+use capstan_model::{
+    command::Command,
+    triggers::{Declared, TriggerCommand, When},
+    versions,
+};
+use capstan_raft_store::handle::ProposeOptions;
 use http::{
     Request, Response, StatusCode,
     header::{AUTHORIZATION, ETAG, IF_MATCH, IF_NONE_MATCH},
@@ -73,6 +79,42 @@ async fn no_page_has_the_value_of_a_variable() {
     has(&page(&node, "/ui/variables?prefix=x").await, &["No variable has such a name."]);
     has(&page(&node, "/ui/variables?name=new").await, &["does not exist", "data-seen=\"*\""]);
     has(&page(&node, "/ui/variables?name=a+b").await, &["is not a variable name"]);
+}
+
+#[tokio::test]
+async fn a_file_of_steps_shows_in_its_form_its_trigger_and_its_secret() {
+    let node = TestNode::start().await;
+    node.raise_to(versions::BUDGETS).await;
+    let put = call(&node, Request::put("/cluster/v1/secrets/hook"), "secret-value").await;
+    assert_eq!(put.status(), StatusCode::OK, "{}", text(&put));
+    let spec = "
+description: Ship the shop
+args: {stage: {choices: [qa, live], default: qa}, force: false}
+triggers: {github: {webhook: hook}}
+steps: {wait: {sleep: 1s}}
+";
+    let body = json!({ "files": [{ "path": "ship.yaml", "text": spec }] }).to_string();
+    let pushed = call(&node, Request::put("/cluster/v1/specs").header(IF_NONE_MATCH, "*"), body).await;
+    assert_eq!(pushed.status(), StatusCode::OK, "{}", text(&pushed));
+    let form = page(&node, "/ui/start/ship?plan=1&arg.stage=live&arg.force=false&arg.force=true").await;
+    has(
+        &form,
+        &["Ship the shop", "value=\"live\" selected", "value=\"true\" checked", "Nothing has started"],
+    );
+    let secrets = page(&node, "/ui/secrets").await;
+    assert!(secrets.contains("request ship") && !secrets.contains("secret-value"), "{secrets}");
+
+    // This node has no scheduler, which would declare the trigger.
+    let specs = node.cluster.view().state().specs.current_id().unwrap();
+    let when = When::Webhook { secret: "hook".parse().unwrap() };
+    let triggers = vec![Declared { name: "ship/github".into(), when, next: None }];
+    let declare = Command::Trigger(TriggerCommand::Declare { specs, triggers });
+    node.cluster.propose(declare, ProposeOptions::progress()).await.unwrap().reply.unwrap();
+    let pause = "/cluster/v1/triggers/ship/github/pause";
+    has(&page(&node, "/ui/triggers?name=git").await, &[pause, "never ran"]);
+    assert_eq!(call(&node, Request::post(pause), "").await.status(), StatusCode::OK);
+    has(&page(&node, "/ui/triggers").await, &["/ship/github/resume"]);
+    has(&page(&node, "/ui/triggers?name=x").await, &["No name contains this string."]);
 }
 
 /// Pushes a file with a request of this name, in place of the version `seen`. Returns the new version.

@@ -9,7 +9,7 @@ pub enum Section {
     Requests,
     Processes,
     Cluster,
-    /// Events, specs, variables and access.
+    /// Events, specs, triggers, variables, secrets and access.
     More,
 }
 

@@ -27,13 +27,15 @@ use crate::{
 type Named = (&'static str, String);
 
 /// The pages that differ in a cluster without data.
-const EMPTY: [(&str, &str); 7] = [
+const EMPTY: [(&str, &str); 9] = [
     ("now", ""),
     ("requests", "requests"),
     ("processes", "processes"),
     ("cluster", "cluster"),
     ("events", "events"),
+    ("triggers", "triggers"),
     ("variables", "variables"),
+    ("secrets", "secrets"),
     ("access", "access"),
 ];
 

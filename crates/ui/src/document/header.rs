@@ -14,10 +14,12 @@ const SECTIONS: [(Section, &str, &str, &str); 4] = [
 ];
 
 /// The pages of [`Section::More`].
-const MORE: [(&str, &str); 4] = [
+const MORE: [(&str, &str); 6] = [
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),
+    ("/ui/triggers", "Triggers"),
     ("/ui/variables", "Variables"),
+    ("/ui/secrets", "Secrets"),
     ("/ui/access", "Access"),
 ];
 

@@ -26,14 +26,16 @@ use crate::{
 pub const ROWS_MAX: usize = 50;
 
 /// The kinds of events, with their names for readers.
-const KINDS: [(&str, &str); 7] = [
+const KINDS: [(&str, &str); 9] = [
     ("request", "Requests"),
     ("job", "Jobs"),
     ("lrp", "Processes"),
     ("lrp_update", "Updates"),
     ("task", "Tasks"),
     ("node", "Nodes"),
+    ("trigger", "Triggers"),
     ("variable", "Variables"),
+    ("secret", "Secrets"),
 ];
 
 /// The filters, as the reader typed them. An empty filter has no effect.

@@ -1,4 +1,4 @@
-use capstan_types::cluster::{EVENT_KINDS, PastEvent};
+use capstan_types::cluster::{ALL_EVENT_KINDS, PastEvent};
 use serde_json::{Value, json};
 
 use super::*;
@@ -100,10 +100,10 @@ fn a_wrong_filter_is_explained_below_the_fields() {
 #[test]
 fn all_kinds_can_be_chosen() {
     let mut kinds = KINDS.map(|(kind, _)| kind);
-    let mut known = EVENT_KINDS;
+    let mut known = ALL_EVENT_KINDS.to_vec();
     kinds.sort_unstable();
     known.sort_unstable();
-    assert_eq!(kinds, known);
+    assert_eq!(kinds[..], known);
 }
 
 #[test]

@@ -123,7 +123,7 @@ fn waits_for(item: &OutlineItem, reason: WaitReason) -> bool {
 }
 
 /// The word for the state of a job, a try or a request, by its name in Spin Cycle.
-pub(super) fn state_word(state: &str) -> &'static str {
+pub(in crate::pages) fn state_word(state: &str) -> &'static str {
     match state {
         "COMPLETE" => "complete",
         "FAIL" => "failed",

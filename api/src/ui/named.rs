@@ -1,0 +1,44 @@
+//! `/ui/triggers` and `/ui/secrets`. The parameter `name` selects those whose names contain it.
+
+use capstan_model::auth::Operation;
+use capstan_ui::{
+    page::Page,
+    pages::{
+        named::{Named, ROWS_MAX},
+        secrets,
+        triggers::{self, ListedTrigger},
+    },
+};
+
+use super::{Reading, request::missing_role};
+use crate::{
+    context::auth::requests::acl_of,
+    http::{error::ApiError, query},
+    ops,
+};
+
+pub(super) async fn triggers(reading: &Reading) -> Result<Page, ApiError> {
+    let state = reading.view.state();
+    let specs = reading.api.specs_in_use(state).await?.specs;
+    let Named { name, first, more } = select(reading, state.triggers.iter(), |(name, _)| name);
+    let listed = first.into_iter().map(|(name, trigger)| {
+        let entry = ops::triggers::shown(state, name, trigger, 1);
+        let acl = acl_of(&specs, &entry.request, state.auth.policy());
+        ListedTrigger { entry, refused: missing_role(reading, Operation::Start, acl.as_ref()) }
+    });
+    Ok(triggers::page(&Named { name, first: listed.collect(), more }, reading.now))
+}
+
+pub(super) async fn secrets(reading: &Reading) -> Result<Page, ApiError> {
+    let state = reading.view.state();
+    let specs = reading.api.specs_in_use(state).await?.specs;
+    let all = ops::secrets::list(state, &specs).secrets;
+    Ok(secrets::page(&select(reading, all.into_iter(), |secret| &secret.name)))
+}
+
+fn select<T>(reading: &Reading, all: impl Iterator<Item = T>, name_of: impl Fn(&T) -> &str) -> Named<T> {
+    let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
+    let mut found = all.filter(|object| name_of(object).contains(&name)).fuse();
+    let (first, more) = (found.by_ref().take(ROWS_MAX).collect(), found.count());
+    Named { name, first, more }
+}
