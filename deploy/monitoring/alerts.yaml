@@ -246,6 +246,15 @@ groups:
         annotations:
           summary: Some instances find no cell with enough room. Run capstan cluster doctor.
 
+      - alert: CapstanMissedSchedule
+        # Without `for`, because the next start of a schedule ends the problem.
+        expr: max(capstan_schedules_missed) > 0
+        labels:
+          severity: warning
+          problem: missed_schedule
+        annotations:
+          summary: A schedule has missed a start, or could not build its request. Run capstan cluster doctor.
+
       - alert: CapstanAlarm
         expr: capstan_alarms > 0
         for: 5m

@@ -67,6 +67,8 @@ fn is_on_purpose(world: &World, problem: Problem) -> bool {
         Problem::MonitoringReadsRequests => true,
         // Some LRPs need more than a cell has.
         Problem::UnplacedInstances => true,
+        // Outages and long requests make schedules miss starts.
+        Problem::MissedSchedule => true,
         // The average still includes the slow fsyncs of a fault.
         Problem::SlowDisk => true,
         // Operators may have made learners of the other nodes.

@@ -18,7 +18,7 @@ use crate::context::Context;
 const WAITS_MIN: Duration = Duration::from_secs(60);
 /// With fewer voters, the loss of one stops the cluster. If the setting `voters` is lower, it has one voter.
 const VOTERS_MIN: usize = 3;
-/// The most requests or instances that are counted.
+/// The most requests, instances or schedules that are counted.
 const COUNTED_MAX: usize = 1_000;
 
 pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
@@ -32,6 +32,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         one_voter_is_enough: is_one_voter_enough(&state.nodes, &state.settings),
         waiting_requests: waiting_requests(state, api.parts.clock.wall()),
         unplaced_instances: unplaced_instances(state),
+        missed_schedules: missed_schedules(state),
         fsync_ms,
         state_budget: state_budget(state),
         unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
@@ -62,6 +63,7 @@ fn waiting_requests(state: &State, now: Timestamp) -> Option<Waiting> {
     let states = [RequestState::Pending, RequestState::Suspended];
     let unowned = states.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
     let since = |live: &LiveRequest| live.progress.suspended_at.unwrap_or(live.progress.created_at);
+    let unowned = unowned.filter(|live| live.may_begin());
     let mut waiting = unowned.take(COUNTED_MAX).filter(|live| now.since(since(live)) >= WAITS_MIN);
     let example = waiting.next()?;
     Some(Waiting {
@@ -93,6 +95,16 @@ fn unplaced_instances(state: &State) -> Option<Waiting> {
         Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => String::new(),
     };
     Some(Waiting { count: 1 + unplaced.count() as u64, example: example.key.guid.to_string(), reason })
+}
+
+fn missed_schedules(state: &State) -> Option<Waiting> {
+    let mut missing = state.triggers.missing().take(COUNTED_MAX);
+    let (name, missed) = missing.next()?;
+    Some(Waiting {
+        count: 1 + missing.count() as u64,
+        example: name.to_string(),
+        reason: missed.reason.to_string(),
+    })
 }
 
 #[cfg(test)]

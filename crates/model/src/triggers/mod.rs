@@ -211,6 +211,15 @@ impl Triggers {
         self.by_time.iter()
     }
 
+    /// The schedules that have missed a start, and have started no request since. Paused ones do not count.
+    pub fn missing(&self) -> impl Iterator<Item = (&Arc<str>, &Missed)> {
+        self.iter().filter_map(|(name, trigger)| {
+            let missed = trigger.missed.as_ref()?;
+            let is_active = matches!(trigger.when, When::Cron { .. }) && trigger.paused.is_none();
+            (is_active && trigger.last.is_none_or(|last| last.at < missed.at)).then_some((name, missed))
+        })
+    }
+
     /// By number, the oldest first.
     pub fn pending(&self) -> impl Iterator<Item = (u64, &Arc<Pending>)> {
         self.pending.iter().map(|(number, pending)| (*number, pending))

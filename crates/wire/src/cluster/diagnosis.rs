@@ -26,6 +26,9 @@ pub struct Diagnosis {
     pub waiting_requests: Option<Waiting>,
     /// Instances that found no cell; null if there are none.
     pub unplaced_instances: Option<Waiting>,
+    /// Schedules that have missed a start, and have started no request since; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed_schedules: Option<Waiting>,
     /// The file system with the node's data; null if it cannot be read.
     pub disk: Option<DiskSpace>,
     /// The usual time of an fsync of the Raft log, in milliseconds; null before the first one.
@@ -75,9 +78,9 @@ pub struct DrainedNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct Waiting {
-    /// The number of requests or instances, at most 1,000.
+    /// The number of requests, instances or schedules, at most 1,000.
     pub count: u64,
-    /// One of them: the id of a request, or the process GUID of an LRP.
+    /// One of them: the id of a request, the process GUID of an LRP, or the name of a trigger.
     pub example: String,
     /// Why the example waits.
     pub reason: String,

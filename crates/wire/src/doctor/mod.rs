@@ -85,6 +85,8 @@ pub enum Problem {
     StateNearlyFull,
     /// Tokens with only the roles `metrics` and `endpoints` may read and start requests.
     MonitoringReadsRequests,
+    /// A schedule has missed a start or could not build its request, and has started none since.
+    MissedSchedule,
     /// Any other alarm of a node, also one about a problem that this version of the client does not know.
     #[serde(other)]
     Alarm,

@@ -298,6 +298,11 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "capstan lrp explain hello",
     ),
     (
+        |all| facts(&mut all[0]).missed_schedules = Some(waiting("backup/nightly", "there is no arg 'dir'")),
+        Problem::MissedSchedule,
+        "capstan trigger run backup/nightly",
+    ),
+    (
         |all| facts(&mut all[2]).alarms = vec![alarm(Problem::Alarm, "the cluster refused the specs")],
         Problem::Alarm,
         "journalctl -u capstan on node 3",

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{Finding, Problem, seen::Observations};
 use crate::{
     cluster::{BackupStatus, Waiting},
+    input::search::quoted,
     words,
 };
 
@@ -86,7 +87,15 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
         let next = format!("capstan lrp explain {}", waiting.example);
         Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
     });
-    drained.chain(requests).chain(instances).collect()
+    let schedules = facts.missed_schedules.as_ref().map(|missed| {
+        let problem = format!("{} a start", number(missed, "schedule has missed", "schedules have missed"));
+        let next = format!(
+            "fix the cause, then wait for the next start or run: capstan trigger run {}",
+            quoted(&missed.example)
+        );
+        Finding::new(Problem::MissedSchedule, problem, reason(missed), next)
+    });
+    drained.chain(requests).chain(instances).chain(schedules).collect()
 }
 
 fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {

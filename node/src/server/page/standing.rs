@@ -14,6 +14,11 @@ const MEMBERS: Metric = Metric::gauge("capstan_members", &["role"], "Members of 
 const NODES: Metric = Metric::gauge("capstan_nodes", &["state"], "Nodes: up, draining, lost");
 const WAITING: Metric =
     Metric::gauge("capstan_requests_waiting", &[], "Requests that wait for a node that can run them");
+const MISSED: Metric = Metric::gauge(
+    "capstan_schedules_missed",
+    &[],
+    "Schedules that have missed a start, and have started no request since",
+);
 const BLOCKERS: Metric = Metric::gauge(
     "capstan_version_blockers",
     &["reason"],
@@ -34,7 +39,7 @@ const UNCONFINED: Metric = Metric::gauge(
 
 /// The same on every node.
 pub(super) const OF_CLUSTER: &[Metric] =
-    &[VERSION, HELD, AUTH, MEMBERS, NODES, WAITING, BLOCKERS, STATE, BUDGET, UNCONFINED];
+    &[VERSION, HELD, AUTH, MEMBERS, NODES, WAITING, MISSED, BLOCKERS, STATE, BUDGET, UNCONFINED];
 
 const IS_LEADER: Metric = Metric::gauge("capstan_raft_is_leader", &[], "1 if this node leads, else 0");
 const IS_VOTER: Metric = Metric::gauge("capstan_raft_is_voter", &[], "1 if this node votes, else 0");
@@ -116,8 +121,9 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
         NODES.as_gauge(&[state]).set(f64::from(count));
     }
     let unowned = [RequestState::Pending, RequestState::Suspended];
-    let waiting: usize = unowned.into_iter().map(|unowned| state.requests.in_state(unowned).count()).sum();
-    WAITING.as_gauge(&[]).set(waiting as f64);
+    let unowned = unowned.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
+    WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
+    MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
     let next = cluster.upgrade().filter(|next| next.to > state.version());
     let blockers = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
     for (reason, count) in [("unsupported", blockers.0), ("held", blockers.1)] {
