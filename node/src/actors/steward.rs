@@ -25,6 +25,9 @@ use super::Tools;
 use crate::jobs::lrp;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A new cluster is founded just after its first election, and its users wait for the newest version.
+const EARLY_LOOKS: [Duration; 3] =
+    [Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(300)];
 /// A younger cluster raises its version without a backup, because it has hardly any data yet.
 const NEW_FOR: Duration = Duration::from_secs(600);
 
@@ -215,6 +218,11 @@ impl Actor for Steward {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.look(ctx);
         ctx.run_interval(LOOK_EVERY, Self::look);
+        if self.tools.cluster.view().state().version() == versions::FIRST {
+            for after in EARLY_LOOKS {
+                ctx.run_later(after, Self::look);
+            }
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use capstan_client::{Client, ClientOptions, spin_cycle::RequestListEntry};
+use capstan_model::versions;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -58,6 +59,8 @@ pub(super) struct Launch {
     pub(super) withheld: Vec<OsString>,
     /// Whether to restart a node that has crashed.
     pub(super) restart: bool,
+    /// Whether the nodes found a cluster.
+    pub(super) is_new: bool,
     /// Stops all nodes.
     pub(super) stop: CancellationToken,
     /// Kills all nodes.
@@ -86,7 +89,7 @@ pub(super) async fn run(
         let _lifeline = child.stdin.take();
         report(NodeEvent::Started { pid });
         tokio::select! {
-            () = wait_until_ready(&place) => report(NodeEvent::Ready),
+            () = wait_until_ready(&place, launch.is_new) => report(NodeEvent::Ready),
             _ = child.wait() => {}
             () = launch.stop.cancelled() => {}
         }
@@ -141,9 +144,14 @@ fn start(place: &NodeLayout, launch: &Launch) -> std::io::Result<Child> {
     Ok(child)
 }
 
-async fn wait_until_ready(place: &NodeLayout) {
+/// A new cluster begins at the first version, which refuses steps and secrets. It is ready with the newest.
+async fn wait_until_ready(place: &NodeLayout, is_new: bool) {
     let client = client_of(place);
     while !client.ready().await.is_ok_and(|answer| answer.ready) {
+        sleep(CALL_EVERY).await;
+    }
+    while is_new && client.cluster_status().await.is_ok_and(|status| status.version < Some(versions::NEWEST))
+    {
         sleep(CALL_EVERY).await;
     }
 }
