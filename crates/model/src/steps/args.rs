@@ -51,7 +51,9 @@ impl ArgType {
     /// The value in this type. Forms and `spinc` send only strings, so a string may hold any type as JSON.
     fn convert(self, value: &JsonText) -> Option<JsonText> {
         match (self, value.to_value()) {
-            (Self::String, Value::Number(_) | Value::Bool(_)) => Some(JsonText::string(value.as_str())),
+            (Self::String, Value::Number(_) | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
+                Some(JsonText::string(value.as_str()))
+            }
             (Self::String, Value::String(_))
             | (Self::Number, Value::Number(_))
             | (Self::Boolean, Value::Bool(_))
