@@ -190,12 +190,13 @@ impl TryFrom<Arc<str>> for SecretName {
     fn try_from(text: Arc<str>) -> Result<Self, InvalidId> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.bytes().all(is_legal);
-        if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) {
+        // `rotate` is a route beside the names.
+        if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) && &*text != "rotate" {
             return Ok(Self(text));
         }
         Err(crate::ids::invalid(
             &text,
-            "a secret name such as shop/db: up to 256 characters of A-Z a-z 0-9 . _ - and / between them",
+            "a secret name such as shop/db: up to 256 characters of A-Z a-z 0-9 . _ - and / between them, not rotate",
         ))
     }
 }
