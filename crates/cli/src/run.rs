@@ -115,8 +115,9 @@ pub(crate) async fn run(
             format!("capstan request wait {}", request.id),
         ))
     };
+    let temporary = node.as_ref().map(|node| node.address());
     tokio::select! {
-        followed = request::follow_to_end(&client, &request.id, run.local, options, console) => followed,
+        followed = request::follow_to_end(&client, &request.id, temporary, options, console) => followed,
         stopped = stop => stopped,
     }
 }

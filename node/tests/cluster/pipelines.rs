@@ -188,9 +188,17 @@ async fn a_file_runs_without_a_cluster_and_its_failure_is_the_exit_code() {
     let steps = "steps:\n  list: printf 'a\\nb\\n'\n  each: {each: '${{ steps.list.lines }}', run: 'echo \"got $item\"'}\n";
     let user = User::of(&[]);
     for (last, code) in [("true", 0), ("false", 1)] {
-        fs::write(&file, format!("{steps}  last: exec {last}\n")).unwrap();
+        fs::write(&file, format!("{steps}  never: {{if: 1 > 2, run: exit 1}}\n  last: exec {last}\n"))
+            .unwrap();
         let ran = user.run(&["run", "--local", file.to_str().unwrap()]).await;
-        assert!(ran.code == code && ran.out.contains("got a") && ran.out.contains("got b"), "{ran:?}");
+        assert!(
+            ran.code == code
+                && ran.out.contains("each[a] | got a\n")
+                && ran.out.contains("each[b] | got b\n"),
+            "{ran:?}"
+        );
+        assert!(ran.out.starts_with("list | a\n") && ran.out.contains("never SKIPPED\n"), "{ran:?}");
+        assert_eq!(ran.out.contains("last FAIL: exit status 1\n"), code == 1, "{ran:?}");
     }
 }
 

@@ -3,13 +3,17 @@
 //! The output of each running try is a stream of its own. If a try ends before its stream opens, the command
 //! shows its output from the log.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use capstan_client::{
     CallError, Client, Consistency, JobOutputQuery, JobOutputStream, ReadOptions,
     cluster::JobOutputLine,
     receptor::OutputStream,
-    spin_cycle::{JobLogEntry, JobStatus},
+    spin_cycle::{JobLogEntry, JobStatus, State},
 };
 use futures::{
     StreamExt,
@@ -20,17 +24,17 @@ use tokio::time::{Instant, sleep_until};
 use super::{
     about_request,
     log::{self, Log},
+    steps::{self, Steps},
 };
-use crate::text::escape;
-use crate::{console::Console, failure::Failure, options::Output};
-use capstan_client::spin_cycle::State;
-use std::collections::BTreeSet;
+use crate::{console::Console, failure::Failure, options::Output, text::escape};
 
 /// The time between two looks at the running jobs doubles from the first value to the second.
 const LOOK_FIRST: Duration = Duration::from_millis(15);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The log may be large. The pause before the next read is this many times as long as the last read.
 const LOG_PAUSE: u32 = 10;
+/// Up to so many tries, the log is small enough to be read before each new step.
+const ORDERED_TRIES: usize = 200;
 /// The most streams at a time. The output of further tries appears when they end.
 const STREAMS_MAX: usize = 64;
 /// The statuses of jobs that do not run now.
@@ -89,6 +93,8 @@ struct Follower<'a> {
     log_at: Instant,
     /// The reasons to wait that were shown.
     waits: BTreeSet<String>,
+    /// Only for `capstan run`.
+    steps: Steps,
 }
 
 pub(super) async fn run(
@@ -108,6 +114,7 @@ pub(super) async fn run(
         is_log_old: false,
         log_at: Instant::now(),
         waits: BTreeSet::new(),
+        steps: Steps::default(),
     };
     follower.show_ended(console).await?;
     let (mut look_at, mut pause, mut is_over) = (Instant::now(), LOOK_FIRST, false);
@@ -139,6 +146,11 @@ impl Follower<'_> {
         // This must not wait for a leader, because the streams do not need one either.
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let status = self.client.running(Some(id), options).await?;
+        let is_new = |job: &JobStatus| !self.running.1.contains(&(job.job_id.clone(), job.try_no));
+        if self.log.is_run && self.tries.len() < ORDERED_TRIES && status.jobs.iter().any(is_new) {
+            // The output of a step comes after that of the steps before it.
+            self.show_ended(console).await?;
+        }
         for job in &status.jobs {
             let runs = !WAITING.contains(&&*job.status);
             if runs && self.log.has_job(&job.job_id, &job.name) {
@@ -146,8 +158,9 @@ impl Follower<'_> {
             } else if self.log.is_run && job.status == "(waiting for approval)" {
                 self.note_wait(
                     format!(
-                        "{} waits for approval\nnext: capstan request approve {id}",
-                        escape::line(&job.name)
+                        "{} waits for approval\nnext: capstan request approve {id}{}",
+                        escape::line(&job.name),
+                        self.log.flags
                     ),
                     console,
                 )?;
@@ -227,6 +240,9 @@ impl Follower<'_> {
         if self.output == Output::Json {
             return Ok(console.line(json(&Shown { job_id, name, r#try: *try_no, line }))?);
         }
+        if self.log.is_run {
+            return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
+        }
         if self.last.as_ref() != Some(key) {
             console.line(log::head(name, job_id, kind, *try_no, console))?;
             self.last = Some(key.clone());
@@ -239,9 +255,15 @@ impl Follower<'_> {
         let begun = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
         let mut entries = read.map_err(about_request)?;
+        if self.log.is_run {
+            let outline = self.client.request_outline(&self.log.id, ReadOptions::default()).await?;
+            self.steps.learn(&outline.items, "");
+        }
         self.is_log_old = false;
         self.log_at = Instant::now() + LOG_PAUSE * begun.elapsed();
-        entries.retain(|entry| self.log.has_job(&entry.job_id, &entry.name) && !self.log.hides(entry));
+        entries.retain(|entry| {
+            self.log.has_job(&entry.job_id, &entry.name) && (self.log.is_run || !self.log.hides(entry))
+        });
         log::sort(&mut entries);
         for entry in &entries {
             let key = (entry.job_id.clone(), entry.try_no);
@@ -250,6 +272,9 @@ impl Follower<'_> {
                 (_, Some(Progress::Open | Progress::Shown)) => continue,
                 (Output::Json, Some(Progress::Read)) => {}
                 (Output::Json, None) => show_as_json(entry, console)?,
+                (Output::Table, _) if self.log.is_run => {
+                    self.steps.show(entry, progress.is_none(), &entries, console)?;
+                }
                 (Output::Table, Some(Progress::Read)) => log::show_result(entry, console)?,
                 (Output::Table, None) => log::show(entry, console)?,
             }

@@ -6,6 +6,7 @@ use capstan_client::{
     ReadOptions,
     spin_cycle::{JobLogEntry, State},
 };
+use capstan_model::workflow::job::is_child;
 
 use super::{about_request, follow};
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
     options::{CallOptions, Output},
     text::{escape, time::duration},
 };
-use capstan_model::workflow::job::is_child;
 
 #[derive(Debug, clap::Args)]
 pub struct Log {
@@ -34,11 +34,14 @@ pub struct Log {
     /// Whether this is the output of `capstan run`.
     #[arg(skip)]
     pub(super) is_run: bool,
+    /// The flags with which a suggested command reaches the same node, after a blank.
+    #[arg(skip)]
+    pub(super) flags: String,
 }
 
 impl Log {
-    pub(super) fn of_steps(id: &str) -> Self {
-        Self { id: id.to_owned(), job: None, job_flag: None, follow: true, all: false, is_run: true }
+    pub(super) fn of_steps(id: &str, flags: String) -> Self {
+        Self { id: id.to_owned(), job: None, job_flag: None, follow: true, all: false, is_run: true, flags }
     }
 
     /// The id or the name of the job to show; `None` for all jobs.

@@ -16,6 +16,7 @@ mod retry;
 mod running;
 mod show;
 mod start;
+mod steps;
 mod stop;
 mod suggest;
 #[cfg(test)]
@@ -86,21 +87,22 @@ pub(crate) async fn run(
     }
 }
 
-/// Shows the output of a request's steps until it ends, then its result. A temporary node ends with the
-/// command, so there is no next step.
+/// Shows the output of a request's steps until it ends, then its result. A node at the address `temporary`
+/// ends with the command, so there is no next step.
 pub(crate) async fn follow_to_end(
     client: &Client,
     id: &str,
-    is_temporary: bool,
+    temporary: Option<&str>,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    follow::run(&log::Log::of_steps(id), client, options.output, console).await?;
+    let flags = temporary.map(|address| format!(" --addr {address}")).unwrap_or_default();
+    follow::run(&log::Log::of_steps(id, flags), client, options.output, console).await?;
     let mut request = client.request(id, ReadOptions::default()).await?;
     if options.output == Output::Table {
         outline::recount(client, &mut request).await?;
         console.note(&wait::summary(&request, console))?;
-        if request.state != State::Complete && !is_temporary {
+        if request.state != State::Complete && temporary.is_none() {
             console.note(&format!("next: capstan request show {id}"))?;
         }
     }

@@ -144,8 +144,13 @@ impl Rows<'_> {
         let tries_max =
             self.chain.jobs.get(&item.id).map(|job| format!(" of {}", job.retry + 1)).unwrap_or_default();
         let try_no = live.map(|live| live.try_no).or(failed.map(|failed| failed.try_no.into()));
+        let state = match item {
+            OutlineItem { skipped: true, .. } => "SKIPPED",
+            OutlineItem { continued: true, .. } => "FAIL",
+            _ => &item.state,
+        };
         let status = match (live, failed, &item.waits) {
-            _ if item.skipped => "skipped".to_owned(),
+            _ if item.skipped => String::new(),
             (_, _, Some(wait)) if wait.lock.is_some() => self.reason(wait),
             (Some(live), ..) if !live.status.is_empty() => live.status.clone(),
             (_, Some(failed), _) if item.continued => format!("continued after {}", failure(failed)),
@@ -157,7 +162,7 @@ impl Rows<'_> {
             Cell::text(&item.id),
             Cell::text(name),
             Cell::text(&item.called),
-            Cell::text(&item.state).shaded(shade(&item.state)),
+            Cell::text(state).shaded(shade(state)),
             Cell::maybe(try_no.map(|try_no| format!("{try_no}{tries_max}"))),
             Cell::maybe(since.and_then(|since| between(since, self.now)).map(duration)),
             Cell::text(status),

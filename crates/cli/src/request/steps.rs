@@ -1,0 +1,78 @@
+//! The output of `capstan run`. Steps run in parallel, so each line begins with the name of its step.
+
+use std::collections::BTreeMap;
+
+use capstan_client::{
+    cluster::OutlineItem,
+    spin_cycle::{JobLogEntry, State},
+};
+use capstan_model::workflow::job::is_child;
+
+use crate::{
+    console::{Console, Shade, shade_of},
+    failure::Failure,
+    text::escape,
+};
+
+/// The steps of a request by their job ids.
+#[derive(Debug, Default)]
+pub(super) struct Steps(BTreeMap<String, Step>);
+
+#[derive(Debug)]
+struct Step {
+    /// The items of each `each` around it, such as `[eu]`.
+    items: String,
+    is_skipped: bool,
+}
+
+impl Steps {
+    /// Adds the steps of an outline; `outer` are the items around them.
+    pub(super) fn learn(&mut self, outline: &[OutlineItem], outer: &str) {
+        for step in outline {
+            let item = step.element.get("item").and_then(|item| item.as_str());
+            let items = item.map_or(outer.to_owned(), |item| format!("{outer}[{item}]"));
+            self.learn(&step.items, &items);
+            self.0.insert(step.id.clone(), Step { items, is_skipped: step.skipped });
+        }
+    }
+
+    /// Shows an ended try: its output unless a stream has shown it, and its result unless it is complete.
+    /// `all` are the tries of the request.
+    pub(super) fn show(
+        &self,
+        entry: &JobLogEntry,
+        with_output: bool,
+        all: &[JobLogEntry],
+        console: &mut Console,
+    ) -> Result<(), Failure> {
+        let name = self.name(&entry.job_id, &entry.name);
+        if self.0.get(&entry.job_id).is_some_and(|step| step.is_skipped) {
+            return Ok(console.line(format!("{name} SKIPPED"))?);
+        }
+        for line in entry.stdout.lines().chain(entry.stderr.lines()).filter(|_| with_output) {
+            show_line(&name, line, console)?;
+        }
+        let is_cause = |inner: &JobLogEntry| {
+            !is_child(&inner.kind) && inner.state == entry.state && entry.error.ends_with(&inner.error)
+        };
+        if entry.state == State::Complete || is_child(&entry.kind) && all.iter().any(is_cause) {
+            return Ok(());
+        }
+        let state = console.painted(shade_of(entry.state), entry.state.name());
+        let try_no = if entry.try_no > 1 { format!(" in try {}", entry.try_no) } else { String::new() };
+        let colon = if entry.error.is_empty() { "" } else { ": " };
+        Ok(console.line(format!("{name} {state}{try_no}{colon}{}", escape::lines(&entry.error)))?)
+    }
+
+    /// The escaped name of a job, with its items.
+    pub(super) fn name(&self, job_id: &str, name: &str) -> String {
+        escape::line(&format!("{name}{}", self.0.get(job_id).map_or("", |step| &step.items)))
+    }
+}
+
+/// Escapes the line only for a terminal.
+pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result<(), Failure> {
+    let line = if console.terminal.out { escape::lines(line) } else { line.to_owned() };
+    let name = console.painted(Shade::Dim, &format!("{name} |"));
+    Ok(console.line(format!("{name} {line}"))?)
+}
