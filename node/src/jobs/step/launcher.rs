@@ -52,8 +52,13 @@ fn run(launch: &Launch, masks: &Masks) -> Result<ExitCode, String> {
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
     let directory = prepare_directory(launch, &scratch)?;
     // A path is relative to the working directory of the process.
-    let mut command =
-        Command::new(if program.contains('/') { directory.join(program) } else { program.into() });
+    let path = if program.contains('/') { directory.join(program) } else { program.into() };
+    // The kernel cannot run a script without `#!`.
+    let is_bare_script = launch.files.iter().any(|(file, text)| {
+        file.ends_with(".sh") && !text.starts_with("#!") && program.contains('/') && path.ends_with(&**file)
+    });
+    let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
+    command.args(is_bare_script.then_some(&path));
     let (output_file, result_file) = (scratch.join("output"), scratch.join("own-result"));
     command.args(args).current_dir(&directory).envs(launch.env.iter().cloned());
     command.envs(launch.secrets.iter().map(|(name, value)| (&**name, value)));
