@@ -168,7 +168,7 @@ fn facts(trigger: &TriggerEntry, now: UtcTime) -> String {
 }
 
 fn next(trigger: &TriggerEntry, now: UtcTime) -> Option<String> {
-    let paused = trigger.paused.as_ref().map(|pause| format!("paused {}", ago(pause.since, now)));
+    let paused = trigger.paused.as_ref().map(|pause| format!("paused {}", ago(pause.since.min(now), now)));
     paused.or_else(|| trigger.next.first().map(|due| format!("{}, {}", due.local, ago(due.at, now))))
 }
 
