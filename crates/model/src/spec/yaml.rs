@@ -88,6 +88,18 @@ pub(super) fn read(text: &str) -> Result<Read<'_>, Malformed> {
     Ok(Read { tree, source: masked.map_or(document, Cow::Owned), repeated, misread })
 }
 
+/// The values that begin with `!`, which YAML reads as a tag and drops. `!!str` and the like are meant as tags.
+pub(super) fn tagged(source: &str) -> Vec<Position> {
+    if !source.contains('!') {
+        return Vec::new();
+    }
+    let events = Parser::new_from_str(source.trim_start_matches('\u{feff}')).map_while(Result::ok);
+    let starts = events.filter_map(|(event, span)| {
+        span.tag_start.filter(|_| event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()))
+    });
+    starts.map(|start| Position { line: start.line() as u64, column: start.col() as u64 + 1 }).collect()
+}
+
 /// Stand for the digits 0 to 9. Unicode reserves these noncharacters for the internal use of programs.
 const MASKS: [char; 10] = [
     '\u{fdd0}', '\u{fdd1}', '\u{fdd2}', '\u{fdd3}', '\u{fdd4}', '\u{fdd5}', '\u{fdd6}', '\u{fdd7}',

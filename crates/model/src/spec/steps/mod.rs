@@ -97,6 +97,10 @@ pub(super) fn read(reader: &mut Reader<'_>, file: &Tree, path: &str, texts: &Tex
     };
     let name = name.unwrap_or_else(|| name_of(path));
     reader.sequence = Some(name.clone());
+    for at in super::yaml::tagged(reader.source) {
+        let message = "YAML drops this '!'; write 'not' in an expression, and put a script in quotes";
+        reader.fail(Rule::P1, at, message);
+    }
     let args = fields.get("args").map(|args| args::read(reader, args)).unwrap_or_default();
     let timeout = fields.get("timeout").and_then(|timeout| reader.duration(timeout, "timeout"));
     let mut sequence = Sequence {
