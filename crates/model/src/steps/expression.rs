@@ -139,6 +139,11 @@ impl Expression {
 
     /// The values that it names. minijinja's own list misses those before a slice.
     pub(crate) fn references(&self) -> Vec<Reference<'_>> {
+        self.references_at().into_iter().map(|(_, path)| path).collect()
+    }
+
+    /// Each reference with its offset in the source.
+    fn references_at(&self) -> Vec<(usize, Reference<'_>)> {
         let code = without_strings(&self.0);
         let mut found = Vec::new();
         let mut at = 0;
@@ -148,10 +153,24 @@ impl Expression {
             at = start + length;
             let path: Reference<'_> = self.0[start..at].split('.').collect();
             if ROOTS.contains(&path[0]) && !code[..start].ends_with('.') {
-                found.push(path);
+                found.push((start, path));
             }
         }
         found
+    }
+
+    /// The source without the fields behind a missing value. minijinja would fail at them, even before a
+    /// `default`.
+    fn source_for(&self, context: &Json) -> String {
+        let mut source = self.0.to_string();
+        for (start, path) in self.references_at().into_iter().rev() {
+            let is_missing =
+                |parts: &usize| context.pointer(&format!("/{}", path[..*parts].join("/"))).is_none();
+            if let Some(parts) = (1..path.len()).find(is_missing) {
+                source.replace_range(start..start + path.join(".").len(), &path[..parts].join("."));
+            }
+        }
+        source
     }
 
     /// Whether it handles values that are missing.
@@ -172,7 +191,9 @@ impl Expression {
             let name = references.iter().find(is_missing).map_or("a part".to_owned(), |path| path.join("."));
             failed(&format!("{name} has no value; add | default(…) if it may be missing"))
         };
-        let value = ENGINE.compile_expression(&self.0).and_then(|compiled| compiled.eval(&context));
+        let value = ENGINE
+            .compile_expression_owned(self.source_for(&context))
+            .and_then(|compiled| compiled.eval(&context));
         match value {
             Ok(value) if value.is_undefined() => Err(undefined()),
             Ok(value) => bounded_json(&value).map_err(|error| failed(&reason(&error))),
