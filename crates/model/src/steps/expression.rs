@@ -7,7 +7,9 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior, Value, filters, functions, tests};
+use minijinja::{
+    Environment, Error, ErrorKind, UndefinedBehavior, Value, filters, functions, tests, value::ValueKind,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
@@ -195,7 +197,7 @@ impl Expression {
             .compile_expression_owned(self.source_for(&context))
             .and_then(|compiled| compiled.eval(&context));
         match value {
-            Ok(value) if value.is_undefined() => Err(undefined()),
+            Ok(value) if has_undefined(&value) => Err(undefined()),
             Ok(value) => bounded_json(&value).map_err(|error| failed(&reason(&error))),
             Err(error) if error.kind() == ErrorKind::UndefinedError => Err(undefined()),
             Err(error) => Err(failed(&reason(&error))),
@@ -344,7 +346,20 @@ fn bounded_json(value: &Value) -> Result<JsonText, Error> {
     JsonText::try_from(Arc::from(text)).map_err(|error| invalid(&error))
 }
 
+/// JSON would turn a missing value into null.
+fn has_undefined(value: &Value) -> bool {
+    let inner = || value.try_iter().into_iter().flatten();
+    match value.kind() {
+        ValueKind::Seq => inner().any(|element| has_undefined(&element)),
+        ValueKind::Map => inner().any(|key| value.get_item(&key).is_ok_and(|field| has_undefined(&field))),
+        _ => value.is_undefined(),
+    }
+}
+
 fn to_json(value: &Value) -> Result<String, Error> {
+    if has_undefined(value) {
+        return Err(ErrorKind::UndefinedError.into());
+    }
     Ok(bounded_json(value)?.as_str().to_owned())
 }
 
@@ -353,9 +368,10 @@ fn from_json(text: &str) -> Result<Value, Error> {
     serde_json::from_str::<Json>(text).map(Value::from_serialize).map_err(invalid)
 }
 
-/// One field of each element of a list.
+/// One field of each element of a list, with null for a missing one.
 fn pluck(list: &Value, field: &str) -> Result<Vec<Value>, Error> {
-    list.try_iter()?.map(|element| element.get_attr(field)).collect()
+    let or_null = |value: Value| if value.is_undefined() { Value::from(()) } else { value };
+    list.try_iter()?.map(|element| element.get_attr(field).map(or_null)).collect()
 }
 
 fn join(list: &Value, separator: Option<&str>) -> Result<String, Error> {
