@@ -132,6 +132,22 @@ impl Expression {
                 return Err(format!("there is no filter '{filter}'"));
             }
         }
+        let words: Vec<&str> =
+            code.split(|c| !is_in_word(c) && c != '.').filter(|word| !matches!(*word, "" | "not")).collect();
+        for test in words.windows(2).filter(|pair| pair[0] == "is").map(|pair| pair[1]) {
+            let probe =
+                ENGINE.compile_expression_owned(format!("0 is {test}")).and_then(|probe| probe.eval(()));
+            if probe.is_err_and(|error| error.kind() == ErrorKind::UnknownTest) {
+                return Err(format!("there is no test '{test}'; compare with == or !="));
+            }
+        }
+        let mut behind_dots = code.split('.').skip(1);
+        if let Some(call) = behind_dots.find(|rest| rest[word(rest).len()..].starts_with('(')) {
+            return Err(format!(
+                "values have no methods such as {}(); write x | lower, x | split(',') or x is startingwith 'y'",
+                word(call)
+            ));
+        }
         Ok(expression)
     }
 
