@@ -293,7 +293,7 @@ fn sequences<'t>(file: &'t Tree, reader: &mut Reader<'_>) -> Vec<(&'t yaml::Text
             let message = "unknown field 'jobs' is ignored; write 'steps', a mapping from names to steps";
             reader.note(Level::Warning, key.at, message.to_owned());
         } else if key.value != FIELD {
-            reader.unknown(key, &[FIELD]);
+            reader.unknown(key, if file.get(FIELD).is_some() { &[FIELD] } else { &[FIELD, "steps"] });
         } else if !matches!(value.value, Value::Null) {
             found = reader.mapping(value, FIELD).unwrap_or_default();
         }

@@ -210,20 +210,26 @@ impl Reader<'_> {
         check: &mut CheckReferences<'_>,
     ) -> Option<Template> {
         let text = self.text(tree, field)?;
-        self.check_braces(&text, tree.at);
+        self.check_braces(&text, tree.at, |name| {
+            Expression::parse(&format!("args.{name}")).is_ok_and(|arg| check(&arg).is_empty())
+        });
         let template =
             Template::parse(&text).inspect_err(|reason| self.fail(Rule::P3, tree.at, reason)).ok()?;
         template.expressions().flat_map(check).for_each(|problem| self.fail(Rule::P4, tree.at, problem));
         Some(template)
     }
 
-    /// Reports `{{ args.x }}`. Other double braces are text: Docker and Helm use them too.
-    pub(super) fn check_braces(&mut self, text: &str, at: Position) {
+    /// Reports `{{ args.x }}`, and `{{ x }}` for an arg. Other double braces are text: Docker and Helm use them too.
+    pub(super) fn check_braces(&mut self, text: &str, at: Position, mut is_arg: impl FnMut(&str) -> bool) {
         let roots =
             ["args.", "steps.", "inputs.", "tasks.", "workflow.", "params.", "item}", "item ", "item."];
-        let is_meant = |(start, _): &(usize, &str)| {
+        let mut is_meant = |(start, _): &(usize, &str)| {
+            let inner = text[start + 2..].trim_start();
+            let (name, rest) =
+                inner.split_at(inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(0));
             !text[..*start].ends_with('$')
-                && roots.iter().any(|root| text[start + 2..].trim_start().starts_with(root))
+                && (roots.iter().any(|root| inner.starts_with(root))
+                    || rest.trim_start().starts_with("}}") && is_arg(name))
         };
         if text.match_indices("{{").any(|found| is_meant(&found)) {
             self.fail(

@@ -73,9 +73,16 @@ impl Schedule {
             .year(Year::Disallowed)
             .sloppy_ranges(true)
             .build();
-        let cron = parser
-            .parse(&fields.join(" "))
-            .map_err(|error| format!("{}; {form}", error.to_string().trim_end_matches('.')))?;
+        let cron = parser.parse(&fields.join(" ")).map_err(|error| {
+            format!(
+                "{}; {form}",
+                error
+                    .to_string()
+                    .trim_start_matches("Component error: ")
+                    .trim_end_matches('.')
+                    .to_lowercase()
+            )
+        })?;
         let schedule = Self {
             cron,
             zone,

@@ -88,6 +88,7 @@ impl StepsReader<'_, '_> {
         }
         let script = self.reader.text(tree, "run").unwrap_or_default();
         check_script(self.reader, &script, tree);
+        self.reader.check_braces(&script, tree.at, |name| visible.args.contains(name));
         Action::Script(script)
     }
 
@@ -238,7 +239,6 @@ fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
             format!("a script cannot have expressions, because a value would become code; {remedy}"),
         );
     }
-    reader.check_braces(script, tree.at);
     if let Some(comment) = tree.comment_behind(reader.source) {
         let has_open_quote = ['"', '\''].iter().any(|quote| script.matches(*quote).count() % 2 == 1);
         if has_open_quote || !comment.starts_with(char::is_whitespace) {
