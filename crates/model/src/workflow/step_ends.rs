@@ -41,6 +41,9 @@ impl LiveRequest {
         if !has_outputs && !mutant!("output-of-failed-try") {
             report.job_data.clear();
         }
+        let inside = step.with_inner().skip(1).take_while(|_| report.skipped);
+        let read = inside.filter(|inner| inner.outputs.contains(STATE));
+        report.job_data.extend(read.map(|inner| (inner.output_key(STATE), JsonText::string("SKIPPED"))));
         let is_guarded = self.is_guarded() && job == GUARDED_JOB;
         if is_final && step.outputs.contains(STATE) {
             let state = match then {
