@@ -215,12 +215,16 @@ impl Known {
             (task.guid.clone(), known)
         });
         let running = state.requests.iter().flat_map(|request| {
-            let is_begun =
-                |job: &job::Job| job.phase.runs() || matches!(job.phase, job::Phase::Awaiting { .. });
+            let is_begun = |job: &job::Job| {
+                job.phase.runs()
+                    || matches!(job.phase, job::Phase::Awaiting { .. } | job::Phase::Delegated { .. })
+            };
             let running = request.jobs().filter(move |(_, job)| is_begun(job));
-            running.map(|(spec, job)| (request.id(), spec.id, job.try_no))
+            running.map(|(spec, job)| (request.root(), spec.id, job.try_no))
         });
-        let paused = state.requests.iter().filter_map(|request| {
+        // Children have no events of their own.
+        let roots = || state.requests.iter().filter(|request| request.terms.parent.is_none());
+        let paused = roots().filter_map(|request| {
             request.control.paused.as_ref().map(|pause| (request.id(), pause.by.clone()))
         });
         let nodes = state.nodes.iter().map(|(id, record)| {
@@ -237,7 +241,7 @@ impl Known {
                 .collect(),
             actual: records.flatten().collect(),
             tasks: tasks.collect(),
-            requests: state.requests.iter().map(|request| (request.id(), request.state())).collect(),
+            requests: roots().map(|request| (request.id(), request.state())).collect(),
             paused: paused.collect(),
             running: running.collect(),
             nodes: nodes.collect(),

@@ -1,6 +1,6 @@
 //! Plays scripts of requests against a replica.
 
-mod command;
+pub(crate) mod command;
 mod describe;
 mod queries;
 

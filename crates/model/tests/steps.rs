@@ -1,0 +1,12 @@
+//! Steps, locks, triggers and secrets. Most tests are the transcripts in `steps_scripts`.
+
+mod golden;
+mod interpreter;
+mod runner;
+mod schedules;
+mod secrets;
+
+#[test]
+fn every_script_holds() {
+    crate::script_common::run_all::<runner::Runner>("steps_scripts");
+}

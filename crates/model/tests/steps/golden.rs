@@ -1,0 +1,137 @@
+//! Compares stored and sent bytes of steps, locks, triggers and secrets with `golden/steps.txt`.
+//!
+//! If a line changes, nodes can no longer read old logs and disks. `CAPSTAN_GOLDEN=1` records the file again.
+
+use std::collections::BTreeSet;
+
+use capstan_model::{
+    archive,
+    command::{Command, Stored},
+    encoding,
+    rows::Table,
+    steps::Scope,
+    triggers::{Cause, TriggerCommand},
+    workflow::{
+        command::{StopRequest, TryEnd},
+        json::{JsonMap, JsonText},
+    },
+};
+
+use crate::{
+    golden_common::{compare, hex},
+    steps_world::{World, request},
+};
+
+/// Has every action, option and shape.
+const STEPS: &str = r#"
+args: {v: x}
+limit: {max: 1, by: [v]}
+priority: 7
+workspace: true
+files: [hook.yaml]
+steps:
+  a: {run: x, shell: sh, dir: d, env: {E: "-${{ args.v }}"}, secrets: {S: s/a}, secret_files: {f: s/b}}
+  b: {each: [1], parallel: 1, if: item == 1, run: [p, "${{ steps.a.o }}"], continue_on_error: true}
+  c: {if: steps.a.o == 'o', run: x, lock: {name: l, by: [v], max: 2}, timeout: 1h, idempotent: true,
+      retry: {times: 1, wait: 1s, backoff: 2}}
+  d:
+    if: false
+    workspace: true
+    steps: {e: {approve: y}, f: {sleep: 1s}, g: {http: {url: u, body: [1]}}, h: {request: old}}
+finally: {z: x}
+"#;
+
+const OTHERS: &str = r#"
+sequences:
+  old:
+    request: true
+    args: {static: [{name: url, default: "u/${{ secrets.S }}"}]}
+    triggers:
+      c: {cron: "* * * * *", zone: Europe/Berlin}
+      w: {cron: "@yearly", overlap: wait}
+      t: {cron: "@yearly", overlap: together}
+      e: {after: request/steps, state: [STOPPED]}
+    nodes:
+      n: {category: job, type: http-request, args: [{expected: url}], lock: l, secrets: {S: s/a}}
+"#;
+
+/// Commands and rows in the order of their first occurrence.
+#[derive(Default)]
+struct Lines {
+    lines: Vec<String>,
+    seen: BTreeSet<String>,
+}
+
+impl Lines {
+    /// Adds the new commands, and the rows of these tables.
+    fn add(&mut self, world: &mut World, tables: &[Table]) {
+        let commands = std::mem::take(&mut world.commands).into_iter().map(|command| {
+            let debug = format!("{command:?}");
+            let name: Vec<&str> = debug.split(|c: char| !c.is_alphabetic()).take(2).collect();
+            let stored = Stored::V1 { idempotency: None, command };
+            let bytes = encoding::encode(&stored);
+            assert_eq!(encoding::decode_whole::<Stored>(&bytes).as_ref(), Ok(&stored));
+            format!("{} = {}", name.join(" ").trim_end(), hex(&bytes))
+        });
+        let rows = world.replica.rows.iter().filter_map(|(key, value)| {
+            let table = Table::of(key).filter(|table| tables.contains(table))?;
+            Some(format!("row {table:?} {} = {}", hex(key), hex(value)))
+        });
+        self.lines.extend(commands.chain(rows).filter(|line| self.seen.insert(line.clone())));
+    }
+}
+
+#[test]
+fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.join(2, 9);
+    let files = [("steps.yaml", STEPS), ("old.yaml", OTHERS), ("hook.yaml", "data")];
+    let hook = ("w.yaml", "triggers: {h: {webhook: s/a}}\nsteps: {a: {approve: y}}");
+    world
+        .push(&files.into_iter().chain([hook]).map(|(path, text)| (path.into(), text.into())).collect())
+        .unwrap();
+    world.commands.retain(|command| matches!(command, Command::Trigger(_)));
+
+    let mut built = world.build("steps", &JsonMap::new()).unwrap();
+    built.terms.not_before = Some(world.now());
+    world.apply(built.into_command(request(1), "Ann".into())).unwrap();
+    world.wait(1);
+    for end in [TryEnd::Complete, TryEnd::Failed, TryEnd::Complete] {
+        world.prepare_tries();
+        let id = world.running().next().unwrap().id;
+        world.end(id, end, &[("o".into(), JsonText::string("o"))].into()).unwrap();
+    }
+    world.prepare_tries();
+    let stop = |force| Command::StopRequest(StopRequest { request: request(1), force });
+    world.apply(stop(false)).unwrap();
+    lines.add(
+        &mut world,
+        &[Table::Job, Table::Control, Table::Child, Table::FinishedRequest, Table::FinishedJobs],
+    );
+    world.apply(stop(true)).unwrap();
+    let id = world.running().next().unwrap().id;
+    world.end(id, TryEnd::Stopped, &JsonMap::new()).unwrap();
+    lines.add(&mut world, &[Table::FinishedTerms, Table::Try, Table::PendingTrigger]);
+
+    // The events so far are of known kinds.
+    let count = lines.lines.len();
+    lines.add(&mut world, &[Table::Event]);
+    lines.lines.truncate(count);
+    world.wait(150);
+    world.fire_due();
+    world.fire("w/h", Cause::Webhook, &Scope::default()).unwrap();
+    world.fire("w/h", Cause::Caller, &Scope::default()).unwrap();
+    for command in [
+        TriggerCommand::Pause { trigger: "old/c".into(), by: "Ann".into() },
+        TriggerCommand::Resume { trigger: "old/w".into(), next: Some(world.now()) },
+    ] {
+        world.apply(Command::Trigger(command)).unwrap();
+    }
+    let trim = archive::trim_requests_to(world.state(), &world.rows(), world.now(), 0).unwrap().unwrap();
+    world.apply(Command::TrimRequests(Box::new(trim))).unwrap();
+    lines.add(&mut world, &[Table::Triggers, Table::Trigger, Table::Terms]);
+
+    super::secrets::rotate(&mut world);
+    lines.add(&mut world, &[Table::Secret, Table::SecretKeys, Table::Event]);
+    compare("steps.txt", &(lines.lines.join("\n") + "\n"));
+}

@@ -1,0 +1,252 @@
+//! A cluster for tests of steps, locks and triggers. It does the work of the owners and of the leader that
+//! needs no process: it skips steps, starts children and fires triggers. Tests end the other tries.
+//!
+//! It proposes each start twice, as two leaders might, and expects a refusal of the second.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use capstan_model::{
+    archive,
+    command::Command,
+    event::Event,
+    ids::RequestId,
+    reply::Reply,
+    spec::{Finding, JobTypes, Specs, lint},
+    spec_store::{PushSpecs, SpecFile},
+    state::State,
+    steps::{self, Scope, StepTry, Work},
+    time::Timestamp,
+    triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
+    workflow::{
+        command::{FinishTry, StartChild, StartRetry, TryEnd, TryId, TryReport},
+        graph::Built,
+        json::{JsonMap, JsonText},
+        view::RunningTry,
+    },
+};
+
+use crate::{
+    common::{Replica, command_id, entry, joined, memory_rows::MemoryRows, sealed},
+    workflow_common::{build, report},
+};
+
+#[derive(Default)]
+pub(crate) struct World {
+    pub(crate) replica: Replica,
+    specs: Arc<Specs>,
+    /// The time of the next entry.
+    secs: u64,
+    /// The commands that were accepted, and their events.
+    pub(crate) commands: Vec<Command>,
+    pub(crate) events: Vec<Event>,
+    seq: u64,
+    children: u16,
+    /// The requests that triggers have started. They are `r101` and so on.
+    fired: u8,
+}
+
+pub(crate) fn request(number: u8) -> RequestId {
+    RequestId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, number])
+}
+
+impl World {
+    /// Node 1 has no slots and no job types. It only proposes. Time begins at 60 s, because a try that began at
+    /// zero counts as one that could not start.
+    pub(crate) fn new() -> Self {
+        let (mut world, mut node) = (Self { secs: 60, ..Self::default() }, joined(1, 1));
+        (node.slots, node.job_types) = (0, Vec::new());
+        world.apply(Command::NodeJoined(node)).unwrap();
+        world
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.replica.state
+    }
+
+    pub(crate) fn rows(&self) -> MemoryRows<'_> {
+        MemoryRows(&self.replica.rows)
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::ZERO.after(Duration::from_secs(self.secs))
+    }
+
+    pub(crate) fn apply(&mut self, command: Command) -> Reply {
+        self.seq += u64::from(!command.has_natural_key());
+        let id = command_id(1, 1, if command.has_natural_key() { 0 } else { self.seq });
+        let entry = entry(self.secs, vec![], vec![sealed(id, None, command.clone())]);
+        let mut applied = self.replica.apply(self.state().index() + 1, &entry);
+        let reply = applied.replies.remove(0).1;
+        self.commands.extend(reply.is_ok().then_some(command));
+        self.events.extend(applied.events);
+        reply
+    }
+
+    pub(crate) fn join(&mut self, node: u64, slots: u32) {
+        let mut node = joined(node, 1);
+        let own =
+            [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST, "approval", "http-request", "lrp/apply"];
+        node.job_types.extend(own.map(Arc::from));
+        node.job_types.sort();
+        node.slots = slots;
+        self.apply(Command::NodeJoined(node)).unwrap();
+    }
+
+    /// Pushes files, given as path and text, and declares their triggers.
+    pub(crate) fn push(&mut self, files: &BTreeMap<String, String>) -> Result<(), Vec<Finding>> {
+        let linted = lint(files.iter().map(|(path, text)| (path, Ok(text))), &JobTypes::default());
+        self.specs = Arc::new(linted.into_specs()?);
+        let files =
+            files.iter().map(|(path, text)| SpecFile { path: (**path).into(), text: (**text).into() });
+        let push =
+            PushSpecs { files: files.collect(), expected: self.state().specs.current_id(), by: "".into() };
+        self.apply(Command::PushSpecs(Arc::new(push))).unwrap();
+        let declare = |TriggerSpec { name, when, .. }: &TriggerSpec| Declared {
+            name: name.clone(),
+            when: when.clone(),
+            next: self.next_due(name),
+        };
+        let triggers = self.specs.sequences().flat_map(|spec| &spec.options.triggers).map(declare).collect();
+        let specs = self.state().specs.current_id().unwrap();
+        self.apply(Command::Trigger(TriggerCommand::Declare { specs, triggers })).unwrap();
+        Ok(())
+    }
+
+    pub(crate) fn next_due(&self, trigger: &str) -> Option<Timestamp> {
+        self.specs.trigger(trigger)?.when.schedule()?.after(self.now())
+    }
+
+    pub(crate) fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, String> {
+        build(&self.specs, request_type, args, |calls| calls.drain(..).collect())
+    }
+
+    /// The tries that the nodes have to run.
+    pub(crate) fn running(&self) -> impl Iterator<Item = RunningTry<'_>> {
+        self.state().nodes.values().flat_map(|node| self.state().running_under(node.incarnation))
+    }
+
+    /// `None` if the step is skipped. Each secret has the value `s/cret`.
+    pub(crate) fn work(&self, running: &RunningTry<'_>) -> Result<Option<Work>, String> {
+        let Some(step) = StepTry::of(self.state(), running.live, running.place) else {
+            return Ok(Some(Work::Job(running.spec.args.clone(), Default::default())));
+        };
+        let secrets =
+            step.environment.secrets.env.keys().map(|name| (name.clone(), "s/cret".into())).collect();
+        if step.is_skipped()? { Ok(None) } else { step.work(&secrets).map(Some) }
+    }
+
+    /// Ends a try. Only the outputs that other steps read are reported.
+    pub(crate) fn end(&mut self, id: TryId, end: TryEnd, outputs: &JsonMap) -> Reply {
+        let running = self.running().find(|running| running.id == id).unwrap();
+        let mut report = report(end, self.now().after(Duration::from_secs(1)));
+        report.error = if end == TryEnd::Failed { "exit 1" } else { "" }.into();
+        if let Some(step) = running.live.step(running.place) {
+            let read = outputs.iter().filter(|(name, _)| step.outputs.contains(*name));
+            report.job_data = read.map(|(name, value)| (step.output_key(name), value.clone())).collect();
+        }
+        self.finish(id, report)
+    }
+
+    fn finish(&mut self, id: TryId, report: TryReport) -> Reply {
+        self.apply(Command::FinishTry(Box::new(FinishTry { id, report })))
+    }
+
+    /// Continues until only tries with a process are left.
+    pub(crate) fn prepare_tries(&mut self) {
+        let next = |world: &Self| {
+            let mut all = world.running().map(|running| (running.id, world.work(&running)));
+            all.find(|(_, work)| !matches!(work, Ok(Some(Work::Run(..) | Work::Job(..)))))
+        };
+        while let Some((id, work)) = next(self) {
+            let ended = match work {
+                Ok(Some(work)) => self.start_child(id, work).err().map(Err),
+                other => Some(other),
+            };
+            let report = match ended {
+                None => continue,
+                Some(Ok(_)) => TryReport { skipped: true, ..report(TryEnd::Complete, self.now()) },
+                Some(Err(error)) => {
+                    TryReport { error: error.into(), ..report(TryEnd::Failed, Timestamp::ZERO) }
+                }
+            };
+            self.finish(id, report).unwrap();
+        }
+    }
+
+    fn start_child(&mut self, id: TryId, work: Work) -> Result<(), String> {
+        let RunningTry { live, place, job, .. } = self.running().find(|running| running.id == id).unwrap();
+        let built = match work {
+            Work::Child(built) => *built,
+            Work::Request { request_type, args } => {
+                let mut built = self.build(&request_type, &args)?;
+                built.limit_time(live.step(place).unwrap().timeout.clone());
+                built
+            }
+            Work::Run(..) | Work::Job(..) => unreachable!("it has no child"),
+        };
+        let retried = live.terms.retry_of.as_ref().filter(|_| job.tries_failed == 0);
+        let earlier = retried.and_then(|of| archive::earlier_child(&self.rows(), of.request, place).unwrap());
+        let retry = earlier.and_then(|earlier| earlier.retry_as(&built));
+        let mut propose = || {
+            self.children += 1;
+            let mut child = [1; 12];
+            child[10..].copy_from_slice(&self.children.to_be_bytes());
+            let child = match retry.clone() {
+                Some(retry) => retry.with_terms(RequestId(child), "".into()),
+                None => built.clone().with_terms(RequestId(child), "".into()),
+            };
+            self.apply(Command::StartChild(Box::new(StartChild { id, child })))
+        };
+        propose().map_err(|refusal| refusal.to_string())?;
+        assert!(propose().is_err(), "a try has a second child");
+        Ok(())
+    }
+
+    /// Lets time pass, and proposes the timeouts and retries that are due then.
+    pub(crate) fn wait(&mut self, secs: u64) {
+        self.secs += secs;
+        let next = |world: &Self| {
+            let State { requests, nodes, .. } = world.state();
+            let mut waits = nodes.values().flat_map(|node| requests.retries_under(node.incarnation));
+            let retry = waits.find(|wait| wait.until <= world.now()).map(|wait| StartRetry { id: wait.id });
+            requests.expired(world.now()).next().map(Command::Expire).or(retry.map(Command::StartRetry))
+        };
+        while let Some(command) = next(self) {
+            self.apply(command).unwrap();
+        }
+    }
+
+    /// One round of the scheduler.
+    pub(crate) fn fire_due(&mut self) {
+        let triggers = self.state().triggers.clone();
+        let due = triggers.scheduled().filter(|(at, _)| *at <= self.now()).map(|(at, name)| {
+            let schedule = triggers.get(name).unwrap().when.schedule().unwrap();
+            (name, schedule.due(*at, self.now()), Scope::default())
+        });
+        let ended = triggers.pending().map(|(number, pending)| {
+            let event = pending.event.iter().map(|(name, value)| (name.to_string(), value.to_value()));
+            let others = [("event".into(), JsonText::from(&event.collect::<serde_json::Value>()))].into();
+            (
+                &pending.trigger,
+                Cause::End(number),
+                Scope { args: pending.args.clone(), others, ..Scope::default() },
+            )
+        });
+        for (name, cause, scope) in due.chain(ended).collect::<Vec<_>>() {
+            self.fire(name, cause, &scope).unwrap();
+            assert!(self.fire(name, cause, &scope).is_err(), "{name} has fired twice");
+        }
+    }
+
+    pub(crate) fn fire(&mut self, trigger: &str, cause: Cause, scope: &Scope) -> Reply {
+        let args =
+            self.specs.trigger(trigger).map_or(Ok(JsonMap::new()), |spec| spec.args.render_fields(scope));
+        let built = args.and_then(|args| self.build(triggers::request_type(trigger), &args));
+        let id = request(101 + self.fired);
+        let request = built.map(|built| built.with_terms(id, "".into())).map_err(Arc::from);
+        let fire = Fire { trigger: trigger.into(), cause, request };
+        let reply = self.apply(Command::Trigger(TriggerCommand::Fire(Box::new(fire))));
+        self.fired += u8::from(archive::request(self.state(), &self.rows(), id).unwrap().is_some());
+        reply
+    }
+}
