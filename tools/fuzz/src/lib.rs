@@ -36,8 +36,10 @@ impl Seed {
 pub const TARGETS: &[Target] = &[
     targets::backup::TARGET,
     targets::commands::TARGET,
+    targets::cron::TARGET,
     targets::dns_query::TARGET,
     targets::event_stream::TARGET,
+    targets::expression::TARGET,
     targets::guardian_frame::TARGET,
     targets::http_api::TARGET,
     targets::log_entry::TARGET,
@@ -49,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     targets::result_file::TARGET,
     targets::snapshot::TARGET,
     targets::spec_yaml::TARGET,
+    targets::steps_yaml::TARGET,
     targets::stored_rows::TARGET,
     targets::texts::TARGET,
 ];

@@ -5,8 +5,10 @@ mod world;
 
 pub(crate) mod backup;
 pub(crate) mod commands;
+pub(crate) mod cron;
 pub(crate) mod dns_query;
 pub(crate) mod event_stream;
+pub(crate) mod expression;
 pub(crate) mod guardian_frame;
 pub(crate) mod http_api;
 pub(crate) mod log_entry;
@@ -18,5 +20,6 @@ pub(crate) mod raft_message;
 pub(crate) mod result_file;
 pub(crate) mod snapshot;
 pub(crate) mod spec_yaml;
+pub(crate) mod steps_yaml;
 pub(crate) mod stored_rows;
 pub(crate) mod texts;

@@ -19,7 +19,7 @@ pub(crate) const TARGET: Target = Target { name: "spec_yaml", run, seeds };
 /// Separates the files of an input.
 const END: char = '\0';
 /// Requests that are built from one input.
-const BUILT_MAX: usize = 4;
+pub(super) const BUILT_MAX: usize = 4;
 
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
@@ -67,7 +67,7 @@ fn build(specs: &Arc<Specs>, sequence: &Sequence) {
     }
 }
 
-fn builder(
+pub(super) fn builder(
     specs: &Arc<Specs>,
     sequence: &Sequence,
     args: &JsonMap,
