@@ -327,9 +327,9 @@ fn no_program_of_the_examples_takes_an_option_from_its_caller() {
             programs.push(value_after(&format!("- name: {arg}\n")));
         }
     }
-    // The job before it accepts only an absolute path without whitespace.
-    programs.retain(|program| program != "sha256sum");
-    assert!(programs.len() > 5, "{programs:?}");
+    assert!(programs.len() >= 4, "{programs:?}");
+    // A step of `rotate-logs` calls it.
+    programs.push("drop-packed-logs".to_owned());
     for program in programs {
         for args in [&["--version"][..], &["/tmp", "--version"]] {
             let output =

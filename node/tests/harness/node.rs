@@ -78,16 +78,15 @@ pub(super) fn configure(directory: &Path, nodes: &mut [Node], plan: &Plan, cable
     }
 }
 
-/// Copies the request specs of the examples and of these tests to one folder.
+/// Copies the request specs of the examples and of these tests to one folder. Older releases load them too,
+/// so all are in Spin Cycle's format.
 fn gather_specs(specs: &Path) {
     fs::create_dir(specs).unwrap();
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster");
-    let examples_of = ["test.yaml", "pack-logs.yaml", "deploy-blue-green.yaml"];
+    let examples_of = ["test.yaml", "pack-logs.yaml"];
     let of_examples = examples_of.map(|name| examples().join("specs").join(name));
-    for file in of_examples
-        .into_iter()
-        .chain(["hold.yaml", "beat.yaml", "scale.yaml", "control.yaml"].map(|name| own.join(name)))
-    {
+    let of_tests = ["hold.yaml", "beat.yaml", "scale.yaml", "control.yaml", "deploy-blue-green.yaml"];
+    for file in of_examples.into_iter().chain(of_tests.map(|name| own.join(name))) {
         fs::copy(&file, specs.join(file.file_name().expect("a file has a name"))).unwrap();
     }
 }

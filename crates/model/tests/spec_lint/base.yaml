@@ -1,4 +1,4 @@
-# What the examples have none of: access rules, sets, nested retries of jobs, and a conditional that hands back.
+# What the other specs lack: access rules, sets, nested retries of jobs, and a conditional that hands back.
 sequences:
   grow:
     request: true

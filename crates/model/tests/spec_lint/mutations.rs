@@ -1,4 +1,4 @@
-//! Copies of the examples with one mistake each. The linter must report its rule on its line.
+//! Copies of specs in Spin Cycle's format with one mistake each. The linter must report its rule on its line.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -49,8 +49,13 @@ struct Mutant {
 fn files() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = vec![("base.yaml".to_owned(), include_str!("base.yaml").to_owned())];
-    for entry in fs::read_dir(root.join("../../examples/specs")).unwrap() {
-        let path = entry.unwrap().path();
+    let own = fs::read_dir(root.join("tests/spec_lint/specs")).unwrap().map(|entry| entry.unwrap().path());
+    let others = [
+        "../../examples/specs/test.yaml",
+        "../../examples/specs/pack-logs.yaml",
+        "../../node/tests/cluster/deploy-blue-green.yaml",
+    ];
+    for path in own.chain(others.map(|path| root.join(path))) {
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         files.push((name, fs::read_to_string(path).unwrap()));
     }

@@ -113,15 +113,18 @@ fn args(sequence: &Sequence) -> JsonMap {
 
 fn seeds() -> Vec<Seed> {
     let examples = [
-        include_str!("../../../../examples/specs/fetch-artifact.yaml"),
-        include_str!("../../../../examples/specs/pack-log-tree.yaml"),
+        include_str!("../../../../crates/model/tests/spec_lint/specs/fetch-artifact.yaml"),
+        include_str!("../../../../crates/model/tests/spec_lint/specs/pack-log-tree.yaml"),
         include_str!("../../../../examples/specs/pack-logs.yaml"),
-        include_str!("../../../../examples/specs/pack-many-logs.yaml"),
-        include_str!("../../../../examples/specs/rotate-logs.yaml"),
+        include_str!("../../../../crates/model/tests/spec_lint/specs/pack-many-logs.yaml"),
+        include_str!("../../../../crates/model/tests/spec_lint/specs/rotate-logs.yaml"),
     ];
     vec![
         Seed::new("spin-cycle", include_str!("../../../../examples/specs/test.yaml")),
-        Seed::new("retried", include_str!("../../../../examples/specs/wait-until-healthy.yaml")),
+        Seed::new(
+            "retried",
+            include_str!("../../../../crates/model/tests/spec_lint/specs/wait-until-healthy.yaml"),
+        ),
         Seed::new("examples", examples.join("\0")),
         Seed::new("conditional", CONDITIONAL),
     ]

@@ -1,0 +1,30 @@
+# Ships a version of a web server, and reports the result. Replace each `echo` with your own command.
+#
+#   capstan request start release version=1.2.3 --wait
+args:
+  version: {pattern: '\d+\.\d+\.\d+', description: The version to ship}
+  chat: {default: "", description: The URL of a chat's webhook}
+  api: {default: "http://127.0.0.1:8641", description: The address of a node}
+limit: 1                               # a second release waits
+steps:
+  build: echo "building $version"
+  migrate:
+    run: echo "migrating the database to $version"
+    retry: {times: 3, wait: 5s}
+  deploy:
+    apply:
+      process_guid: shop
+      domain: examples
+      env: [{name: VERSION, value: "${{ args.version }}"}]
+      ports: [8080]
+      action: {run: {path: sh, args: [-c, exec python3 -m http.server $CAPSTAN_PORT_8080], user: nobody}}
+      health: {http: /}
+  find: {http: "${{ args.api }}/cluster/v1/endpoints/shop"}
+  smoke:
+    http: http://${{ steps.find.json.endpoints[0].address }}:${{ steps.find.json.endpoints[0].port }}/
+    retry: {times: 5, wait: 2s}
+finally:
+  notify:
+    if: args.chat != ''
+    request: notify
+    with: {url: "${{ args.chat }}", text: "release ${{ args.version }}: ${{ request.state }}"}
