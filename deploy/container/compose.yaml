@@ -67,10 +67,10 @@ services:
     ports: ["127.0.0.1:8641:8641"]
     volumes:
       - node-1:/var/lib/capstan
-      # The specs and the programs that they call: the same on every node. Mount your own job types at
-      # /usr/local/lib/capstan/jobs.
+      # The specs, the programs that they call, and your own job types: the same on every node.
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
+      - ../../examples/jobs:/usr/local/lib/capstan/jobs:ro
 
   node-2:
     <<: *node
@@ -83,6 +83,7 @@ services:
       - node-2:/var/lib/capstan
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
+      - ../../examples/jobs:/usr/local/lib/capstan/jobs:ro
 
   node-3:
     <<: *node
@@ -95,6 +96,7 @@ services:
       - node-3:/var/lib/capstan
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
+      - ../../examples/jobs:/usr/local/lib/capstan/jobs:ro
 
 networks:
   # For the nodes. Jobs can reach other networks through it.
