@@ -135,7 +135,7 @@ pub(super) async fn run(
             else => break,
         }
     }
-    follower.show_ended(console).await
+    follower.show_ended(console).await.map(drop)
 }
 
 impl Follower<'_> {
@@ -146,10 +146,14 @@ impl Follower<'_> {
         // This must not wait for a leader, because the streams do not need one either.
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let status = self.client.running(Some(id), options).await?;
-        let is_new = |job: &JobStatus| !self.running.1.contains(&(job.job_id.clone(), job.try_no));
+        let is_new = |job: &JobStatus| {
+            !WAITING.contains(&&*job.status) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no))
+        };
         if self.log.is_run && self.tries.len() < ORDERED_TRIES && status.jobs.iter().any(is_new) {
             // The output of a step comes after that of the steps before it.
-            self.show_ended(console).await?;
+            if !self.show_ended(console).await? {
+                return Ok(false);
+            }
         }
         for job in &status.jobs {
             let runs = !WAITING.contains(&&*job.status);
@@ -251,7 +255,8 @@ impl Follower<'_> {
     }
 
     /// Shows the tries that have ended since the last call, except those with lines that still arrive.
-    async fn show_ended(&mut self, console: &mut Console) -> Result<(), Failure> {
+    /// For `capstan run` it stops at the first of those, and returns false.
+    async fn show_ended(&mut self, console: &mut Console) -> Result<bool, Failure> {
         let begun = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
         let mut entries = read.map_err(about_request)?;
@@ -269,6 +274,7 @@ impl Follower<'_> {
             let key = (entry.job_id.clone(), entry.try_no);
             let progress = self.tries.get(&key).copied();
             match (self.output, progress) {
+                (_, Some(Progress::Open)) if self.log.is_run => return Ok(false),
                 (_, Some(Progress::Open | Progress::Shown)) => continue,
                 (Output::Json, Some(Progress::Read)) => {}
                 (Output::Json, None) => show_as_json(entry, console)?,
@@ -281,7 +287,7 @@ impl Follower<'_> {
             self.tries.insert(key, Progress::Shown);
             self.last = None;
         }
-        Ok(())
+        Ok(true)
     }
 }
 
