@@ -18,8 +18,7 @@ use http::{HeaderValue, StatusCode, header::ETAG};
 
 use super::refused;
 use crate::{
-    SpecsInUse,
-    context::{Context, auth, read},
+    context::{Context, auth, read, specs_in_use::SpecsInUse},
     http::{
         error::{ApiError, ArchiveError, InputError},
         headers, json_body,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use capstan_api::{Access, Credentials, Permission, Route, routes};
 use capstan_model::auth::Operation::{
     self, Administer, Endpoints, Metrics, Read, ReadRequests, Start, Stop, WriteCluster, WriteLrps,
-    WriteSpecs, WriteVariables,
+    WriteSecrets, WriteSpecs, WriteVariables,
 };
 use futures::StreamExt;
 use http::{
@@ -20,9 +20,22 @@ use crate::{
 };
 
 /// The operations of each role, without those that every known caller may do.
-const ROLES: [(&str, &[Operation]); 11] = [
-    ("admin", &[Read, Metrics, Endpoints, WriteVariables, WriteLrps, WriteCluster, WriteSpecs, Administer]),
-    ("operator", &[Read, Metrics, Endpoints, WriteVariables, WriteLrps, WriteCluster]),
+const ROLES: [(&str, &[Operation]); 12] = [
+    (
+        "admin",
+        &[
+            Read,
+            Metrics,
+            Endpoints,
+            WriteVariables,
+            WriteLrps,
+            WriteCluster,
+            WriteSpecs,
+            WriteSecrets,
+            Administer,
+        ],
+    ),
+    ("operator", &[Read, Metrics, Endpoints, WriteVariables, WriteLrps, WriteCluster, WriteSecrets]),
     ("reader", &[Read, Metrics, Endpoints]),
     ("read", &[Read, Endpoints]),
     ("metrics", &[Metrics]),
@@ -31,6 +44,7 @@ const ROLES: [(&str, &[Operation]); 11] = [
     ("lrps:write", &[WriteLrps]),
     ("cluster:write", &[WriteCluster]),
     ("specs:write", &[WriteSpecs]),
+    ("secrets:write", &[WriteSecrets]),
     ("dba", &[]),
 ];
 
@@ -133,6 +147,11 @@ fn denied(path: &str) -> StatusCode {
     if is_theirs { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN }
 }
 
+/// A webhook accepts only its own secret, and no token.
+fn is_webhook(path: &str) -> bool {
+    path.starts_with("/cluster/v1/hooks/")
+}
+
 fn body_for(route: &Route) -> String {
     let starts = route.permission == Permission::BySpec(Start);
     if starts { json!({ "type": "one", "args": {} }).to_string() } else { String::new() }
@@ -145,6 +164,11 @@ async fn every_role_may_make_the_calls_of_its_operations() {
         let bearer = guarded.token("ann", role).await.bearer();
         for route in routes() {
             let (method, path, permission) = (route.method, &route.example_path(), route.permission);
+            if is_webhook(path) {
+                let answer = guarded.call(method, path, Some(&bearer), "").await;
+                assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{role}: {answer:?}");
+                continue;
+            }
             let may = match permission {
                 Permission::Open | Permission::Known | Permission::BySpec(Start | Stop) => true,
                 Permission::Granted(ReadRequests) => true,
@@ -185,7 +209,9 @@ async fn unknown_callers_may_only_make_open_calls() {
         let (method, path, permission) = (route.method, &route.example_path(), route.permission);
         for authorization in &brought {
             let answer = guarded.call(method, path, authorization.as_deref(), &body_for(route)).await;
-            if permission == Permission::Open && method == "POST" {
+            if is_webhook(path) {
+                assert_eq!(answer.status(), StatusCode::UNAUTHORIZED, "{path}: {authorization:?}");
+            } else if permission == Permission::Open && method == "POST" {
                 // This call needs a one-time code in its body, and the test sends none.
                 assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{method} {path}: {answer:?}");
             } else if permission == Permission::Open {

@@ -151,15 +151,15 @@ mod tests {
     fn every_command_except_hidden_ones_has_a_man_page() {
         let directory = tempfile::tempdir().unwrap();
         let pages = directory.path().join("man1");
-        let hidden = clap::Command::new("secret").hide(true);
+        let hidden = clap::Command::new("concealed").hide(true);
         write_pages(Capstan::command().subcommand(hidden), &pages).unwrap();
         let page = |name: &str| fs::read_to_string(pages.join(name));
         let top = page("capstan.1").unwrap();
-        assert!(top.contains("capstan\\-request(1)") && !top.contains("secret"), "{top}");
+        assert!(top.contains("capstan\\-request(1)") && !top.contains("concealed"), "{top}");
         let nested = page("capstan-request-start.1").unwrap();
         let heading =
             format!(".TH capstan-request-start 1  \"capstan {}\" Capstan", env!("CARGO_PKG_VERSION"));
         assert!(nested.contains(&heading), "{nested}");
-        assert!(page("capstan-secret.1").is_err() && page("capstan-help.1").is_err());
+        assert!(page("capstan-concealed.1").is_err() && page("capstan-help.1").is_err());
     }
 }

@@ -217,7 +217,11 @@ mod tests {
     fn types_are_found_by_name_and_listed_in_order() {
         let types = JobTypes::built_in();
         let names: Vec<_> = types.names().filter(|name| !name.starts_with("lrp/")).collect();
-        assert_eq!(names, ["approval", "http-request", "noop", "shell-command", "sleep"]);
+        let of_steps = ["step/each", "step/group", "step/request", "step/run"];
+        assert_eq!(
+            names,
+            [&["approval", "http-request", "noop", "shell-command", "sleep"][..], &of_steps].concat()
+        );
         assert!(types.get("sleep").is_some_and(|found| found.describe().idempotent));
         assert!(types.get("Sleep").is_none());
     }

@@ -47,6 +47,9 @@ const VERSIONS: [(u32, &[Table]); 3] = [
     (2, &[Table::LrpVersion, Table::Rollout, Table::Restart]),
     (3, &[]),
 ];
+/// The tables of the newest version, which has no stored data before its release.
+const UNRELEASED: [Table; 6] =
+    [Table::Secret, Table::SecretKeys, Table::Triggers, Table::Trigger, Table::PendingTrigger, Table::Child];
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
@@ -339,7 +342,8 @@ fn the_stored_directories_have_rows_in_every_table() {
                 filled.extend((0..=u8::MAX).filter(has_rows));
             }
         }
-        let tables = (0..=u8::MAX).filter_map(|first| Table::of(&[first]));
+        let tables =
+            (0..=u8::MAX).filter_map(|first| Table::of(&[first])).filter(|table| !UNRELEASED.contains(table));
         let empty: Vec<_> =
             tables.filter(|table| !filled.contains(&(*table as u8)) && !newer.contains(table)).collect();
         assert!(

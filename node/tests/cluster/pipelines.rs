@@ -111,13 +111,14 @@ async fn a_secret_is_in_no_file_and_no_response() {
     let names = |prefix: &str, numbers: std::ops::Range<u32>| {
         Value::from_iter(numbers.map(|number| (format!("{prefix}{number}"), format!("shop/s{number}"))))
     };
+    // The keys are written in alphabetical order.
     let spec = json!({ "steps": {
         "print": {
             "run": r#"env | grep ^S >&2; cat "$CAPSTAN_SECRETS"/*; echo "out=$S0" >>"$CAPSTAN_OUTPUT""#,
             "secrets": names("S", 0..6),
             "secret_files": names("f", 6..11),
         },
-        "again": ["echo", "${{ steps.print.out }}"],
+        "repeat": ["echo", "${{ steps.print.out }}"],
         "call": {
             "http": { "method": "POST", "url": format!("http://{}/call", world.server.address),
                       "body": { "token": "${{ secrets.T11 }}" } },
