@@ -119,6 +119,9 @@ impl Expression {
         if let Some((_, remedy)) = habits.iter().find(|(habit, _)| code.contains(habit)) {
             return Err((*remedy).to_owned());
         }
+        if has_slice_step(&code) {
+            return Err("a slice cannot have a step; use | reverse".to_owned());
+        }
         let compiled = ENGINE.compile_expression(source).map_err(|error| reason(&error))?;
         let is_unknown = |name: &String| name != "range" && !ROOTS.contains(&name.as_str());
         if let Some(name) = compiled.undeclared_variables(false).into_iter().filter(is_unknown).min() {
@@ -301,6 +304,22 @@ pub(super) fn without_strings(source: &str) -> String {
         }
     }
     code
+}
+
+/// Finds `[a:b:c]`. With a negative step, minijinja 2.22 panics for some lists.
+fn has_slice_step(code: &str) -> bool {
+    // Each open bracket, and whether it has had a colon.
+    let mut open = Vec::new();
+    for c in code.chars() {
+        match (c, open.last_mut()) {
+            ('[' | '{' | '(', _) => open.push((c, false)),
+            (']' | '}' | ')', _) => _ = open.pop(),
+            (':', Some(('[', true))) => return true,
+            (':', Some((_, has_colon))) => *has_colon = true,
+            _ => {}
+        }
+    }
+    false
 }
 
 fn is_in_word(c: char) -> bool {
