@@ -22,12 +22,12 @@ pub(crate) fn compare(file: &str, found: &str) {
     assert_eq!(found.lines().count(), golden.lines().count(), "{file} lacks lines, or has too many");
 }
 
-/// A line without the fields that are `None`, so that an added field changes no line of a released version.
+/// A line without the fields that are `None` or `[]`, so that an added field changes no line of a released version.
 /// The bytes at its end stay as they are.
 fn set_fields(line: &str) -> String {
     let mut parts = line.split(", ");
     let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |kept, part| match part.split_once(": None") {
+    parts.fold(first, |kept, part| match part.split_once(": None").or_else(|| part.split_once(": []")) {
         Some((name, rest)) if name.chars().all(|c| c.is_ascii_lowercase() || c == '_') => kept + rest,
         _ => kept + ", " + part,
     })

@@ -145,6 +145,14 @@ fn cases() -> Vec<(Rule, String, &'static [&'static str])> {
         (J2, node("category: job, type: §picky"), &["J2"]),
         (J3, node("category: job, type: picky, args: [{expected: p, given: a}], sets: [{arg: p}, {arg: q}, {arg: §r}]"), &["J3"]),
         (J3, node("category: job, type: generous, sets: [{arg: §q}]"), &["J3?"]),
+        (P1, "steps: {x: {§rnu: y}}".into(), &["P1"]),
+        (P2, "steps: {§x-y: z}".into(), &["P2"]),
+        (P3, "steps: {x: {run: y, if: §a && b}}".into(), &["P3"]),
+        (P4, "steps: {x: {run: y, needs: [§z]}}".into(), &["P4"]),
+        (P5, "steps: {x: {run: y, lock: l}, z: {run: y, lock: §{name: l, max: 2}}}".into(), &["P5?"]),
+        (P6, "{schedule: §daily, steps: {x: y}}".into(), &["P6"]),
+        (P7, "{files: [§nosuch], steps: {x: y}}".into(), &["P7"]),
+        (P8, "steps:\n  x: §echo #1\n".into(), &["P8?"]),
     ]
 }
 

@@ -313,7 +313,7 @@ impl Runner {
                     news.push(format!("{name} missed {}: {}", missed.count, missed.reason));
                 }
                 Event::Trigger(TriggerEvent::Queued(pending)) => {
-                    news.push(format!("{} is due", pending.trigger))
+                    news.push(format!("{} is due", pending.trigger));
                 }
                 _ => {}
             }
