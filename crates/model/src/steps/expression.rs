@@ -194,6 +194,26 @@ impl Expression {
         source
     }
 
+    /// The source of the two operands of each comparison, in both orders. Parentheses and commas cut an operand
+    /// short.
+    pub(crate) fn comparisons(&self) -> Vec<(&str, &str)> {
+        const OPERATOR: [char; 4] = ['=', '!', '<', '>'];
+        let mut code = without_strings(&self.0).replace('\n', " ");
+        for separator in [" and ", " or ", " if ", " else ", "not ", "(", ")"] {
+            code = code.replace(separator, &",".repeat(separator.len()));
+        }
+        let (mut found, mut start) = (Vec::new(), 0);
+        for clause in code.split(',') {
+            if let Some(operator) = clause.find(OPERATOR) {
+                let (left, right) = self.0[start..start + clause.len()].split_at(operator);
+                let (left, right) = (left.trim(), right.trim_start_matches(OPERATOR).trim());
+                found.extend([(left, right), (right, left)]);
+            }
+            start += clause.len() + 1;
+        }
+        found
+    }
+
     /// Whether it handles values that are missing.
     pub(crate) fn has_default(&self) -> bool {
         let code = without_strings(&self.0);

@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     spec::{Arg, did_you_mean},
-    steps::{Expression, Reference, STATE},
+    steps::{ArgType, Expression, Reference, STATE},
 };
 
 const REQUEST_FIELDS: [&str; 5] = ["id", "type", "user", "url", "scheduled_at"];
@@ -28,6 +28,8 @@ pub(super) struct EndedStep {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Visible {
     pub(super) args: Arc<BTreeSet<Arc<str>>>,
+    /// The args of the type `string`.
+    pub(super) strings: Arc<BTreeSet<Arc<str>>>,
     pub(super) steps: EndedSteps,
     pub(super) has_item: bool,
     /// The variables of the secrets at this place.
@@ -43,7 +45,13 @@ pub(super) struct Visible {
 
 impl Visible {
     pub(super) fn new(args: &[Arg]) -> Self {
-        Self { args: Arc::new(args.iter().map(|arg| arg.name.clone()).collect()), ..Self::default() }
+        let is_string =
+            |arg: &&Arg| arg.rules.as_ref().is_some_and(|rules| rules.value_type == ArgType::String);
+        Self {
+            args: Arc::new(args.iter().map(|arg| arg.name.clone()).collect()),
+            strings: Arc::new(args.iter().filter(is_string).map(|arg| arg.name.clone()).collect()),
+            ..Self::default()
+        }
     }
 
     pub(super) fn in_finally(self, mut steps: EndedSteps) -> Self {
@@ -64,7 +72,26 @@ impl Visible {
                 read.entry(step.into()).or_default().insert(output.into());
             }
         }
-        references.iter().filter_map(|path| self.problem(expression, path, names)).collect()
+        let compared =
+            expression.comparisons().into_iter().filter_map(|(name, other)| self.mismatch(name, other));
+        references.iter().filter_map(|path| self.problem(expression, path, names)).chain(compared).collect()
+    }
+
+    /// Finds a comparison whose result does not depend on the value. minijinja sorts all strings after all numbers.
+    fn mismatch(&self, name: &str, other: &str) -> Option<String> {
+        let is_number = other.parse::<f64>().is_ok();
+        let path: Reference<'_> = name.split('.').collect();
+        let remedy = match path[..] {
+            ["args", arg] if is_number && self.strings.contains(arg) => {
+                format!("write {name} | int, or give the arg 'type: number'")
+            }
+            ["steps", _, "stdout" | "body"] if is_number => format!("write {name} | int"),
+            ["steps", _, STATE] | ["request", STATE] if is_number => {
+                "compare it with 'COMPLETE' or 'FAIL'".to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("{name} is a string, and {other} is a number; {remedy}"))
     }
 
     fn problem(
