@@ -1,6 +1,7 @@
 //! `capstan run FILE [ARG…]`: runs a file in the steps format without a push, and shows its output.
 
 use std::{
+    io::{self, Write},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -93,6 +94,9 @@ pub(crate) async fn run(
     };
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;
+    let mut terminations = signal(SignalKind::terminate())?;
+    let hangup = if ignores_hangups() { SignalKind::terminate() } else { SignalKind::hangup() };
+    let mut hangups = signal(hangup)?;
     let request = client.run_file(&file).await?;
     if run.detach {
         match options.output {
@@ -103,8 +107,14 @@ pub(crate) async fn run(
     }
     console.note(&format!("started {} request {}", request.kind, request.id))?;
     let stop = async {
-        interrupts.recv().await;
-        eprintln!("stopping; a second ctrl-C skips 'finally'");
+        // Only ctrl-C counts a second time: `timeout` and a closing terminal send their signal twice.
+        tokio::select! {
+            _ = interrupts.recv() => {}
+            _ = terminations.recv() => {}
+            _ = hangups.recv() => {}
+        }
+        // The terminal may be gone.
+        let _ = writeln!(io::stderr(), "stopping; a second ctrl-C skips 'finally'");
         client.stop_request(&request.id).await?;
         interrupts.recv().await;
         client.force_stop_request(&request.id).await?;
@@ -116,10 +126,29 @@ pub(crate) async fn run(
         ))
     };
     let temporary = node.as_ref().map(|node| node.address());
+    let follow = async {
+        match request::follow_to_end(&client, &request.id, temporary, options, console).await {
+            // A closed terminal must not end the temporary node before `finally` has run.
+            Err(Failure::Io(_)) if console.terminal.out || console.terminal.err => {
+                console.out = Box::new(io::sink());
+                console.err = Box::new(io::sink());
+                request::follow_to_end(&client, &request.id, temporary, options, console).await
+            }
+            followed => followed,
+        }
+    };
     tokio::select! {
-        followed = request::follow_to_end(&client, &request.id, temporary, options, console) => followed,
+        followed = follow => followed,
         stopped = stop => stopped,
     }
+}
+
+/// Whether the command runs under `nohup`. SIGHUP is the lowest bit of the mask.
+fn ignores_hangups() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & 1 == 1)
 }
 
 /// The name of the spec, and all files to send.
