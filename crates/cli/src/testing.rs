@@ -97,6 +97,8 @@ struct Files;
 impl SpecTools for Files {
     fn read(&self, directory: &Path) -> Result<SpecFiles, String> {
         let mut found = SpecFiles::default();
+        // A file stands for its directory.
+        let directory = directory.parent().filter(|_| directory.is_file()).unwrap_or(directory);
         for entry in fs::read_dir(directory).map_err(|error| error.to_string())? {
             let path = entry.map_err(|error| error.to_string())?.path();
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();

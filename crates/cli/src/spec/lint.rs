@@ -6,7 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use capstan_model::spec::{Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint};
+use capstan_model::spec::{
+    Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc,
+};
 use serde_json::{Value, json};
 
 use super::{no_plugins, note_passed_over, unreadable};
@@ -43,7 +45,13 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let SpecFiles { files, passed_over } = tools.read(&options.directory).map_err(unreadable)?;
     let jobs = job_types(options.jobs.as_deref(), tools).await?;
-    let mut linted = lint(files, &jobs);
+    let texts = || files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
+    let only_file = options.directory.file_name().filter(|_| options.directory.is_file());
+    let mut linted = lint(texts(), &jobs);
+    // A file without specs is probably meant to have steps.
+    if let Some(name) = only_file.filter(|_| linted.sequences.is_empty() && linted.is_ok()) {
+        linted = lint_ad_hoc(&name.to_string_lossy(), texts(), &jobs);
+    }
     if linted.sequences.is_empty() && linted.is_ok() {
         linted.findings.push(nothing_there(&options.directory));
     }

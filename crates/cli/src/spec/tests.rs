@@ -131,6 +131,14 @@ async fn warnings_count_when_strict() {
 }
 
 #[tokio::test]
+async fn one_file_without_specs_is_read_as_steps() {
+    let folder = specs("on: push\n");
+    let ran = spec(&["lint", folder.path().join("a.yaml").to_str().unwrap()]).await;
+    assert!(ran.out.contains("unknown key 'on'") && !ran.out.contains("no request specs"), "{}", ran.out);
+    assert_eq!(ran.exit, Exit::Refused);
+}
+
+#[tokio::test]
 async fn nothing_to_lint_is_a_failure() {
     let empty = tempfile::tempdir().unwrap();
     let ran = spec(&["lint", empty.path().to_str().unwrap()]).await;
