@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_model::spec::{
-    Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc,
+    Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone,
 };
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ pub(super) async fn run(
     let jobs = job_types(options.jobs.as_deref(), tools).await?;
     let texts = || files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
     let only_file = options.directory.file_name().filter(|_| options.directory.is_file());
-    let mut linted = lint(texts(), &jobs);
+    let mut linted = if only_file.is_some() { lint_alone(texts(), &jobs) } else { lint(texts(), &jobs) };
     // A file without specs is probably meant to have steps.
     if let Some(name) = only_file.filter(|_| linted.sequences.is_empty() && linted.is_ok()) {
         linted = lint_ad_hoc(&name.to_string_lossy(), texts(), &jobs);

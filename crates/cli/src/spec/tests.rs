@@ -120,6 +120,18 @@ async fn lint_of_some_sequences_still_fails_for_the_others() {
 }
 
 #[tokio::test]
+async fn one_file_may_name_request_types_of_others() {
+    let folder = specs("steps: {b: {request: backup}}\n");
+    for (path, exit) in
+        [(folder.path().join("a.yaml"), Exit::Done), (folder.path().to_owned(), Exit::Refused)]
+    {
+        let ran = spec(&["lint", path.to_str().unwrap()]).await;
+        assert!(ran.out.contains("there is no request type 'backup'"), "{}", ran.out);
+        assert_eq!(ran.exit, exit);
+    }
+}
+
+#[tokio::test]
 async fn warnings_count_when_strict() {
     let folder = specs(&GOOD.replace("deps: []", "dep: []"));
     let path = folder.path().to_str().unwrap();

@@ -43,6 +43,15 @@ where
     run(files, jobs, Source::Push)
 }
 
+/// As [`lint`], for one file of a directory, with its data. An unknown request type is only a warning.
+pub fn lint_alone<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>, jobs: &JobTypes) -> Linted
+where
+    P: AsRef<str>,
+    T: AsRef<str>,
+{
+    run(files, jobs, Source::Alone)
+}
+
 /// As [`lint`], for specs that are in use already. They may be older than [`ALIAS_BYTES_MAX`], and must stay
 /// readable.
 pub fn lint_accepted<P, T>(files: impl IntoIterator<Item = (P, Result<T, Malformed>)>) -> Linted
@@ -80,7 +89,7 @@ fn run<P: AsRef<str>, T: AsRef<str>>(
     let of_steps = parsed.steps.iter().map(|(name, (_, built))| (name.clone(), built.clone()));
     let built =
         checked.into_iter().chain(of_steps).filter_map(|(name, built)| Some((name, built?))).collect();
-    mention_checks::check(&parsed, &built, (jobs, !matches!(source, Source::AdHoc(_))), &mut findings);
+    mention_checks::check(&parsed, &built, (jobs, source), &mut findings);
     let files = parsed.sequences.iter().map(|(name, sequence)| (name, &sequence.file));
     let files: BTreeMap<_, _> =
         files.chain(parsed.steps.iter().map(|(name, (file, _))| (name, file))).collect();

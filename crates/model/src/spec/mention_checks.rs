@@ -7,16 +7,22 @@ use std::{
 
 use super::{
     ArgKind, Finding, JobSignature, JobTypes, Level, Position, Rule, Sequence, did_you_mean,
-    finding::Findings, options::Call, parse::Parsed,
+    finding::Findings,
+    options::Call,
+    parse::{Parsed, Source},
 };
 
-/// `built` has the sequences without errors. Without `knows_all`, other request types may exist.
+/// `built` has the sequences without errors.
 pub(super) fn check(
     parsed: &Parsed,
     built: &BTreeMap<Arc<str>, Sequence>,
-    (jobs, knows_all): (&JobTypes, bool),
+    (jobs, source): (&JobTypes, Source<'_>),
     findings: &mut Findings,
 ) {
+    let knows_all = !matches!(source, Source::AdHoc(_));
+    let level_for = |name: &str| {
+        if source == Source::Alone && !parsed.may_define(name) { Level::Warning } else { parsed.strict_level }
+    };
     let mut calls = BTreeMap::<&str, BTreeSet<&str>>::new();
     for call in parsed.mentions.iter().flat_map(|(_, mentions)| &mentions.requests) {
         calls.entry(&call.from).or_default().insert(&call.called);
@@ -50,12 +56,12 @@ pub(super) fn check(
                 Some(called) if knows_all => wrong_args(call, called),
                 _ => unknown(&call.called).into_iter().collect(),
             };
-            problems.into_iter().for_each(|problem| add(parsed.strict_level, Rule::P4, call.at, problem));
+            problems.into_iter().for_each(|problem| add(level_for(&call.called), Rule::P4, call.at, problem));
         }
         for awaited in &mentions.awaited {
             unknown(&awaited.value)
                 .into_iter()
-                .for_each(|problem| add(parsed.strict_level, Rule::P4, awaited.at, problem));
+                .for_each(|problem| add(level_for(&awaited.value), Rule::P4, awaited.at, problem));
         }
         for call in &mentions.job_types {
             wrong_job(call, jobs)

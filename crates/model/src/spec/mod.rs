@@ -49,7 +49,7 @@ pub use self::{
     duration::{InvalidWait, Wait, unit_hint},
     finding::{Finding, Level},
     job_checks::{JobSignature, JobTypes, OtherTypes},
-    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc},
+    lint::{ALIAS_BYTES_MAX, Linted, LintedSequence, lint, lint_accepted, lint_ad_hoc, lint_alone},
     nearest::{did_you_mean, nearest},
     options::RequestOptions,
     request_list::{ListedArg, ListedRequest},

@@ -33,6 +33,8 @@ pub(super) struct Parsed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source<'a> {
     Push,
+    /// One file of a directory. The others may define more request types.
+    Alone,
     /// They are in use already, and may be older than some rules.
     Accepted,
     /// This file is in the steps format, and all others are its data.
