@@ -164,7 +164,7 @@ rules! {
     P6 = "P6",
     /// The files of a spec exist and can be used.
     P7 = "P7",
-    /// YAML does not cut a script short; a warning.
+    /// A script does what it seems to do; a warning.
     P8 = "P8",
 }
 

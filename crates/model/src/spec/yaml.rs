@@ -189,6 +189,15 @@ impl Tree {
         }
     }
 
+    /// Whether it is a scalar of several lines without quotes, `|` or `>`. YAML joins the lines with spaces.
+    pub(super) fn is_folded(&self, source: &str) -> bool {
+        let Some((start, end)) = self.source else { return false };
+        let written = source.get(start..end).unwrap_or_default().trim();
+        written.contains('\n')
+            && !written.starts_with(['"', '\'', '|', '>'])
+            && source.get(..start).is_some_and(|before| before.trim_end().ends_with(':'))
+    }
+
     /// Whether it is in the curly quotes of a word processor. YAML does not treat them as quotes.
     pub(super) fn is_in_curly_quotes(&self, source: &str) -> bool {
         let written = self.source.and_then(|(start, end)| source.get(start..end)).unwrap_or_default();

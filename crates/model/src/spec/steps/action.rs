@@ -239,6 +239,14 @@ fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
             format!("a script cannot have expressions, because a value would become code; {remedy}"),
         );
     }
+    if script.contains("GITHUB_OUTPUT") && !script.contains("CAPSTAN_OUTPUT") {
+        let message = "Capstan does not set $GITHUB_OUTPUT; write $CAPSTAN_OUTPUT".to_owned();
+        reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
+    }
+    if tree.is_folded(reader.source) {
+        let message = "YAML joins these lines into one command; write them after '|'".to_owned();
+        reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
+    }
     if let Some(comment) = tree.comment_behind(reader.source) {
         let has_open_quote = ['"', '\''].iter().any(|quote| script.matches(*quote).count() % 2 == 1);
         if has_open_quote || !comment.starts_with(char::is_whitespace) {

@@ -274,6 +274,12 @@ impl StepsReader<'_, '_> {
         for problem in visible.check(&condition, &self.names, &mut self.read) {
             self.reader.fail(Rule::P4, tree.at, problem);
         }
+        let name = condition.source();
+        if name.strip_prefix("args.").is_some_and(|arg| visible.strings.contains(arg)) {
+            let message =
+                format!("{name} is a string; compare it with == or !=, or give the arg 'type: boolean'");
+            self.reader.fail(Rule::P4, tree.at, message);
+        }
         Some(condition)
     }
 

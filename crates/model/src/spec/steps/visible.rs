@@ -11,6 +11,7 @@ use crate::{
 };
 
 const REQUEST_FIELDS: [&str; 5] = ["id", "type", "user", "url", "scheduled_at"];
+const STATES: [&str; 5] = ["COMPLETE", "FAIL", "SKIPPED", "STOPPED", "PENDING"];
 
 /// Steps that have ended, by name.
 pub(super) type EndedSteps = BTreeMap<Arc<str>, EndedStep>;
@@ -81,7 +82,12 @@ impl Visible {
     fn mismatch(&self, name: &str, other: &str) -> Option<String> {
         let is_number = other.parse::<f64>().is_ok();
         let path: Reference<'_> = name.split('.').collect();
+        let word = other.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
+        let is_no_state = word.is_some_and(|word| !STATES.contains(&word) && !word.contains(['\'', '"']));
         let remedy = match path[..] {
+            ["steps", _, STATE] | ["request", STATE] if is_no_state => {
+                return Some(format!("{name} is never {other}; the states are {}", STATES.join(", ")));
+            }
             ["args", arg] if is_number && self.strings.contains(arg) => {
                 format!("write {name} | int, or give the arg 'type: number'")
             }
