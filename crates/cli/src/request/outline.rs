@@ -8,6 +8,7 @@ use capstan_client::{
     spin_cycle::{JobChain, JobStatus, Request, State, UtcTime},
     words::plain,
 };
+use capstan_model::workflow::job::is_child;
 use futures::future::try_join_all;
 
 use crate::{
@@ -87,9 +88,13 @@ pub(super) async fn recount_all(client: &Client, requests: Vec<&mut Request>) ->
 pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usize, u32), Failure> {
     let kept: BTreeSet<&str> = retry.jobs.iter().filter(|job| job.kept).map(|job| &*job.id).collect();
     let Some(steps) = steps(client, &retry.id).await? else { return Ok((kept.len(), retry.total_jobs)) };
+    let has_children = retry.jobs.iter().any(|job| is_child(&job.kind));
     let (mut count, mut left) = (0, Vec::from_iter(&steps.items));
     while let Some(item) = left.pop() {
-        count += usize::from(item.kind == OutlineKind::Job && kept.contains(&*item.id));
+        // `retry` lacks the jobs of child requests. Only a kept job is complete without a try.
+        let is_kept_inside =
+            has_children && item.state == State::Complete.name() && item.try_no == 0 && !item.skipped;
+        count += usize::from(item.kind == OutlineKind::Job && (kept.contains(&*item.id) || is_kept_inside));
         left.extend(&item.items);
     }
     Ok((count, total(&steps.counts)))

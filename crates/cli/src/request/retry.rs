@@ -1,5 +1,6 @@
 //! `capstan request retry ID [--arg k=v]... [--preview]`.
 
+use capstan_model::{steps::FINALLY, workflow::job::is_child};
 use serde_json::Value;
 
 use super::{about_request, outline, plan, wait};
@@ -34,7 +35,10 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
     }
     let request = client.retry_request(&retry.id, args).await.map_err(about_request)?;
     // The retry has started, so its id must be shown even if no node answers now.
-    let counts = outline::kept(&client, &request).await;
+    let counts = outline::kept(&client, &request).await.ok();
+    // A group that runs again finds its kept steps only when it starts. `finally` keeps none.
+    let is_known = request.jobs.iter().all(|job| job.kept || !is_child(&job.kind) || job.name == FINALLY);
+    let counts = counts.filter(|_| is_known);
     let counts = counts.map(|(kept, all)| format!(": {kept} of {all} jobs kept")).unwrap_or_default();
     let summary = format!("{} retries {}{counts}", request.id, retry.id);
     if retry.wait {
