@@ -9,7 +9,7 @@ use capstan_model::{
         FinishedJob,
         chain::{JobPlace, JobSpec, ValidChain},
         command::RequestArg,
-        job::{JobState, is_noop},
+        job::{JobState, Mark, is_noop},
         json::JsonMap,
         request::RequestState,
         view::{RequestDetail, RequestSummary},
@@ -33,9 +33,15 @@ pub(crate) fn summary(summary: &RequestSummary, nodes: &Nodes) -> wire::Request 
         finished_at: summary.finished_at.map(utc),
         job_chain: None,
         total_jobs: summary.total_jobs.into(),
-        finished_jobs: summary.finished_jobs.into(),
+        finished_jobs: finished_jobs(summary),
         jr_url: summary.owner.map(|owner| runner_url(owner, nodes)).unwrap_or_default(),
     }
+}
+
+/// Steps that fail before `finally` count as complete, so that it runs. `spinc` must not show 100% for them.
+fn finished_jobs(summary: &RequestSummary) -> u64 {
+    let is_incomplete = matches!(summary.state, RequestState::Failed | RequestState::Stopped);
+    summary.finished_jobs.min(summary.total_jobs.saturating_sub(is_incomplete.into())).into()
 }
 
 /// A new request: with args, without chain and runner.
@@ -64,7 +70,7 @@ pub(crate) fn chain(detail: &RequestDetail) -> wire::JobChain {
         jobs: jobs.collect(),
         adjacency_list: with_successors.map(|spec| (spec.id.to_string(), successors(spec))).collect(),
         state: request_state(detail.summary.state),
-        finished_jobs: detail.summary.finished_jobs.into(),
+        finished_jobs: finished_jobs(&detail.summary),
     }
 }
 
@@ -105,7 +111,11 @@ fn job(chain: &ValidChain, place: JobPlace, now: FinishedJob) -> wire::Job {
         name: spec.name.to_string(),
         kind: spec.job_type.to_string(),
         bytes,
-        state: job_state(now.state),
+        state: job_state(match now.mark {
+            Some(Mark::Failed) => JobState::Failed,
+            Some(Mark::Stopped) => JobState::Stopped,
+            Some(Mark::Skipped) | None => now.state,
+        }),
         args: values(&spec.args),
         data: Map::new(),
         retry: spec.retry.into(),
