@@ -87,7 +87,13 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
         }
     }
     if hidden > 0 {
-        let noun = if hidden == 1 { "noop" } else { "noops" };
+        let has_groups = entries.iter().any(|entry| log.hides(entry) && is_child(&entry.kind));
+        let noun = match (has_groups, hidden) {
+            (true, 1) => "group",
+            (true, _) => "groups and markers",
+            (false, 1) => "noop",
+            (false, _) => "noops",
+        };
         let note = format!("{hidden} {noun} not shown; use --all to show all");
         console.note(&console.painted_for_error(Shade::Dim, &note))?;
     }
