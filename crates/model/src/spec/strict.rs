@@ -42,6 +42,11 @@ impl<'t> Fields<'t> {
     }
 }
 
+/// A key in quotes. A phrase such as "the file" stays as it is.
+fn quoted(field: &str) -> String {
+    if field.starts_with("the ") { field.to_owned() } else { format!("'{field}'") }
+}
+
 impl Reader<'_> {
     pub(super) fn fail(&mut self, rule: Rule, at: Position, message: impl Display) {
         self.failures += 1;
@@ -50,7 +55,7 @@ impl Reader<'_> {
 
     pub(super) fn unexpected(&mut self, tree: &Tree, field: &str, expected: &str) {
         let found = tree.describe(self.source);
-        self.fail(Rule::P1, tree.at, format!("'{field}' is {found}; expected {expected}"));
+        self.fail(Rule::P1, tree.at, format!("{} is {found}; expected {expected}", quoted(field)));
     }
 
     /// The entries of a mapping with free keys.
@@ -84,6 +89,12 @@ impl Reader<'_> {
         let entries = self.entries(tree, field, &format!("{{{}: …}}", keys[0]));
         let (known, unknown): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|(key, _)| keys.contains(&&*key.value));
+        // A finding names its step already.
+        let place = if self.node.as_deref() == Some(field) {
+            String::new()
+        } else {
+            format!(" in {}", quoted(field))
+        };
         for (key, _) in &unknown {
             let habit = habits.iter().find(|(habits, _)| habits.contains(&&*key.value));
             let help = habit.map_or_else(
@@ -91,7 +102,7 @@ impl Reader<'_> {
                 |(_, remedy)| format!("; {remedy}"),
             );
             let help = if help.is_empty() { format!("; the keys are {}", keys.join(", ")) } else { help };
-            self.fail(Rule::P1, key.at, format!("unknown key '{}' in '{field}'{help}", shown(&key.value)));
+            self.fail(Rule::P1, key.at, format!("unknown key '{}'{place}{help}", shown(&key.value)));
         }
         Fields { known, has_unknown: !unknown.is_empty() || !matches!(tree.value, Value::Mapping(_)) }
     }
@@ -155,7 +166,14 @@ impl Reader<'_> {
         match Wait::try_from(self.literal(tree, field)?) {
             Ok(wait) if !wait.duration().is_zero() => return Some(wait),
             Ok(_) => self.unexpected(tree, field, "a duration above zero"),
-            Err(invalid) => self.fail(Rule::P1, tree.at, format!("'{field}': {invalid}")),
+            Err(invalid) => {
+                let unit = if let Value::Count(count) = tree.value {
+                    format!("; write {count}s")
+                } else {
+                    String::new()
+                };
+                self.fail(Rule::P1, tree.at, format!("'{field}': {invalid}{unit}"));
+            }
         }
         None
     }

@@ -43,7 +43,10 @@ impl StepsReader<'_, '_> {
                     self.reader.fail(
                         Rule::P1,
                         name.at,
-                        format!("the step does nothing; add one of {}", ACTIONS.join(", ")),
+                        format!(
+                            "the step does nothing; indent its keys, or add one of {}",
+                            ACTIONS.join(", ")
+                        ),
                     );
                 }
                 return (Action::Script(Arc::default()), EndedSteps::new());
