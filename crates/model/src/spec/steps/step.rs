@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     spec::{
-        Backoff, Factor, Rule, did_you_mean,
+        Backoff, Factor, Level, Rule, did_you_mean,
         strict::Fields,
         yaml::{Text, Tree, Value},
     },
@@ -214,6 +214,15 @@ impl StepsReader<'_, '_> {
                     name.at,
                     format!("'{}' is in 'secrets' too; remove one", name.value),
                 );
+            }
+            let text = value.literal(self.reader.source).unwrap_or_default();
+            let is_read = |variable: &&str| {
+                text.contains(&format!("${variable}")) || text.contains(&format!("${{{variable}}}"))
+            };
+            if let Some(variable) = [&*name.value, "PATH", "HOME", "PWD"].into_iter().find(is_read) {
+                let message =
+                    format!("'env' does not expand ${variable}; export {} in the script", name.value);
+                self.reader.note_rule(Level::Warning, Rule::P3, value.at, message);
             }
             visible.secrets.remove(&*name.value);
             env.insert(self.reader.variable(name), self.template(value, &name.value, visible));
