@@ -230,7 +230,9 @@ impl Expression {
             let is_missing =
                 |path: &&Reference<'_>| context.pointer(&format!("/{}", path.join("/"))).is_none();
             let name = references.iter().find(is_missing).map_or("a part".to_owned(), |path| path.join("."));
-            failed(&format!("{name} has no value; add | default(…) if it may be missing"))
+            let check =
+                if name.starts_with("steps.") { "check that the step writes this name, or " } else { "" };
+            failed(&format!("{name} has no value; {check}add | default(…) if it may be missing"))
         };
         let value = ENGINE
             .compile_expression_owned(self.source_for(&context))

@@ -25,6 +25,8 @@ use crate::{
 
 /// A larger arg or item is not an environment variable. Expressions can still read it.
 pub const ARG_EXPORTED_BYTES_MAX: usize = 32 * 1024;
+/// The name and the value of a variable. Linux takes 128 KiB with `=` and the final NUL.
+const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 2;
 
 /// A step whose turn has come.
 pub struct StepTry<'a> {
@@ -204,7 +206,13 @@ impl<'a> StepTry<'a> {
         let mut env: BTreeMap<_, _> =
             exported.map(|(name, value)| (name.to_string(), value.to_plain())).collect();
         for (name, value) in &self.environment.env {
-            env.insert(name.to_string(), value.render(&self.scope)?);
+            let value = value.render(&self.scope)?;
+            if name.len() + value.len() > VARIABLE_BYTES_MAX {
+                return Err(format!(
+                    "env: {name} has more than 128 KiB with its name; pass a file in a workspace"
+                ));
+            }
+            env.insert(name.to_string(), value);
         }
         Ok(Process {
             env,
