@@ -13,7 +13,7 @@ use capstan_client::{
 };
 use capstan_model::{
     spec::{self, Sequence, lint_ad_hoc},
-    steps::Step,
+    steps::{Action, Step},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -87,6 +87,7 @@ pub(crate) async fn run(
     let files =
         files.into_iter().filter_map(|(path, text)| Some(SpecText { path, text: text.ok()? })).collect();
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
+    check_start(sequence, &file, run.local)?;
     let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref())).transpose().map_err(no_node)?;
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
@@ -149,6 +150,25 @@ fn ignores_hangups() -> bool {
     let mask =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
     mask.is_some_and(|mask| mask & 1 == 1)
+}
+
+/// The node would refuse these too, but with advice for callers of a cluster.
+fn check_start(sequence: &Sequence, file: &RunFile, is_local: bool) -> Result<(), Failure> {
+    let mut required = sequence.args.iter().filter(|arg| arg.kind == spec::ArgKind::Required);
+    if let Some(arg) = required.find(|arg| !file.args.contains_key(&*arg.name)) {
+        let message = format!("the required arg {} is missing", arg.name);
+        return Err(Failure::new(Exit::Refused, message, format!("pass {}=VALUE", arg.name)));
+    }
+    let mut steps = sequence.frame.iter().flat_map(|frame| frame.all_steps());
+    if let Some(step) = steps.find(|step| is_local && matches!(step.action, Action::Request { .. })) {
+        let message = format!("step {}: a temporary node has no request type {}", step.name, step.called());
+        return Err(Failure::new(
+            Exit::Refused,
+            message,
+            "run it without --local, on a cluster with that spec",
+        ));
+    }
+    Ok(())
 }
 
 /// The name of the spec, and all files to send.

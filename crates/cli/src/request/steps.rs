@@ -61,7 +61,13 @@ impl Steps {
         let state = console.painted(shade_of(entry.state), entry.state.name());
         let try_no = if entry.try_no > 1 { format!(" in try {}", entry.try_no) } else { String::new() };
         let colon = if entry.error.is_empty() { "" } else { ": " };
-        Ok(console.line(format!("{name} {state}{try_no}{colon}{}", escape::lines(&entry.error)))?)
+        // 128 + SIGPIPE.
+        let hint = if entry.exit == 141 {
+            "; with pipefail, a reader that ends early, such as head, fails its pipe"
+        } else {
+            ""
+        };
+        Ok(console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::lines(&entry.error)))?)
     }
 
     /// The escaped name of a job, with its items.

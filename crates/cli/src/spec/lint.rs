@@ -146,7 +146,12 @@ impl<'a> Verdict<'a> {
             count(self.errors, "error", "errors"),
             count(self.warnings, "warning", "warnings")
         );
-        let sequences = count(linted.sequences.len(), "sequence", "sequences");
+        let sequences =
+            if linted.built().filter(|built| built.frame.is_some()).count() == linted.sequences.len() {
+                count(linted.sequences.len(), "request type", "request types")
+            } else {
+                count(linted.sequences.len(), "sequence", "sequences")
+            };
         if self.hidden > 0 {
             let elsewhere = count(self.hidden, "finding", "findings");
             return format!(
