@@ -59,7 +59,12 @@ pub(crate) async fn run(
             if is_json { console.json(&secrets)? } else { list(&secrets, console)? }
         }
         SecretCommand::Rm { name } => {
-            client.delete_secret(&name).await?;
+            client.delete_secret(&name).await.map_err(|error| match error.code() {
+                Some("no_such_secret") => {
+                    Failure::new(Exit::NotFound, format!("there is no secret {name}"), "capstan secret ls")
+                }
+                _ => error.into(),
+            })?;
             if is_json {
                 console.json(&serde_json::json!({ "name": name }))?;
             } else {
