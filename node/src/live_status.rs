@@ -18,8 +18,8 @@ use futures::{
 };
 use tokio::time::sleep;
 
-use crate::actors::sequence::prepare;
 use crate::{
+    actors::sequence::prepare,
     executor::{Executor, ProcessKey, TryKey},
     jobs::{JobTypes, Run, RunInput},
     peer_calls::LIVE_STATUS,

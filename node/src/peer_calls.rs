@@ -1,12 +1,14 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
-use capstan_model::secrets::{Key, KeyId};
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use capstan_api::ports::{JobOutputRead, MeasuredInstance, OutputPage, ReadJobOutput, ReadOutput, TryStatus};
-use capstan_model::ids::RequestId;
+use capstan_model::{
+    ids::RequestId,
+    secrets::{Key, KeyId},
+};
 use capstan_raft_store::peer::{Opaque, PeerReply, PeerRequest};
 use serde::{Serialize, de::DeserializeOwned};
 

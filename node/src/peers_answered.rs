@@ -18,14 +18,13 @@ use crate::{
     instance_output::Outputs,
     instance_usage::Usages,
     job_output::JobOutputs,
+    keyring::Keyring,
     live_status::Statuses,
     node_status,
-    peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
+    peer_calls::{
+        GET_KEY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT, STORE_KEY,
+    },
     peer_spans,
-};
-use crate::{
-    keyring::Keyring,
-    peer_calls::{GET_KEY, STORE_KEY},
 };
 
 /// The service of the store, and the calls that the store only passes on.

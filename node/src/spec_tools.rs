@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_api::ports::JobTypes as _;
-use capstan_cli::ports::{JobFactory, SpecFiles, SpecTools};
+use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools};
 use capstan_guardian::Guardian;
 use capstan_model::{
     ids::{Incarnation, NodeId},
@@ -18,13 +18,12 @@ use capstan_model::{
 };
 use futures::future::{BoxFuture, FutureExt};
 
-use crate::local_node::TemporaryNode;
 use crate::{
     executor::{Executor, host::HostExecutor},
     jobs::{JobTypes, plugin},
+    local_node::TemporaryNode,
     specs_dir,
 };
-use capstan_cli::ports::LocalNode;
 
 /// The incarnation for the plugins that a command runs. No node has it.
 const NO_NODE: Incarnation = Incarnation { node: NodeId(0), boot: 0, nonce: 0 };

@@ -1,8 +1,7 @@
 //! Reads a directory of request specs.
 
-use capstan_model::spec_store::FILES_MAX;
-use std::collections::BTreeSet;
 use std::{
+    collections::BTreeSet,
     ffi::OsStr,
     fs,
     io::{self, Read},
@@ -12,7 +11,7 @@ use std::{
 use capstan_cli::ports::{SpecFile, SpecFiles};
 use capstan_model::{
     spec::{self, Finding, Specs},
-    spec_store::VERSION_BYTES_MAX,
+    spec_store::{FILES_MAX, VERSION_BYTES_MAX},
     text_file::{self, Malformed},
 };
 

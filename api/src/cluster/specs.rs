@@ -5,9 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use capstan_model::{
     command::Command,
+    rejection::Rejection,
     reply::CommandOutput,
-    spec::{Finding, JobTypes, lint},
+    spec::{Finding, JobTypes, Specs, lint},
     spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
+    triggers::TRIGGERS_MAX,
+    versions::BUDGETS,
 };
 use capstan_raft_store::{
     handle::{Committed, ProposeOptions, View},
@@ -20,15 +23,16 @@ use super::refused;
 use crate::{
     context::{Context, auth, read, specs_in_use::SpecsInUse},
     http::{
-        error::{ApiError, ArchiveError, InputError},
+        error::{ApiError, ArchiveError, InputError, requests::Refusal},
         headers, json_body,
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::specs::{find, finding, shown, versions},
+    ops::{
+        secrets,
+        specs::{find, finding, shown, versions},
+    },
 };
-use crate::{http::error::requests::Refusal, ops::secrets};
-use capstan_model::{rejection::Rejection, spec::Specs, triggers::TRIGGERS_MAX, versions::BUDGETS};
 
 /// The most findings that a refusal lists.
 const FINDINGS_MAX: usize = 1_000;

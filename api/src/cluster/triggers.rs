@@ -10,8 +10,7 @@ use capstan_model::{
     triggers::{Cause, Fire, Trigger, TriggerCommand, request_type},
     workflow::graph::BuildError,
 };
-use capstan_raft_store::handle::View;
-use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
+use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions, View};
 use http::StatusCode;
 use tokio::time::Instant;
 

@@ -4,14 +4,17 @@
 
 use std::sync::{Arc, Mutex};
 
-use capstan_model::{spec::Specs, spec_store::SpecsId, state::State};
+use capstan_model::{
+    spec::Specs,
+    spec_store::{SpecsId, VersionRecord},
+    state::State,
+};
 use capstan_raft_store::runtime;
 
 use crate::{
     context::ports::Workflows,
     http::error::{ApiError, ArchiveError, InputError},
 };
-use capstan_model::spec_store::VersionRecord;
 
 /// The version that was built last.
 #[derive(Default)]

@@ -41,6 +41,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+pub(crate) use self::filter::{Found, Matched, filter};
 use self::parameters::{Parameter, SEGMENTS};
 use crate::{
     context::{Context, auth::permission::Permission},
@@ -52,8 +53,6 @@ use crate::{
     },
     ui::Ui,
 };
-
-pub(crate) use self::filter::{Found, Matched, filter};
 
 /// The state of all handlers.
 pub(crate) struct Handlers {

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     ids::{JobId, NodeId, RequestId},
     workflow::{
-        chain::JobSpec,
-        job::{Job, Phase},
+        chain::{JobPlace, JobSpec},
+        job::{Job, Phase, is_child},
         request::{LiveRequest, RequestState},
     },
 };
@@ -21,7 +21,6 @@ use crate::{
     http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
     ops::requests::shapes,
 };
-use capstan_model::workflow::{chain::JobPlace, job::is_child};
 
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;

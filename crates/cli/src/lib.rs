@@ -54,13 +54,12 @@ mod variable;
 
 use std::{process::ExitCode, time::Duration};
 
-pub use failure::EXIT_CODES;
-pub use options::CallOptions;
-pub use reference::{ReferenceCommand, commands_page, help_and_default};
-
 use console::Console;
+pub use failure::EXIT_CODES;
 use failure::Failure;
+pub use options::CallOptions;
 use ports::SpecTools;
+pub use reference::{ReferenceCommand, commands_page, help_and_default};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -135,7 +134,8 @@ pub enum Command {
 impl Command {
     /// Whether the command only copies output that may not end. It ends when its reader leaves.
     fn is_stream(&self) -> bool {
-        use {lrp::LrpCommand as Lrp, request::RequestCommand as Request};
+        use lrp::LrpCommand as Lrp;
+        use request::RequestCommand as Request;
         match self {
             Self::Lrp(called) => matches!(called.command, Lrp::Logs(_) | Lrp::Events(_)),
             Self::Request(called) => matches!(called.command, Request::Log(_) | Request::Export(_)),

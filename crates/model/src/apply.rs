@@ -24,13 +24,12 @@ use crate::{
     rejection::Rejection,
     reply::{CommandOutput, Reply},
     rows::{RowChange, RowSink},
-    settings, spec_store,
+    secrets, settings, spec_store,
     state::State,
     task,
     time::Timestamp,
-    variables, workflow,
+    triggers, variables, workflow,
 };
-use crate::{secrets, triggers};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Applied {

@@ -16,10 +16,11 @@ use crate::{
     lrp::{command::LrpCommand, definition::Changeable, event::LrpEvent},
     rejection::Rejection,
     rows::Table,
+    secrets::SecretsCommand,
     state::State,
     task::command::TaskCommand,
+    triggers::TriggerCommand,
 };
-use crate::{secrets::SecretsCommand, triggers::TriggerCommand};
 
 const MIB: u64 = 1024 * 1024;
 /// The memory that a node needs beside State: write buffers and caches of RocksDB, the log's cache, stacks.

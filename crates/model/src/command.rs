@@ -15,17 +15,18 @@ use crate::{
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId, RequestId, VariableName},
     lrp::command::LrpCommand,
     members::{KeyHash, MembersCommand, Raise},
+    secrets::SecretsCommand,
     settings::Setting,
     spec_store::{PushSpecs, RevertSpecs},
     task::command::TaskCommand,
     time::Timestamp,
+    triggers::TriggerCommand,
     versions,
     workflow::command::{
         CreateRequest, CreateWithTerms, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest,
-        StartRetry, StopRequest,
+        StartChild, StartRetry, StopRequest,
     },
 };
-use crate::{secrets::SecretsCommand, triggers::TriggerCommand, workflow::command::StartChild};
 
 /// The most commands in one entry.
 pub const BATCH_COMMANDS_MAX: usize = 1_024;

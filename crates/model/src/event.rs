@@ -16,13 +16,14 @@ use crate::{
     lrp::event::LrpEvent,
     members::MembersEvent,
     new_cluster::Unreleased,
+    secrets::SecretsEvent,
     settings::Setting,
     spec_store::{TextHash, VersionNumber, VersionRecord},
     task::TaskEvent,
     time::Timestamp,
+    triggers::TriggerEvent,
     workflow::event::WorkflowEvent,
 };
-use crate::{secrets::SecretsEvent, triggers::TriggerEvent};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {

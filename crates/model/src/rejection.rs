@@ -1,8 +1,9 @@
 //! Every deterministic way to refuse a command. A refused command has changed nothing.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use crate::secrets::SecretName;
 use crate::{
     auth::{Denied, NotAuthenticated, token::TokenId},
     budget::Overrun,
@@ -11,9 +12,9 @@ use crate::{
         guid::{Guid, ProcessGuid},
         tag::ModificationTag,
     },
+    secrets::SecretName,
     spec_store::SpecsId,
 };
-use std::sync::Arc;
 
 /// The reason why a command was refused; the same on every node. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

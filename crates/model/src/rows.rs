@@ -12,14 +12,13 @@ mod sink;
 use std::ops::Range;
 
 use bytes::Bytes;
+pub use key::{Key, KeyReader};
 use serde::{
     Deserialize, Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use xxhash_rust::xxh3;
-
-pub use key::{Key, KeyReader};
 pub use sink::RowSink;
+use xxhash_rust::xxh3;
 
 use crate::encoding;
 

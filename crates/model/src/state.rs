@@ -22,16 +22,17 @@ use crate::{
     new_cluster::{self, Unreleased},
     nodes::{self, Nodes},
     rows::{self, Key, LoadError, RowChange, RowSink, Table},
+    secrets::Secrets,
     session::{SessionReply, Sessions},
     settings::Settings,
     spec_store::SpecStore,
     task::{Task, Tasks},
     time::Timestamp,
+    triggers::Triggers,
     variables::Variables,
     versions,
     workflow::{LiveRequests, event::WorkflowEvent},
 };
-use crate::{secrets::Secrets, triggers::Triggers};
 
 /// The replicated state. Only [`crate::apply`] changes it.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -4,13 +4,13 @@
 
 use actix::{Actor, Addr};
 
-use super::scheduler::{self, Scheduler};
 use super::{
     Tools,
     auctioneer::{Auctioneer, AuctioneerMessage},
     converger::{Converger, ConvergerMessage},
     liveness::{Liveness, LivenessMessage},
     resolver::{Resolver, ResolverMessage},
+    scheduler::{self, Scheduler},
     state_changes::StateChanges,
     steward::{Steward, StewardMessage},
 };

@@ -23,15 +23,16 @@ use capstan_model::{
     time::Timestamp,
     workflow::{
         command::{TryEnd, TryId},
+        trace::TraceParent,
         view::RunningTry,
     },
 };
 use tokio::time::Instant;
-use tracing::{Span, error_span};
+use tracing::{Instrument, Span, error_span};
 
-use self::prepare::Prepared;
 use self::{
     plan::{HeldView, SequenceAction, plan},
+    prepare::Prepared,
     waits::{Wait, Waits},
 };
 use super::Tools;
@@ -40,8 +41,6 @@ use crate::{
     jobs::{Run, RunInput},
     traces::ids::{self, TRACEPARENT},
 };
-use capstan_model::workflow::trace::TraceParent;
-use tracing::Instrument;
 
 /// The time from SIGTERM to SIGKILL.
 const STOP_GRACE: Duration = Duration::from_secs(10);

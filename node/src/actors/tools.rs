@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::ports::Authorities;
+use capstan_api::{
+    SpecsInUse,
+    ports::{Authorities, SecretKeys},
+};
 use capstan_model::settings::PlainHttp;
 use capstan_raft_store::{
     handle::ClusterHandle,
@@ -11,7 +14,6 @@ use capstan_raft_store::{
 
 use super::alarm::Alarm;
 use crate::{callbacks::Callbacks, cell::CellTools, executor::Executor, jobs::JobTypes};
-use capstan_api::{SpecsInUse, ports::SecretKeys};
 
 /// Makes a backup before a change that cannot be undone.
 pub trait BackupFirst: Send + Sync {

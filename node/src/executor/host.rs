@@ -25,10 +25,13 @@ use capstan_guardian::{
     protocol::{EndReport, NotIsolated, Stage, StartAnswer},
     scratch,
 };
-use capstan_model::ids::{Incarnation, NodeId};
+use capstan_model::{
+    ids::{Incarnation, NodeId, RequestId},
+    workflow::command::TryEnd,
+};
 use futures::future::{BoxFuture, FutureExt};
 use tokio::{
-    sync::{broadcast, oneshot},
+    sync::{OnceCell, broadcast, oneshot},
     task::spawn_blocking,
 };
 
@@ -36,8 +39,6 @@ use super::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started, outcome::Context, result_file,
 };
-use capstan_model::{ids::RequestId, workflow::command::TryEnd};
-use tokio::sync::OnceCell;
 
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;

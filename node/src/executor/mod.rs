@@ -9,7 +9,6 @@ pub mod lease;
 pub mod outcome;
 pub mod result_file;
 
-use capstan_model::ids::RequestId;
 use std::{sync::Arc, time::Duration};
 
 pub use capstan_guardian::{
@@ -17,7 +16,7 @@ pub use capstan_guardian::{
     client::{GuardianGone, StartRefused},
     protocol::{Limits, OutputPiece, OutputPlace, StartSpec},
 };
-use capstan_model::ids::Incarnation;
+use capstan_model::ids::{Incarnation, RequestId};
 use futures::future::BoxFuture;
 use tokio::sync::broadcast;
 

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use capstan_model::{
     spec::JobSignature,
     workflow::{
+        approval::MESSAGE_BYTES_MAX,
         graph::{CreateError, CreateOutput},
         json::JsonMap,
     },
@@ -14,7 +15,6 @@ use futures::future::{BoxFuture, FutureExt, ready};
 
 use super::{Description, JobType, Run, RunInput, optional_text_arg};
 use crate::executor::Outcome;
-use capstan_model::workflow::approval::MESSAGE_BYTES_MAX;
 
 /// Its optional arg `message` is a text for the caller who decides.
 #[derive(Debug, Clone, Copy)]

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use capstan_model::{
     spec::JobSignature,
     state::State,
+    steps,
     workflow::{
         graph::{CreateError, CreateOutput},
         json::JsonMap,
@@ -31,7 +32,6 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::executor::{Outcome, StartSpec, TryKey};
-use capstan_model::steps;
 
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;

@@ -32,7 +32,6 @@ use super::{
     systemd::{Systemd, Vital},
     work,
 };
-use crate::keyring::{KeyFile, Keyring};
 use crate::{
     actors::{Alarm, BackupFirst, Tools, liveness},
     callbacks::HttpCallbacks,
@@ -45,6 +44,7 @@ use crate::{
     instance_output::Outputs,
     instance_usage::Usages,
     job_output::JobOutputs,
+    keyring::{KeyFile, Keyring},
     live_status::Statuses,
     node_status::AskedNodes,
     peer_spans::WithRequestIds,

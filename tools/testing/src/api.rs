@@ -1,9 +1,12 @@
 //! The HTTP API over a store, without the rest of a node.
 
-use capstan_api::ports::SecretKeys;
-use capstan_model::secrets::{Key, KeyId};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use capstan_api::{
@@ -11,12 +14,13 @@ use capstan_api::{
     ports::{
         Authorities, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, LiveStatus, LogLines,
         MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace,
-        ReadJobOutput, ReadOutput, StatusOrReason, TryStatus, Workflows,
+        ReadJobOutput, ReadOutput, SecretKeys, StatusOrReason, TryStatus, Workflows,
     },
 };
 use capstan_model::{
     ids::{NodeId, RequestId},
     members::{Authority, KeyHash},
+    secrets::{Key, KeyId},
     spec::Specs,
     time::Timestamp,
     workflow::graph::{CreateCall, CreateOutput, Created},

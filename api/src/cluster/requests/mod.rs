@@ -14,8 +14,8 @@ mod plan;
 use capstan_model::{
     archive, command::Command, ids::RequestId, rejection::Rejection, reply::CommandOutput, rows::LoadError,
 };
-use capstan_raft_store::handle::{Consistency, ProposeOptions, View};
-use http::StatusCode;
+use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions, View};
+use http::{HeaderValue, StatusCode, header::LOCATION};
 use serde::Serialize;
 
 use crate::{
@@ -27,8 +27,6 @@ use crate::{
     },
     ops::requests::detail,
 };
-use capstan_raft_store::handle::Committed;
-use http::{HeaderValue, header::LOCATION};
 
 /// Reads a part of a request; `None` for an unknown request.
 type Find<T> = fn(&View, RequestId) -> Result<Option<T>, LoadError>;

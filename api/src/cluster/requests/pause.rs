@@ -3,7 +3,7 @@
 use capstan_model::{
     auth::Operation,
     command::Command,
-    workflow::command::{PauseRequest, ResumeRequest},
+    workflow::command::{PauseRequest, ResumeRequest, StopRequest},
 };
 
 use super::change;
@@ -16,7 +16,6 @@ use crate::{
         response::Response,
     },
 };
-use capstan_model::workflow::command::StopRequest;
 
 /// Pauses or resumes a request for a caller who may stop it.
 pub(crate) async fn pause(

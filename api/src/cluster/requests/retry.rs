@@ -9,7 +9,7 @@ use capstan_model::{
     rejection::Rejection,
     workflow::{
         json::JsonMap,
-        request_retry::{Finished, RequestRetry},
+        request_retry::{Finished, Refused, RequestRetry},
     },
 };
 use capstan_raft_store::handle::{CLIENT_DEADLINE, Consistency, ProposeError, ProposeOptions, View};
@@ -28,7 +28,6 @@ use crate::{
     },
     ops::requests::create::{self, Rebuilds},
 };
-use capstan_model::workflow::request_retry::Refused;
 
 /// Stores the new request, or responds with its plan.
 pub(crate) async fn retry(

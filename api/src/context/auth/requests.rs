@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auth::{Acl, Operation, authorise},
+    auth::{Acl, AuthPolicy, Operation, authorise},
     ids::RequestId,
     spec::Specs,
+    workflow::terms::Terms,
 };
 use capstan_raft_store::handle::{Consistency, View};
 
@@ -16,7 +17,6 @@ use crate::{
         request::Head,
     },
 };
-use capstan_model::{auth::AuthPolicy, workflow::terms::Terms};
 
 /// Checks that the caller may start a request. Returns the ACL, so that apply can check it again. A type
 /// without a spec passes here, and is refused when the request is built.

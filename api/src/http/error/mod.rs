@@ -9,7 +9,9 @@ mod table;
 
 use std::time::Duration;
 
-use capstan_model::{auth::NotAuthenticated, ids::NodeId, rejection::Rejection, rows::LoadError};
+use capstan_model::{
+    auth::NotAuthenticated, ids::NodeId, rejection::Rejection, rows::LoadError, secrets::SecretName,
+};
 use capstan_raft_store::{
     backup::BackupFailure,
     handle::{ProposeError, ReadError},
@@ -19,14 +21,12 @@ use http::{
     header::{ALLOW, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE},
 };
 
+pub(crate) use self::input::InputError;
 use crate::http::{
     request::Surface,
     request_id::{self, HttpRequestId},
     response::Response,
 };
-use capstan_model::secrets::SecretName;
-
-pub(crate) use self::input::InputError;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {

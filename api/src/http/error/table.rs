@@ -17,8 +17,7 @@ use capstan_raft_store::{
 };
 use http::StatusCode;
 
-use super::SecretError;
-use super::{ApiError, ArchiveError, CreateError, InputError, lrps, members, requests};
+use super::{ApiError, ArchiveError, CreateError, InputError, SecretError, lrps, members, requests};
 use crate::http::{
     browsers,
     error::{OutputError, closed::Closed},

@@ -1,7 +1,7 @@
 //! The filters of `/cluster/v1/events`, for streams and for past events.
 
 use capstan_model::{
-    history::{JobNews, PublicEvent, RequestNews, TaskNews},
+    history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews},
     ids::{NodeId, RequestId},
     lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
@@ -9,7 +9,6 @@ use capstan_model::{
 use capstan_types::cluster::ALL_EVENT_KINDS;
 
 use crate::http::{error::InputError, query};
-use capstan_model::history::TriggerNews;
 
 /// Selects events. Every filter that is given must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

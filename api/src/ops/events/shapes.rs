@@ -2,8 +2,8 @@
 
 use capstan_model::{
     history::{
-        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, TaskHead, TaskNews,
-        TaskState, VariableNews,
+        JobNews, JobTry, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, SecretNews, TaskHead,
+        TaskNews, TaskState, TriggerNews, VariableNews,
     },
     ids::RequestId,
     lrp::{
@@ -14,8 +14,8 @@ use capstan_model::{
 };
 use capstan_types::{
     cluster::{
-        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, TaskEvent,
-        VariableEvent,
+        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, RequestEvent, SecretEvent,
+        TaskEvent, TriggerEvent, VariableEvent,
     },
     spin_cycle::UtcTime,
 };
@@ -26,8 +26,6 @@ use crate::{
     http::times::utc,
     ops::{events::Frame, lrps::shapes::cell_id},
 };
-use capstan_model::history::{SecretNews, TriggerNews};
-use capstan_types::cluster::{SecretEvent, TriggerEvent};
 
 /// An event as streams and lists show it.
 pub(crate) fn shown(recorded: &Recorded) -> Option<Frame> {

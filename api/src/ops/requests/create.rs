@@ -9,30 +9,28 @@ use capstan_model::{
     rejection::Rejection,
     sometimes,
     spec::Specs,
+    time::Timestamp,
     versions,
     workflow::{
-        graph::{BuildProgress, Builder, Built},
+        graph::{BuildError, BuildProgress, Builder, Built},
         json::{JsonMap, JsonText},
         trace::TraceParent,
     },
 };
 use capstan_raft_store::{
     handle::{CLIENT_DEADLINE, Committed, ProposeError, ProposeOptions},
-    ports::Entropy,
+    ports::{Clock, Entropy},
 };
 use tokio::time::{Instant, timeout_at};
 
-use crate::context::ports::JobTypes;
 use crate::{
-    context::{Context, Parts, auth, specs_in_use::Versioned},
+    context::{Context, Parts, auth, ports::JobTypes, specs_in_use::Versioned},
     http::{
         error::{ApiError, CreateError, InputError, closed::Closed},
         request::Head,
     },
     ops::requests::create_body::{self, NewRequest},
 };
-use capstan_model::{time::Timestamp, workflow::graph::BuildError};
-use capstan_raft_store::ports::Clock;
 
 /// The path of a request.
 pub(crate) fn location(id: RequestId) -> String {

@@ -4,8 +4,10 @@ use capstan_model::{
     archive::Extras,
     ids::{JobId, TryNo},
     workflow::{
+        LiveRequests,
         approval::Decision,
         chain::JobPlace,
+        outline::Waits,
         request::LiveRequest,
         view::{self, Awaiting},
     },
@@ -13,7 +15,6 @@ use capstan_model::{
 use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
 
 use crate::http::times::utc;
-use capstan_model::workflow::{LiveRequests, outline::Waits};
 
 pub(crate) fn detail(
     detail: &view::RequestDetail,

@@ -7,10 +7,10 @@ use capstan_model::{
     ids::{RequestId, TryNo},
     rows::LoadError,
     workflow::{
-        FinishedJob,
+        FinishedJob, LiveRequests,
         chain::{JobPlace, ValidChain},
         graph::Built,
-        job::JobState,
+        job::{JobState, Mark},
         outline::{Outline, Step, StepKind, Waits},
         request::LiveRequest,
     },
@@ -20,8 +20,6 @@ use capstan_types::cluster::{JobWait, OutlineItem, OutlineKind, RequestOutline, 
 
 use super::steps;
 use crate::{http::times::utc, ops::requests::shapes::values};
-use capstan_model::workflow::LiveRequests;
-use capstan_model::workflow::job::Mark;
 
 /// Groups inside this many others are shown without their steps: readers of JSON bound its depth.
 const DEPTH_MAX: usize = 32;

@@ -25,11 +25,13 @@ mod tests;
 mod tests_control;
 mod wait;
 
-use capstan_client::CallError;
+use capstan_client::{CallError, Client, ReadOptions, cluster::RequestDetail, spin_cycle::State};
 
-use crate::{console::Console, failure::Failure, options::CallOptions};
-use crate::{failure::Exit, options::Output};
-use capstan_client::{Client, ReadOptions, cluster::RequestDetail, spin_cycle::State};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RequestCommand {

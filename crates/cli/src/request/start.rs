@@ -1,6 +1,9 @@
 //! `capstan request start NAME [k=v ...]`.
 
-use capstan_client::spin_cycle::CreateRequest;
+use capstan_client::{
+    cluster::ScheduleRequest,
+    spin_cycle::{CreateRequest, UtcTime},
+};
 use serde_json::Value;
 
 use super::{plan, prompt, suggest, wait};
@@ -10,8 +13,6 @@ use crate::{
     options::{CallOptions, Output},
     text::arg,
 };
-use capstan_client::cluster::ScheduleRequest;
-use capstan_client::spin_cycle::UtcTime;
 
 #[derive(Debug, clap::Args)]
 pub struct Start {

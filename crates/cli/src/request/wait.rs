@@ -6,6 +6,7 @@ use capstan_client::{
     Client, ReadOptions,
     spin_cycle::{JobLogEntry, Request, State},
 };
+use capstan_model::workflow::job::is_child;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
@@ -20,7 +21,6 @@ use crate::{
         time::{between, duration},
     },
 };
-use capstan_model::workflow::job::is_child;
 
 #[derive(Debug, clap::Args)]
 pub struct Wait {

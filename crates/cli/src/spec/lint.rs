@@ -6,8 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use capstan_model::spec::{
-    Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone,
+use capstan_model::{
+    spec::{Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone},
+    time::Timestamp,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +20,6 @@ use crate::{
     ports::{SpecFiles, SpecTools},
     text::{escape, quoted_path},
 };
-use capstan_model::time::Timestamp;
 
 #[derive(Debug, clap::Args)]
 pub struct Lint {

@@ -26,26 +26,25 @@ mod variables;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use http::HeaderValue;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rustls::ClientConfig;
-
 use address::AddressBook;
 pub use address::{AddressError, is_on_this_machine};
 pub use auth::AuditQuery;
 pub use backup::BackupStream;
+use base64::{Engine, prelude::BASE64_STANDARD};
 pub use cluster::Ready;
 pub use connect::Connection;
 pub use endpoints::EndpointQuery;
 pub use error::{CallError, Tried};
 pub use export::ExportStream;
+use http::HeaderValue;
 pub use job_output::{JobOutputQuery, JobOutputStream};
 pub use overview::EventQuery;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 #[cfg(feature = "fuzzing")]
 pub use receptor::fuzzing;
 pub use receptor::{EventStream, LogQuery, LogStream, Notice, Stream};
 pub use requests::RequestPage;
+use rustls::ClientConfig;
 pub use tls::Ca;
 pub use variables::{Precondition, Variable, VariableQuery, Written};
 

@@ -3,22 +3,18 @@
 use std::collections::BTreeSet;
 
 use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
-use crate::reply::CommandOutput;
 use crate::{
-    auth::Author,
+    auth::{Author, Credential},
     budget, cluster,
     command::{Act, Command, Entry, NewCluster, Settled},
     event::Event,
     history,
     ids::RequestId,
     lrp, new_cluster,
-    reply::Reply,
+    reply::{CommandOutput, Reply},
     rows::RowSink,
     state::State,
     time::Timestamp,
-};
-use crate::{
-    auth::Credential,
     triggers::{self, TriggerCommand},
 };
 

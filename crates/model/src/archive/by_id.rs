@@ -5,12 +5,11 @@ use std::{cmp::Reverse, ops::RangeInclusive};
 use bytes::Bytes;
 
 use super::summary;
-use crate::workflow::FinishedRow;
 use crate::{
     ids::RequestId,
     rows::{self, KeyReader, LoadError, RowReader, Table},
     state::State,
-    workflow::{finished_key, request::LiveRequest, retries_key, view::RequestSummary},
+    workflow::{FinishedRow, finished_key, request::LiveRequest, retries_key, view::RequestSummary},
 };
 
 /// The newest `limit` requests, live and finished, whose ids are in a range. An id begins with the time of

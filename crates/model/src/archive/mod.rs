@@ -24,22 +24,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{
-    ids::{JobId, RequestId, TryNo},
-    rows::{self, KeyReader, LoadError, RowReader, Table},
-    state::State,
-    time::Timestamp,
-    workflow::{
-        CreatedHead, FinishedJob, FinishedRow, JobLogRow,
-        command::CreateRequest,
-        finished_key,
-        job::JobState,
-        job_log_key,
-        output::Output,
-        view::{RequestDetail, RequestSummary},
-    },
-};
-
 pub(crate) use self::trim::trim;
 pub use self::{
     by_id::{is_retried, requests_by_id},
@@ -53,6 +37,21 @@ pub use self::{
     trim::{
         Beside, TRIMMED_ROWS_MAX, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs, trim_requests,
         trim_requests_to,
+    },
+};
+use crate::{
+    ids::{JobId, RequestId, TryNo},
+    rows::{self, KeyReader, LoadError, RowReader, Table},
+    state::State,
+    time::Timestamp,
+    workflow::{
+        CreatedHead, FinishedJob, FinishedRow, JobLogRow,
+        command::CreateRequest,
+        finished_key,
+        job::JobState,
+        job_log_key,
+        output::Output,
+        view::{RequestDetail, RequestSummary},
     },
 };
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{JobLog, Scan, finished_row, job_logs};
-use crate::workflow::{job::is_child, json::JsonMap};
 use crate::{
     ids::{JobId, NodeId, RequestId, TryNo},
     rows::{self, KeyReader, LoadError, RowReader, Table},
@@ -13,7 +12,8 @@ use crate::{
     time::Timestamp,
     workflow::{
         TryRow, finished_key,
-        job::{JobState, is_approval, is_noop},
+        job::{JobState, is_approval, is_child, is_noop},
+        json::JsonMap,
         request::LiveRequest,
         shortened,
     },

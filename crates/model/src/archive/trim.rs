@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::family;
-use super::{created, extras::decisions, finished_jobs, finished_row, get, range::end_key, tries};
-use crate::encoding::added;
+use super::{created, extras::decisions, family, finished_jobs, finished_row, get, range::end_key, tries};
 use crate::{
+    encoding::added,
     event::Event,
     ids::{JobId, RequestId, TryNo},
     rejection::Rejection,
@@ -19,7 +19,6 @@ use crate::{
         ArgTerm, FinishedTermsRow, Indexed, finished_key, job_log_key, request::RequestState, retries_key,
     },
 };
-use bytes::Bytes;
 
 /// The limit of rows that one command removes. A log and the rows beside it count as one. A request with more
 /// logs is removed in several steps, its last logs together with its other rows.

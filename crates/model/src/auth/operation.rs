@@ -5,9 +5,9 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{AuthCommand, acl::AclOperation};
-use crate::triggers::TriggerCommand;
 use crate::{
     command::Command, lrp::command::LrpCommand, members::MembersCommand, task::command::TaskCommand,
+    triggers::TriggerCommand,
 };
 
 /// An operation that takes a permission. Stored in the audit: new variants go at the end.

@@ -6,11 +6,12 @@ use crate::{
     command::Command,
     lrp::command::LrpCommand,
     members::{MembersCommand, Role},
+    secrets::SecretsCommand,
     spec_store::SpecsId,
     task::command::TaskCommand,
+    triggers::TriggerCommand,
     workflow::command::CreateWithTerms,
 };
-use crate::{secrets::SecretsCommand, triggers::TriggerCommand};
 
 /// Empty if only the cluster itself proposes the command. The audit stores the text.
 pub(crate) fn subject(command: &Command) -> String {

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::SecretNews;
 use super::{
-    JobNews, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, TaskNews, TaskState, VariableNews,
+    JobNews, NodeNews, NodeStep, PublicEvent, Recorded, RequestNews, SecretNews, TaskNews, TaskState,
+    VariableNews,
 };
-use crate::secrets::{KeyId, SecretsCommand};
 use crate::{
     auth::audit,
     command::{Command, Condition},
@@ -20,6 +19,7 @@ use crate::{
         rollout::{Rules, UpdateNews, UpdateStep},
     },
     rows::{LoadError, RowReader},
+    secrets::{KeyId, SecretsCommand},
     state::State,
     task::command::{DesireTask, TaskCommand},
     workflow::{command::StopRequest, request::RequestState},

@@ -8,13 +8,11 @@ use crate::{
     event::Event,
     ids::{Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     lrp::{event::LrpEvent, guid::Guid},
+    secrets::{SecretName, SecretsEvent},
     state::State,
     task::{Phase, Task, TaskEvent},
-    workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState},
-};
-use crate::{
-    secrets::{SecretName, SecretsEvent},
     triggers::{Missed, TriggerEvent},
+    workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState},
 };
 
 #[derive(Debug, Clone, PartialEq)]

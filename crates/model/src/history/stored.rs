@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews};
-use super::{SecretNews, TriggerNews};
+use super::{
+    SecretNews, TriggerNews,
+    public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews},
+};
 use crate::lrp::{
     actual::{Actual, ActualKey, Presence},
     definition::Definition,

@@ -56,9 +56,10 @@ pub use self::{
     rule::Rule,
     sequence::{AclRule, Arg, ArgKind, Condition, Node, Rename, Sequence, Work},
 };
-
-use crate::text_file::Position;
-use crate::triggers::{TriggerSpec, request_type};
+use crate::{
+    text_file::Position,
+    triggers::{TriggerSpec, request_type},
+};
 
 /// The valid specs of one load, by sequence name.
 #[derive(Debug, Clone)]

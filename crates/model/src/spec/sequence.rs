@@ -9,8 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::RequestOptions;
-use super::{Backoff, Wait};
+use super::{Backoff, RequestOptions, Wait};
 use crate::{
     secrets::{JobSecrets, SecretName, SecretRefs},
     steps::{ArgRules, Frame},

@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::job::{Job, Mark};
 use super::{
     archive_indexes::{ArgTerm, Indexed},
     chain::JobPlace,
     command::{RequestArg, TryEnd, TryReport},
     control::Control,
-    job::JobState,
+    job::{Job, JobState, Mark},
     output::Output,
     request::{LiveRequest, RequestState},
     terms::{JobData, Terms},
 };
-use crate::encoding::added;
 use crate::{
+    encoding::added,
     ids::{JobId, RequestId, TryNo},
     rows::{Key, RowSink, Table},
     time::Timestamp,

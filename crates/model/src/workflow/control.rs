@@ -5,8 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::chain::JobPlace;
-use crate::encoding::added;
-use crate::time::Timestamp;
+use crate::{encoding::added, time::Timestamp};
 
 /// The longest name of a caller that pauses, resumes or decides.
 pub const CALLER_BYTES_MAX: usize = 256;

@@ -4,11 +4,11 @@ use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
 
 use imbl::{OrdMap, OrdSet};
 
-use super::locks::{Claim, Lock, Queues, Rank};
 use super::{
     approval::ApprovalPlace,
     chain::{JobPlace, JobSpec, JobTypes},
     job::{Job, Phase, takes_slot},
+    locks::{Claim, Lock, Queues, Rank},
     request::{LiveRequest, RequestState},
     terms::try_deadline,
 };

@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::json::SharedMap;
-use crate::{encoding::added, steps};
-use crate::{ids::TryNo, time::Timestamp};
+use crate::{encoding::added, ids::TryNo, steps, time::Timestamp};
 
 /// The most bytes of names and values in one job's data. A job that would pass on more fails.
 pub const JOB_DATA_BYTES_MAX: usize = 256 * 1024;

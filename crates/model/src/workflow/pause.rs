@@ -1,6 +1,8 @@
 //! Pausing: none of the jobs of a paused request starts, and no wait between tries ends. Running jobs
 //! continue to their end.
 
+use std::sync::Arc;
+
 use super::{
     chain::JobPlace,
     command::{PauseRequest, ResumeRequest},
@@ -10,7 +12,6 @@ use super::{
     request::LiveRequest,
 };
 use crate::{ids::RequestId, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
-use std::sync::Arc;
 
 /// A repeat changes nothing.
 pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decision {

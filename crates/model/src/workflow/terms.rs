@@ -14,17 +14,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     chain::{JobPlace, SequencePlace, ValidChain},
+    children::Parent,
     job::{JOB_DATA_BYTES_MAX, Phase},
     json::{self, JsonMap},
+    locks::Lock,
     parallel::ParallelPlace,
     request::LiveRequest,
 };
-use super::{children::Parent, locks::Lock};
-use crate::{encoding::added, secrets::JobSecrets, steps::Frame, triggers::Origin};
 use crate::{
+    encoding::added,
     ids::RequestId,
+    secrets::JobSecrets,
     spec::{Backoff, Wait},
+    steps::Frame,
     time::Timestamp,
+    triggers::Origin,
 };
 
 /// Immutable.

@@ -9,15 +9,12 @@ use super::{
     archive_rows::finished_key,
     command::TryEnd,
     event::EndedTry,
-    job::{JobState, is_approval, is_noop},
+    job::{JobState, is_approval, is_child, is_noop},
+    json::{JsonMap, JsonText},
     request::LiveRequest,
 };
-use super::{
-    job::is_child,
-    json::{JsonMap, JsonText},
-};
-use crate::encoding::added;
 use crate::{
+    encoding::added,
     ids::NodeId,
     rows::{RowSink, Table},
     time::Timestamp,

@@ -21,7 +21,6 @@ mod triggers;
 mod updates;
 mod variables;
 
-pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
     TokenList,
@@ -52,6 +51,7 @@ pub use requests::{
     RequestPlan, RetryRequest, RunFile, ScheduleRequest,
 };
 pub use secrets::{OutdatedInstances, SecretEntry, SecretEvent, SecretList, SecretPut, SecretsRotated};
+use serde::{Deserialize, Serialize};
 pub use settings::{SettingEntry, SettingList};
 pub use specs::{
     SpecFinding, SpecText, SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, SpecsVersion,
@@ -64,7 +64,7 @@ pub use updates::{
 };
 pub use variables::{VariableEntry, VariableList, VariablePut};
 
-use serde::{Deserialize, Serialize};
+pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 
 /// The body of every error under `/cluster/v1`, and of errors at paths that belong to no API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,11 +9,10 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::differences::{self, Difference};
-use crate::cluster::{SecretEvent, TriggerEvent};
 use crate::{
     cluster::{
-        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, PastEvent, RequestEvent, TaskEvent,
-        VariableEvent,
+        JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent, PastEvent, RequestEvent,
+        SecretEvent, TaskEvent, TriggerEvent, VariableEvent,
     },
     receptor::{
         self, ActualLrp, ActualLrpChange, ActualLrpEvent, ActualLrpState, DesiredLrpChange, DesiredLrpCreate,

@@ -9,15 +9,16 @@ use capstan_model::{
     failpoint,
     rejection::Rejection,
     sometimes,
-    workflow::{command::FinishTry, output::STREAM_BYTES_LEFT},
+    workflow::{
+        command::{FinishTry, StartChild},
+        output::STREAM_BYTES_LEFT,
+    },
 };
-use capstan_raft_store::handle::ProposeOptions;
+use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
 use crate::executor::{Outcome, TryKey};
-use capstan_model::workflow::command::StartChild;
-use capstan_raft_store::handle::ProposeError;
 
 impl Sequence {
     /// Reports the end of a try until the report is committed or refused.

@@ -17,17 +17,16 @@ mod variable;
 
 use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate};
 
+pub(crate) use self::url::{has_scheme, is_request_uri};
+pub use self::{
+    faults::Faults,
+    manifest::{ValidManifest, manifest},
+};
 use self::{faults::Wording, routes::compacted};
 use super::{
     convert::Convert,
     definition::{Changeable, Definition, Update},
     guid::ProcessGuid,
-};
-
-pub(crate) use self::url::{has_scheme, is_request_uri};
-pub use self::{
-    faults::Faults,
-    manifest::{ValidManifest, manifest},
 };
 
 /// The longest annotation, in bytes.

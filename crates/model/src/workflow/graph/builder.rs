@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     ids::JobId,
-    spec::{Backoff, Node, Sequence, Specs, Wait, Work},
+    spec::{Backoff, Node, RequestOptions, Sequence, Specs, Wait, Work},
+    steps::StepsBuilder,
     workflow::{
         chain::{SequencePlace, SequenceSpec},
         command::RequestArg,
@@ -24,7 +25,6 @@ use crate::{
         terms::JobTerms,
     },
 };
-use crate::{spec::RequestOptions, steps::StepsBuilder};
 
 /// The jobs around a sequence and around its nodes.
 const JOBS_PER_CALL: usize = 4;

@@ -30,9 +30,10 @@ use super::{
 use crate::{
     command::Command,
     ids::{JobId, RequestId},
+    spec::Wait,
     spec_store::SpecsId,
+    steps::Shape,
 };
-use crate::{spec::Wait, steps::Shape};
 
 mod args;
 mod builder;

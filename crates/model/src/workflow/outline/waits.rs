@@ -1,11 +1,12 @@
 //! The reason why a step does not run yet.
 
+use std::sync::Arc;
+
 use super::{Outline, Step};
 use crate::{
     time::Timestamp,
     workflow::{chain::JobPlace, job::Phase, request::LiveRequest},
 };
-use std::sync::Arc;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Waits {

@@ -11,20 +11,23 @@ mod matching;
 use std::{collections::BTreeSet, sync::Arc};
 
 use self::matching::{Matching, Mismatch};
-use super::job::Mark;
 use super::{
     archive_rows::FinishedDataRow,
     chain::{JobPlace, ValidChain},
     command::{CreateRequest, CreateWithTerms, RequestArg},
     graph::Built,
-    job::JobState,
+    job::{JobState, Mark},
     json::JsonMap,
     request::RequestState,
     terms::{InvalidTerms, JobData, RetryOf, Terms},
     view::RequestDetail,
 };
-use crate::steps::{Frame, Shape, Workspace};
-use crate::{command::Command, ids::RequestId, spec_store::SpecsId};
+use crate::{
+    command::Command,
+    ids::RequestId,
+    spec_store::SpecsId,
+    steps::{Frame, Shape, Workspace},
+};
 
 /// A finished request, as the archive has it.
 #[derive(Debug, Clone)]
