@@ -57,8 +57,7 @@ pub struct Coverage {
 /// All expected places, none of them reached.
 impl Default for Coverage {
     fn default() -> Self {
-        let names = EXPECTED.iter().copied().chain(faults::names());
-        Self { reached: names.map(|name| (name, Reached::default())).collect() }
+        Self { reached: expected().map(|name| (name, Reached::default())).collect() }
     }
 }
 
@@ -77,9 +76,14 @@ impl Coverage {
         self.reached.iter().map(|(name, reached)| (*name, *reached))
     }
 
-    /// The places that a sweep of this size must reach, and did not.
+    /// The places that a sweep of this size must reach, and did not. Those of pipelines count only if
+    /// enough runs had pipelines, and the others only if some had none.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
-        let is_due = |name: &str| seeds >= RARE_JUDGED_FROM || !RARE.contains(&name);
+        let with_pipelines = self.reached[HAS_PIPELINES].seeds;
+        let is_due = |name: &str| match of_pipelines().any(|known| known == name) {
+            true => with_pipelines >= JUDGED_FROM / 2,
+            false => with_pipelines < seeds && (seeds >= RARE_JUDGED_FROM || !RARE.contains(&name)),
+        };
         self.iter()
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
             .map(|(name, _)| name)
@@ -89,10 +93,42 @@ impl Coverage {
     /// The places that were reached and are not in the list below. Add them: otherwise no sweep would miss
     /// them.
     pub fn unexpected(&self) -> Vec<&'static str> {
-        let names: Vec<&str> = EXPECTED.iter().copied().chain(faults::names()).collect();
+        let names: Vec<&str> = expected().collect();
         self.iter().map(|(name, _)| name).filter(|name| !names.contains(name)).collect()
     }
 }
+
+fn expected() -> impl Iterator<Item = &'static str> {
+    EXPECTED.iter().copied().chain(faults::names()).chain(of_pipelines())
+}
+
+fn of_pipelines() -> impl Iterator<Item = &'static str> {
+    OF_PIPELINES.iter().chain(faults::OF_PIPELINES).copied()
+}
+
+const HAS_PIPELINES: &str = "a run has pipelines";
+/// Only runs with pipelines reach these.
+const OF_PIPELINES: &[&str] = &[
+    HAS_PIPELINES,
+    "a child is started for a try that has one, or has ended",
+    "a child starts after a stop of its parent",
+    "a node shuts down under a step",
+    "a step finds its workspace lost",
+    "a step reads an output that a retry has kept",
+    "a step reads the outputs of several items",
+    "finally runs after a stop",
+    "work of a higher priority overtakes older work",
+    "a node loses the keys of its secrets",
+    "a process gets a secret",
+    "a secret is encrypted with a new key",
+    "a secret was sealed with a key that is no longer current",
+    "a schedule has missed several due times",
+    "a schedule is fired that is not due",
+    "a schedule is too late",
+    "a schedule skips a start",
+    "a webhook is delivered twice",
+    "the request of a trigger fires another one",
+];
 
 /// Every large sweep must reach these, and every kind of fault.
 const EXPECTED: &[&str] = &[

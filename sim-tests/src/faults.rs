@@ -39,6 +39,7 @@ pub use self::{
 };
 pub(crate) use self::{
     disk::await_repairs,
+    failpoint::OF_PIPELINES,
     guided::OnPurpose,
     moments::Moment,
     operator::{keep_undrained, set_drained},

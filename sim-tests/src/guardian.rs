@@ -10,6 +10,7 @@
 mod driver;
 mod executor;
 mod jobs;
+mod launcher;
 mod line;
 mod program;
 mod units;

@@ -7,21 +7,26 @@ mod approvals_are_decided;
 mod budget_is_kept;
 mod cells_report_truly;
 mod chain;
+mod children_follow_parents;
 mod committed_agreement;
 mod committed_is_kept;
 pub(crate) mod convergence_leaves_nothing;
 mod cursors_are_honoured;
 mod election_safety;
 mod ends_are_true;
+mod ends_fire_once;
 mod events_are_true;
 mod events_arrive;
 mod events_in_order;
+mod finally_runs_once;
 mod former_lives_run_nothing;
 mod free_of_bugs;
 mod held_runs_nothing;
 pub(crate) mod instances_match_desires;
 mod kept_units_continue;
 mod last_copies_are_kept;
+mod locks_are_fair;
+mod locks_exclude;
 mod log_matching;
 mod log_time_is_true;
 mod logs_survive;
@@ -36,8 +41,11 @@ mod positions_in_order;
 pub(crate) mod ready_nodes_replicate;
 mod requests_end;
 mod requests_keep_their_specs;
+mod schedules_fire_once;
+mod secrets_stay_secret;
 mod sound_disks_read_true;
 mod sound_state;
+mod steps_see_their_inputs;
 mod stop_is_final;
 mod stopped_are_not_complete;
 mod stops_are_told;
@@ -56,6 +64,7 @@ mod votes_grow;
 mod votes_move_by_rule;
 mod what_is_kept_stays;
 mod wishes_are_done_once;
+mod workspaces_stay;
 
 use capstan_model::invariant::log;
 
@@ -177,5 +186,14 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<budget_is_kept::BudgetIsKept>::default(),
         Box::<nothing_before_its_version::NothingBeforeItsVersion>::default(),
         Box::<old_programs_stop::OldProgramsStop>::default(),
+        Box::<children_follow_parents::ChildrenFollowParents>::default(),
+        Box::<finally_runs_once::FinallyRunsOnce>::default(),
+        Box::<steps_see_their_inputs::StepsSeeTheirInputs>::default(),
+        Box::<workspaces_stay::WorkspacesStay>::default(),
+        Box::<locks_are_fair::LocksAreFair>::default(),
+        Box::<locks_exclude::LocksExclude>::default(),
+        Box::<secrets_stay_secret::SecretsStaySecret>::default(),
+        Box::<schedules_fire_once::SchedulesFireOnce>::default(),
+        Box::<ends_fire_once::EndsFireOnce>::default(),
     ]
 }

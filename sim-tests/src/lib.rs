@@ -5,7 +5,7 @@
 //! their versions ([`rollout_load`]), [`events`], specs ([`specs_load`]), tokens ([`auth_load`]), finished
 //! requests ([`retention`]) and pages of the web UI ([`pages_load`]). In some runs operators change the nodes
 //! ([`members_load`]) or their programs ([`versions_load`]), restart them ([`restart_load`]), or save backups
-//! ([`backup_load`]). Then it heals the cluster, which must make progress.
+//! ([`backup_load`]). Other runs have [`pipelines`]. Then it heals the cluster, which must make progress.
 //!
 //! The [`oracle`] checks all [`invariants`] meanwhile. It sees the committed log ([`ledger`]) and all
 //! [`processes`]. At the end the run judges the [`history`] of the clients. [`mutants`] are planted bugs,
@@ -32,12 +32,14 @@ pub mod history;
 pub mod instances;
 pub mod invariants;
 pub mod ledger;
+mod lock_load;
 pub mod lrps;
 pub mod members_load;
 pub mod mutants;
 pub mod net;
 pub mod oracle;
 pub mod pages_load;
+pub mod pipelines;
 pub mod plan;
 pub mod probes;
 pub mod processes;
@@ -48,11 +50,14 @@ pub mod restart_load;
 pub mod retention;
 pub mod rollout_load;
 pub mod run;
+mod secret_load;
 pub mod shrink;
 pub mod specs_load;
+mod steps_load;
 pub mod sweep;
 pub mod tally;
 pub mod trace;
+mod trigger_load;
 pub mod versions_load;
 pub mod workload;
 pub mod world;

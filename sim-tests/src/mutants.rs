@@ -13,6 +13,8 @@ use rand::{SeedableRng, rngs::SmallRng, seq::index};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::plan::PIPELINE_SEEDS;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
     /// Its name in `mutant!`.
@@ -24,7 +26,7 @@ pub struct Mutant {
 }
 
 /// The area that a bug breaks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Area {
     /// Data that must survive a crash
@@ -107,6 +109,21 @@ pub enum Area {
     Version,
     /// Backups, and clusters made of them
     Backup,
+    /// Steps, and their child requests
+    Step,
+    /// Locks of jobs, and limits of requests
+    Lock,
+    /// Secrets, and their keys
+    Secret,
+    /// Schedules and other triggers
+    Trigger,
+}
+
+impl Area {
+    /// A hunt adds this to its seeds, because only runs with pipelines reach the areas from [`Self::Step`] on.
+    pub fn seed_offset(self) -> u64 {
+        if self >= Self::Step { PIPELINE_SEEDS.start } else { 0 }
+    }
 }
 
 /// All bugs by area, each with its name and the mistake.
@@ -396,6 +413,25 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("cluster-id-kept", "A new cluster keeps the id of the old one."),
         ("hold-ignored", "A held cluster runs jobs, instances and tasks."),
         ("history-floor-forgotten", "A stream of the old cluster resumes in the new one."),
+    ]),
+    (Area::Step, &[
+        ("child-started-twice", "A try that has a child request gets another one."),
+        ("stop-misses-child", "The stop of a request does not reach its children."),
+        ("finally-lost-at-takeover", "After a takeover, a failure or a stop skips the steps of finally."),
+        ("output-of-failed-try", "Later steps see the outputs of a try that did not complete."),
+        ("workspace-continued-elsewhere", "After the loss of a workspace, its steps continue in an empty one."),
+    ]),
+    (Area::Lock, &[
+        ("lock-kept-by-retry", "A job holds its lock while it waits for its next try."),
+        ("limit-leaks", "A stopped request never frees its place in the limit."),
+    ]),
+    (Area::Secret, &[
+        ("sealed-with-dropped-key", "A value is accepted with a key that a rotation has replaced."),
+    ]),
+    (Area::Trigger, &[
+        ("fired-twice", "A schedule starts a request for a time that is no longer due."),
+        ("next-not-moved", "A schedule keeps its due time after the start."),
+        ("pending-trigger-lost", "The entry with an end does not store the triggers that wait for it."),
     ]),
 ];
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
+use capstan_model::secrets::Key;
 use capstan_model::{command::Entry, state::State, time::Timestamp};
 use capstan_raft_store::{
     handle::View,
@@ -146,6 +147,8 @@ pub enum Observation<'a> {
         /// The version of its specs, according to the answer; `None` for those of a node's own directory.
         specs: Option<&'a str>,
     },
+    /// A node has stored these keys of secrets.
+    KeysStored { keys: &'a [Key] },
     /// A tailer has received something.
     Tailed {
         seen: &'a Seen<'a>,

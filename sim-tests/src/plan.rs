@@ -3,6 +3,7 @@
 
 mod durations;
 mod narrow;
+mod pipelines;
 mod swarm;
 
 use std::{fs, path::Path, time::Duration};
@@ -11,6 +12,7 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
+pub use self::pipelines::PIPELINE_SEEDS;
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -21,6 +23,7 @@ use crate::{
     members_load::MembersLoad,
     net::Latency,
     pages_load::PagesLoad,
+    pipelines::PipelineLoad,
     probes::Buggify,
     requests::{RequestLoad, control::ControlLoad},
     restart_load::RestartLoad,
@@ -87,6 +90,9 @@ pub struct Plan {
     /// The memory of the nodes, and the operator who fills it.
     #[serde(default)]
     pub budget: BudgetLoad,
+    /// The load of the clients of pipelines.
+    #[serde(default)]
+    pub pipelines: PipelineLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.
@@ -110,6 +116,9 @@ pub enum Heal {
 impl Plan {
     /// The plan of a seed. More than half of the plans are about one moment; the others combine everything.
     pub fn from_seed(seed: u64) -> Self {
+        if pipelines::has_pipelines(seed) {
+            return pipelines::draw(seed);
+        }
         narrow::moment(seed).map_or_else(|| swarm::draw(seed), |moment| narrow::draw(seed, moment))
     }
 
@@ -144,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_the_same_after_it_was_written_and_read() {
-        for seed in 0..200 {
+        for seed in (0..200).chain(PIPELINE_SEEDS.take(20)) {
             let plan = Plan::from_seed(seed);
             let read: Plan = ron::from_str(&plan.to_text()).expect("it was just written");
             assert_eq!(read, plan, "seed {seed}");

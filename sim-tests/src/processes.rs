@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
-use capstan_model::ids::Incarnation;
+use capstan_model::{ids::Incarnation, invariant::log::claims::Try};
 use capstan_node::executor::TryKey;
 
 use crate::{
@@ -34,6 +34,24 @@ pub struct Process {
     pub heeds: bool,
     /// Whether it got SIGTERM.
     pub is_stopped: bool,
+    pub given: Arc<Given>,
+}
+
+/// What a process gets from its node.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Given {
+    pub args: Vec<String>,
+    /// The path of its workspace.
+    pub workspace: Option<String>,
+    /// By environment variable.
+    pub secrets: BTreeMap<Arc<str>, String>,
+}
+
+pub(crate) const OUTPUT_PREFIX: &str = "out-";
+
+/// The output of a step's try.
+pub(crate) fn output_of((request, job, try_no): &Try) -> String {
+    format!("{OUTPUT_PREFIX}{request}-{job}-{}", try_no.0)
 }
 
 pub struct Processes {

@@ -30,6 +30,7 @@ use crate::{
     history::Outcome,
     lrps::Lrps,
     oracle::Violation,
+    pipelines::Pipelines,
     plan::Plan,
     probes::{Counting, Counts},
     requests::Requests,
@@ -213,6 +214,7 @@ where
         auth,
         readers,
         backups: Backups::new(world.clone()),
+        pipelines: Pipelines::new(world.clone(), plan.pipelines.clone(), plan.specs_seed),
     };
     let playing = participants.run_phases(rng, scenario);
     if options.ends_at_violation {
@@ -243,6 +245,7 @@ where
             + participants.specs.count()
             + participants.auth.count()
             + participants.readers.count()
+            + participants.pipelines.calls.count()
             + participants.backups.count(),
         unknown: unknown as u64,
         virtual_time: start.elapsed(),

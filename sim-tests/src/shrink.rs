@@ -67,6 +67,10 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.requests.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.load.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.lrps.clients = 0);
+        is_smaller |= self.try_plan(|plan| plan.pipelines.steps = 0);
+        is_smaller |= self.try_plan(|plan| plan.pipelines.locks = 0);
+        is_smaller |= self.try_plan(|plan| plan.pipelines.secrets = 0);
+        is_smaller |= self.try_plan(|plan| plan.pipelines.triggers = 0);
         is_smaller |= self.try_plan(|plan| plan.members = MembersLoad::default());
         is_smaller |= self.try_plan(|plan| plan.members.operators = plan.members.operators.min(1));
         is_smaller |= self.try_plan(|plan| plan.versions = VersionsLoad::default());

@@ -42,14 +42,17 @@ fn agrees(recorded: &[Record], done: &[Done]) -> Result<(), String> {
         let (caller, right) = (record.caller.clone(), record.operation.name());
         record.token.map(|token| Done { index: record.index, caller, token, right })
     };
+    let numbers = recorded.iter().map(|record| record.number);
+    if !numbers.eq(0..recorded.len() as u64) {
+        return Err(format!("the numbers of {} records are not those from 0 on", recorded.len()));
+    }
+    // Triggers are callers without a token.
+    let is_of_trigger = |record: &Record| record.token.is_none() && record.caller.starts_with("trigger ");
+    let recorded: Vec<&Record> = recorded.iter().filter(|record| !is_of_trigger(record)).collect();
     for (record, done) in recorded.iter().zip(done) {
         if as_done(record).as_ref() != Some(done) {
             return Err(format!("{record:?} stands where {done:?} should"));
         }
-    }
-    let numbers = recorded.iter().map(|record| record.number);
-    if !numbers.eq(0..recorded.len() as u64) {
-        return Err(format!("the numbers of {} records are not those from 0 on", recorded.len()));
     }
     match recorded.len().cmp(&done.len()) {
         std::cmp::Ordering::Equal => Ok(()),

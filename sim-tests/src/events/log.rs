@@ -11,8 +11,10 @@ use capstan_model::{
     history::EventId,
     ids::{Incarnation, NodeId, RequestId, TryNo},
     lrp::event::LrpEvent,
+    secrets::SecretsEvent,
     sometimes,
     task::TaskEvent,
+    triggers::TriggerEvent,
     workflow::{chain::JobPlace, command::CreateRequest, event::WorkflowEvent},
 };
 use serde_json::{Value, json};
@@ -40,6 +42,8 @@ pub struct EventLog {
     acknowledged: u64,
     /// Every request, with its jobs.
     requests: BTreeMap<RequestId, Arc<CreateRequest>>,
+    /// The root of each child request.
+    roots: BTreeMap<RequestId, RequestId>,
     /// The newest incarnation of each node.
     incarnations: BTreeMap<NodeId, Incarnation>,
     /// Incarnations that stop in an orderly way.
@@ -184,7 +188,21 @@ impl EventLog {
             Event::Workflow(event) => return self.of_workflow(event),
             Event::Task(event) => return of_task(event),
             Event::Lrp(event) => return of_lrp(event),
-            Event::ClusterFounded(_)
+            Event::Secrets(SecretsEvent::Put { name, secret }) => {
+                ("secret", "secret_changed", json!({ "name": name.as_str(), "revision": secret.revision }))
+            }
+            Event::Secrets(SecretsEvent::Deleted { name }) => {
+                ("secret", "secret_changed", json!({ "name": name.as_str() }))
+            }
+            Event::Trigger(TriggerEvent::Fired { name, request }) => {
+                ("trigger", "trigger_fired", json!({ "trigger": &**name, "request_id": request.to_string() }))
+            }
+            Event::Trigger(TriggerEvent::Missed { name, missed, .. }) => {
+                ("trigger", "trigger_missed", json!({ "trigger": &**name, "count": missed.count }))
+            }
+            Event::Secrets(_)
+            | Event::Trigger(_)
+            | Event::ClusterFounded(_)
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)
             | Event::HistoryTrimmed { .. }
@@ -201,10 +219,19 @@ impl EventLog {
     }
 
     fn of_workflow(&mut self, event: &WorkflowEvent) -> Option<News> {
+        if let WorkflowEvent::RequestCreated { request, terms, .. } = event {
+            self.requests.insert(request.id, Arc::clone(request));
+            self.roots.extend(terms.parent.map(|parent| (request.id, parent.root)));
+        }
+        // Of a child request, streams have only the jobs.
+        let is_child = self.roots.contains_key(&event.request());
+        self.of_request(event).filter(|(kind, ..)| !is_child || *kind == "job")
+    }
+
+    fn of_request(&self, event: &WorkflowEvent) -> Option<News> {
         let id = event.request().to_string();
         Some(match event {
             WorkflowEvent::RequestCreated { request, .. } => {
-                self.requests.insert(request.id, Arc::clone(request));
                 let data = json!({ "id": id, "type": &*request.request_type, "state": "PENDING" });
                 ("request", "request_created", data)
             }
@@ -245,7 +272,7 @@ impl EventLog {
     fn of_job(&self, request: RequestId, job: JobPlace, try_no: TryNo, state: &str) -> Option<Value> {
         let spec = self.requests.get(&request)?.chain.job(job);
         Some(json!({
-            "request_id": request.to_string(),
+            "request_id": self.roots.get(&request).unwrap_or(&request).to_string(),
             "id": spec.id.to_string(),
             "name": &*spec.name,
             "try": try_no.0,

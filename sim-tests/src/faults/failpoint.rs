@@ -53,6 +53,9 @@ const NAMES: &[&str] = &[
     "restart: away, not left",
 ];
 
+/// The places that only runs with pipelines reach. Random schedules leave them out.
+pub(crate) const OF_PIPELINES: &[&str] = &["child: built, not started", "trigger: built, not fired"];
+
 /// Much depends on the steps after these places, and random kills hardly ever hit them.
 const CRITICAL: &[&str] = &[
     "try: claimed, not started",
@@ -117,7 +120,7 @@ impl TryFrom<String> for Failpoint {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        let known = NAMES.iter().copied().find(|known| *known == name);
+        let known = NAMES.iter().chain(OF_PIPELINES).copied().find(|known| *known == name);
         known.map(Self).ok_or_else(|| format!("there is no failpoint {name:?}"))
     }
 }

@@ -48,6 +48,8 @@ pub(crate) enum Moment {
     Restarts,
     /// An LRP gets a new version, which may fail.
     Updates,
+    /// A child request or the request of a trigger starts, or its node is lost.
+    Pipeline,
 }
 
 type Kind = fn(&mut Draw) -> Fault;
@@ -111,6 +113,20 @@ impl Moment {
                 (&[restart, restart, restart, stays_away, away, killed, deposed, silent_cell], 7_000)
             }
             Self::Updates => (&[killed, deposed, long_drain, long_drain, silent_cell, restart], 8_000),
+            Self::Pipeline => (
+                &[
+                    starting,
+                    starting,
+                    claiming,
+                    killed_runner,
+                    cut_off_runner,
+                    taking_over,
+                    drained,
+                    leaves,
+                    in_doubt,
+                ],
+                7_000,
+            ),
         }
     }
 }
@@ -153,6 +169,10 @@ fn strike(draw: &mut Draw, places: &[&str]) -> Fault {
 
 fn claiming(draw: &mut Draw) -> Fault {
     strike(draw, CLAIMING)
+}
+
+fn starting(draw: &mut Draw) -> Fault {
+    strike(draw, super::failpoint::OF_PIPELINES)
 }
 
 fn taking_over(draw: &mut Draw) -> Fault {

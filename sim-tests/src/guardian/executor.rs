@@ -48,11 +48,13 @@ pub(crate) struct SimExecutor {
     line: Line,
     reports: Arc<Reports>,
     keeps: bool,
+    /// The number of workspaces so far, and the paths of those that exist. No path is used again.
+    workspaces: Mutex<(u64, BTreeMap<RequestId, String>)>,
 }
 
 impl SimExecutor {
     pub(super) fn new(line: Line) -> Self {
-        Self { line, reports: Reports::new(), keeps: false }
+        Self { line, reports: Reports::new(), keeps: false, workspaces: Mutex::default() }
     }
 
     /// The executor of a node without a guardian, which starts no process.
@@ -140,10 +142,18 @@ impl Executor for SimExecutor {
     }
 
     fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>> {
-        ready(Ok(format!("/workspaces/{request}"))).boxed()
+        let (made, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
+        let path = paths.entry(request).or_insert_with(|| {
+            *made += 1;
+            format!("/workspaces/{}-{made}", self.line.incarnation_no)
+        });
+        ready(Ok(path.clone())).boxed()
     }
 
-    fn keep_workspaces(&self, _is_kept: &dyn Fn(RequestId) -> bool) {}
+    fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool) {
+        let (_, paths) = &mut *self.workspaces.lock().expect("nothing panics while holding it");
+        paths.retain(|request, _| is_kept(*request));
+    }
 
     fn renew_lease(&self, until: BootTime) {
         self.line.tell(Message::ValidUntil(until));

@@ -12,7 +12,7 @@ use capstan_raft_store::ports::Clock;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::{Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, program};
+use super::{Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, launcher, program};
 use crate::processes::Process;
 
 /// A process that has not ended.
@@ -45,8 +45,10 @@ impl Guardian {
             return StartAnswer::LeaseOver;
         }
         let Post { node, processes, clock, scarcity, .. } = &self.post;
+        let (spec, launch) = &launcher::unwrap(spec);
         let is_made = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
         let course = if is_made { program::course(spec) } else { Err(program::not_made(&mut self.rng)) };
+        let course = course.map(|course| launcher::surround(key, launch, course));
         let is_deaf = course.as_ref().is_ok_and(|course| course.is_deaf);
         let starting = self.rng.random_range(Duration::ZERO..START_MAX);
         let takes = starting + course.as_ref().map_or(Duration::ZERO, |course| course.runs + course.lingers);
@@ -64,6 +66,7 @@ impl Guardian {
             foreseen_us,
             heeds: !is_deaf,
             is_stopped: false,
+            given: launcher::given(spec, launch),
         });
         let child = Child {
             number,

@@ -17,6 +17,7 @@ use capstan_model::{
     spec_store::SpecStore,
     task::command::TaskCommand,
     time::Timestamp,
+    triggers::TriggerCommand,
     workflow::{command::CreateRequest, event::WorkflowEvent},
 };
 
@@ -270,6 +271,8 @@ impl Bearer {
 /// they are still kept. The error names the wrong ACL.
 pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecStore) -> Result<(), String> {
     let create = created(command).and_then(|create| Some((create, specs.version(create.specs?)?)));
+    // A file that comes with its request has no ACL.
+    let create = create.filter(|(create, _)| !create.request_type.starts_with("run:"));
     let Some((create, version)) = create else { return Ok(()) };
     let files = specs.files(version).map(|(path, text)| (&**path, &**text));
     let expected = marked::acl_of(&create.request_type, files);
@@ -284,6 +287,8 @@ fn created(command: &Command) -> Option<&CreateRequest> {
     match command {
         Command::CreateRequest(create) => Some(create),
         Command::CreateWithTerms(with_terms) => Some(&with_terms.create),
+        Command::StartChild(start) => Some(&start.child.create),
+        Command::Trigger(TriggerCommand::Fire(fire)) => Some(&fire.request.as_ref().ok()?.create),
         _ => None,
     }
 }
@@ -302,6 +307,8 @@ fn right(command: &Command) -> Option<&'static str> {
         }
         Command::StopRequest(_) | Command::PauseRequest(_) | Command::ResumeRequest(_) => "requests:stop",
         Command::PushSpecs(_) | Command::RevertSpecs(_) => "specs:write",
+        Command::Secrets(_) => "secrets:write",
+        Command::Trigger(command) if !matches!(command, TriggerCommand::Declare { .. }) => "requests:start",
         Command::Lrp(
             LrpCommand::Desire(_)
             | LrpCommand::Update(_)

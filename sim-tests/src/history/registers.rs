@@ -264,9 +264,15 @@ fn is_denial(reply: &Reply) -> bool {
     matches!(reply, Err(Rejection::NotAuthenticated(_) | Rejection::Denied(_)))
 }
 
-/// Refused because other specs are current. The node builds the request again under the same key.
+/// Refused for now, as when other specs are current. The node or its caller tries again under the same key.
 fn is_to_be_built_again(reply: &Reply) -> bool {
-    matches!(reply, Err(Rejection::BuiltFromOtherSpecs { .. }))
+    matches!(
+        reply,
+        Err(Rejection::BuiltFromOtherSpecs { .. }
+            | Rejection::SecretsChanged
+            | Rejection::WebhookTooFast { .. }
+            | Rejection::TriggerPaused { .. })
+    )
 }
 
 /// Refused before it was executed, or undone as a whole.

@@ -97,7 +97,7 @@ impl ApprovalsAreDecided {
             return Err(format!("{waited:?} waits"));
         }
         let decided = self.decided.take();
-        let is_right = match ended.then {
+        let is_right = match self.claims.real_end(ended) {
             AfterTry::Complete => decided == Some(true),
             AfterTry::Failed => decided != Some(true),
             AfterTry::Stopped | AfterTry::RetryAt(_) | AfterTry::RetryNow => decided.is_none(),

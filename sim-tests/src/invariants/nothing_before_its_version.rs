@@ -30,12 +30,18 @@ const FIRST_SETTINGS: [(&str, &str); 8] = [
 
 /// The tables that came with a later version. Programs that know only earlier ones would not write the same
 /// rows.
-const LATER_TABLES: [(Table, u32); 5] = [
+const LATER_TABLES: &[(Table, u32)] = &[
     (Table::TokenOrigin, MEMBERS),
     (Table::Try, MEMBERS),
     (Table::LrpVersion, UPDATES),
     (Table::Rollout, UPDATES),
     (Table::Restart, UPDATES),
+    (Table::Child, BUDGETS),
+    (Table::Secret, BUDGETS),
+    (Table::SecretKeys, BUDGETS),
+    (Table::Triggers, BUDGETS),
+    (Table::Trigger, BUDGETS),
+    (Table::PendingTrigger, BUDGETS),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -129,7 +135,9 @@ fn since(command: &Command) -> u32 {
             | LrpCommand::CellAway { .. }
             | LrpCommand::AnnounceKept { .. },
         ) => UPDATES,
-        Command::ReportBudget { .. } => BUDGETS,
+        Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
+            BUDGETS
+        }
         _ => FIRST,
     }
 }

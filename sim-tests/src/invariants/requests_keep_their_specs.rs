@@ -51,6 +51,11 @@ impl RequestsKeepTheirSpecs {
             Event::SpecsPushed { version, .. } => self.current = Some(version.id),
             Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
                 self.requests.insert(request.id.to_string(), request.specs);
+                if let Some(parent) = terms.parent {
+                    let of_parent = self.requests.get(&parent.request.to_string());
+                    let other = || format!("its parent has {of_parent:?}, and stored is {request:?}");
+                    return (of_parent == Some(&request.specs)).then_some(()).ok_or_else(other);
+                }
                 // A retry has the graph of the first request.
                 if terms.retry_of.is_none() {
                     return self.is_of_current(request, specs);

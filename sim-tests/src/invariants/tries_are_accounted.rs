@@ -1,12 +1,13 @@
 //! J7: processes and recorded tries agree. A try counts as lost only if the incarnation that ran it is over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     command::Command,
     ids::Incarnation,
     invariant::log::claims::{Claims, Try},
     state::State,
+    steps,
     time::Timestamp,
     workflow::{
         command::{TryEnd, TryReport},
@@ -25,6 +26,8 @@ pub(crate) struct TriesAreAccounted {
     processes: BTreeMap<Try, TryKey>,
     /// The tries with a process, according to their reports.
     reported: BTreeMap<Try, String>,
+    /// The tries that child requests run.
+    delegated: BTreeSet<Try>,
 }
 
 impl Invariant for TriesAreAccounted {
@@ -44,10 +47,13 @@ impl Invariant for TriesAreAccounted {
                 for event in committed.workflow() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
+                    if let WorkflowEvent::RequestCreated { terms, .. } = event {
+                        self.delegated.extend(terms.parent.map(|of| (of.request, of.job_id, of.try_no)));
+                    }
                     let WorkflowEvent::TryEnded(ended) = event else { continue };
                     let spec = self.claims.spec(ended.request, ended.job);
                     let (name, kind) = ((ended.request, spec.id, ended.try_no), &*spec.job_type);
-                    if matches!(kind, "noop" | "approval") {
+                    if matches!(kind, "noop" | "approval") || self.delegated.remove(&name) {
                         continue; // They have no process.
                     }
                     let reported = committed.commands.iter().find_map(|(command, reply)| match command {
@@ -61,6 +67,12 @@ impl Invariant for TriesAreAccounted {
                         None => first = first.and(self.lost(&name, committed.index, &committed.after)),
                         Some(report)
                             if matches!(kind, "shell-command" | repeatable::NAME) && has_run(report) =>
+                        {
+                            self.reported.insert(name, format!("{report:?}"));
+                        }
+                        // A step may also fail while it waits for a key.
+                        Some(report)
+                            if kind == steps::RUN && report.end == TryEnd::Complete && !report.skipped =>
                         {
                             self.reported.insert(name, format!("{report:?}"));
                         }

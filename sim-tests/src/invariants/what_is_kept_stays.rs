@@ -34,7 +34,10 @@ impl Invariant for WhatIsKeptStays {
             Observation::Committed(committed) => {
                 for event in &committed.events {
                     match event {
-                        Event::Workflow(WorkflowEvent::RequestEnded { request, at, .. }) => {
+                        // Children are deleted with their root.
+                        Event::Workflow(WorkflowEvent::RequestEnded {
+                            request, at, is_child: false, ..
+                        }) => {
                             self.ended.push((*request, *at));
                         }
                         Event::RequestsTrimmed(trimmed) => self.trim(trimmed, committed)?,

@@ -103,7 +103,8 @@ fn hunt_one(hunt: &Hunt, mutant: Mutant, innocent: &Innocent, tell: impl Fn(u64)
     let mut caught_seeds = Vec::new();
     let mut invariants: BTreeMap<String, u64> = BTreeMap::new();
     let mut tried = 0;
-    for seed in hunt.from..hunt.from.saturating_add(hunt.count) {
+    let from = hunt.from.saturating_add(mutant.area.seed_offset());
+    for seed in from..from.saturating_add(hunt.count) {
         if caught_seeds.len() >= hunt.until_caught.max(1) {
             break;
         }
@@ -122,7 +123,7 @@ fn hunt_one(hunt: &Hunt, mutant: Mutant, innocent: &Innocent, tell: impl Fn(u64)
         name: mutant.name,
         area: mutant.area,
         caught: !caught_seeds.is_empty(),
-        seeds: caught_seeds.first().map_or(tried, |first| first - hunt.from + 1),
+        seeds: caught_seeds.first().map_or(tried, |first| first - from + 1),
         tried,
         seconds: start.elapsed().as_secs_f64(),
         caught_seeds,

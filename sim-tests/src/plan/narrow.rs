@@ -19,6 +19,7 @@ use crate::{
     members_load::{LEARNER_ODDS, MembersLoad},
     net::Latency,
     pages_load::PagesLoad,
+    pipelines::PipelineLoad,
     probes::Buggify,
     requests::{
         RequestLoad,
@@ -111,6 +112,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         backups,
         pages: PagesLoad::default(),
         budget: BudgetLoad::default(),
+        pipelines: PipelineLoad::default(),
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
@@ -175,7 +177,7 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         Moment::Lease | Moment::Takeover | Moment::Backups => (2, 2_000, 3_000, 0.5),
         Moment::Snapshot | Moment::Drain | Moment::Clock => (1, 3_000, 500, 0.1),
         Moment::Members | Moment::Growth | Moment::Versions => (1, 4_000, 2_000, 0.3),
-        Moment::Silence | Moment::Updates => (0, 1_000, 500, 0.0),
+        Moment::Silence | Moment::Updates | Moment::Pipeline => (0, 1_000, 500, 0.0),
         Moment::Restarts => (1, 4_000, 3_000, 0.3),
         Moment::Decision | Moment::Pause => (0, 1_000, 800, 0.0),
     };
@@ -206,7 +208,8 @@ fn control(moment: Moment) -> ControlLoad {
         | Moment::Versions
         | Moment::Backups
         | Moment::Restarts
-        | Moment::Updates => return ControlLoad::default(),
+        | Moment::Updates
+        | Moment::Pipeline => return ControlLoad::default(),
     };
     ControlLoad { clients, think_max: Duration::from_millis(think_ms), long_odds: 0.1, mix }
 }

@@ -44,7 +44,8 @@ impl Lifetimes {
         let index = committed.index;
         for event in committed.workflow() {
             match event {
-                WorkflowEvent::RequestCreated { request, terms, .. } => {
+                // Lists leave out children.
+                WorkflowEvent::RequestCreated { request, terms, .. } if terms.parent.is_none() => {
                     let lifetime = Lifetime { stored: index, ended: None, trimmed: None };
                     self.requests.insert(request.id, lifetime);
                     match &terms.retry_of {

@@ -8,6 +8,8 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{doctor, rest};
+use crate::secret_load;
+use crate::trigger_load;
 use crate::{
     auth_load::{self, AuthClients},
     backup_load::Backups,
@@ -21,6 +23,7 @@ use crate::{
     net::Place,
     oracle::{Observation, Oracle},
     pages_load::Browsers,
+    pipelines::Pipelines,
     plan::{Heal, Plan},
     requests::{Requests, control, verdict},
     restart_load,
@@ -51,6 +54,8 @@ const NEW_CLUSTERS: u64 = 0x4e3c;
 const UPDATERS: u64 = 0x0bda;
 /// The same for the operators that restart nodes.
 const RESTARTERS: u64 = 0x2e5a;
+/// The same for the clients of pipelines.
+const PIPELINES: u64 = 0x919f;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -80,6 +85,7 @@ pub(super) struct Participants<'a> {
     pub(super) auth: AuthClients,
     pub(super) readers: Readers,
     pub(super) backups: Backups,
+    pub(super) pipelines: Pipelines,
 }
 
 impl Participants<'_> {
@@ -128,6 +134,9 @@ impl Participants<'_> {
         );
         let updaters = self.rollouts.clients(&plan.rollouts, plan.seed ^ UPDATERS);
         clients.extend(updaters.into_iter().map(|client| tokio::task::spawn_local(client.run())));
+        if plan.pipelines.is_on() {
+            clients.push(tokio::task::spawn_local(self.pipelines.clone().run(plan.seed ^ PIPELINES)));
+        }
         let nemesis = tokio::task::spawn_local(faults::carry_out(
             world.clone(),
             Arc::clone(trace),
@@ -167,6 +176,7 @@ impl Participants<'_> {
         specs.close();
         auth.close();
         readers.close();
+        self.pipelines.close();
         if let Some(keeper) = keeper {
             keeper.abort();
         }
@@ -177,6 +187,8 @@ impl Participants<'_> {
         self.read_everything(&plan.load, rng.random()).await;
         let cleaning = tokio::task::spawn_local(cleaner::clean(world.clone()));
         let deciding = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
+        trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
+        secret_load::settle(world).await;
         settle(world).await;
         deciding.abort();
         tailing.tailers.settle(world.serving()).await;
@@ -192,6 +204,7 @@ impl Participants<'_> {
         specs.judge();
         auth.judge();
         readers.judge();
+        self.pipelines.calls.judge();
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
             self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.elections()).await;
@@ -217,6 +230,9 @@ impl Participants<'_> {
         }
         if plan.budget.kib.is_some() {
             operators.spawn_local(budget_load::operate(world.clone(), seed));
+        }
+        if plan.pipelines.secrets > 0 && !plan.is_faultless() {
+            operators.spawn_local(secret_load::lose_keys(world.clone(), seed));
         }
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;
@@ -305,6 +321,7 @@ pub(crate) async fn settle(world: &World) {
             .all(|record| record.is_available());
         let units = instances.running();
         let is_settled = state.requests.is_empty()
+            && state.triggers.pending().next().is_none()
             && running.is_empty()
             && are_back
             && convergence_leaves_nothing::away(&state).is_none()

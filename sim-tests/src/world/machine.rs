@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, atomic::AtomicU32};
 
 use capstan_model::members::KeyHash;
+use capstan_model::secrets::Key;
 use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ pub(crate) struct Machine {
     /// This many of a thousand processes cannot be started, guardians included.
     pub(crate) scarcity: Arc<AtomicU32>,
     setup: Mutex<Setup>,
+    keys: Mutex<Vec<Key>>,
 }
 
 /// The parts of a setup that may change. The next start of the node uses them.
@@ -36,6 +38,7 @@ impl Machine {
             clock: Arc::new(MachineClock::new(start)),
             scarcity: Arc::default(),
             setup: Mutex::new(Setup { endpoint, seeds: Vec::new() }),
+            keys: Mutex::default(),
         })
     }
 
@@ -51,7 +54,13 @@ impl Machine {
     /// Removes all data, and with it the node's key. The node must be down.
     pub(crate) fn wipe(&self, rng: &mut SmallRng) {
         self.disk.wipe();
+        self.keys().clear();
         self.lock().endpoint.key = KeyHash(rng.random());
+    }
+
+    /// The file with the keys of secrets.
+    pub(crate) fn keys(&self) -> MutexGuard<'_, Vec<Key>> {
+        self.keys.lock().expect("nothing panics while holding it")
     }
 
     fn lock(&self) -> MutexGuard<'_, Setup> {

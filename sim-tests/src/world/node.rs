@@ -15,6 +15,7 @@ use capstan_model::{
     time::Timestamp,
     versions::{self, Wish},
 };
+use capstan_node::keyring::Keyring;
 use capstan_node::{
     actors::{self, Alarm, Tools, liveness},
     callbacks::Callbacks,
@@ -42,6 +43,7 @@ use super::{
     clock::{MachineClock, SimEntropy},
     machine::Setup,
 };
+use crate::secret_load::keys::{SimKeyFile, WithKeyring};
 use crate::{
     disk::Loss,
     guardian::{SimDrivers, SimExecutor},
@@ -141,6 +143,13 @@ impl NodeParts {
             shutdown: Default::default(),
         };
         let api_parts = api::parts(&handle, Arc::clone(&self.clock) as _, Arc::clone(&entropy) as _);
+        let Watcher { node, incarnation_no, machines } = watcher.clone();
+        let keys = Box::new(SimKeyFile { machines, node, incarnation_no });
+        let keyring = Keyring::open(keys, handle.clone(), self.transport, Arc::clone(&entropy) as _);
+        let keyring = keyring.expect("the simulated file can be read");
+        runtime::spawn(keyring.clone().follow());
+        let api_parts = ApiParts { secret_keys: Arc::new(keyring.clone()), ..api_parts };
+        let peers = Arc::new(WithKeyring { store: peers, keyring });
         let tools = Tools {
             alarm: Alarm::default(),
             cluster: handle.clone(),

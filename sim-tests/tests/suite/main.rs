@@ -9,6 +9,7 @@ mod disk;
 mod liveness;
 mod members;
 mod mutants;
+mod pipelines;
 mod scenarios;
 mod streams;
 mod updates;

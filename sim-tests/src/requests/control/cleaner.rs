@@ -18,7 +18,7 @@ pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
         for live in state.requests.iter() {
-            let request = format!("/cluster/v1/requests/{}", live.id());
+            let request = format!("/cluster/v1/requests/{}", live.root());
             if live.control.paused.is_some() {
                 call(&world, Method::PUT, format!("{request}/resume")).await;
             }

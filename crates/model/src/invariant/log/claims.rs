@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    steps::Shape,
     workflow::{
         chain::{JobPlace, JobSpec},
-        command::CreateRequest,
-        event::WorkflowEvent,
+        command::{CreateRequest, TryEnd},
+        event::{AfterTry, EndedTry, WorkflowEvent},
         terms::Terms,
     },
 };
@@ -134,6 +135,22 @@ impl Claims {
     /// The jobs that are complete from the start, in a retry of another request.
     pub fn kept(&self, request: RequestId) -> impl Iterator<Item = JobPlace> + '_ {
         kept(self.terms(request))
+    }
+
+    /// The end of a job, also of a step that only counts as complete: one with `continue_on_error`, one of
+    /// `finally`, or the group of all steps before `finally`.
+    pub fn real_end(&self, ended: &EndedTry) -> AfterTry {
+        let frame = self.terms(ended.request).frame.as_ref().filter(|_| ended.then == AfterTry::Complete);
+        let Some((frame, step)) = frame.and_then(|frame| Some((frame, frame.step(ended.job)?))) else {
+            return ended.then;
+        };
+        let is_guarded = frame.shape == Shape::Guarded && ended.job == JobPlace(1);
+        let may_fail = is_guarded || step.continue_on_error || frame.shape == Shape::Finally;
+        match ended.report.end {
+            TryEnd::Stopped if is_guarded => AfterTry::Stopped,
+            TryEnd::Failed | TryEnd::Unknown | TryEnd::KilledStopping if may_fail => AfterTry::Failed,
+            _ => ended.then,
+        }
     }
 
     /// The name of a try at a place of a request's chain.

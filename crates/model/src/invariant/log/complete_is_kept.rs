@@ -1,11 +1,12 @@
 //! A retry of a finished request keeps the jobs that were complete, and runs the rest. With other args, each
-//! approval needs a new decision.
+//! approval needs a new decision. The steps of a workspace and of `finally` always run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Committed, Invariant, claims::Claims};
 use crate::{
     ids::RequestId,
+    steps::{Shape, Workspace},
     workflow::{
         chain::{JobPlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
@@ -17,6 +18,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct CompleteIsKept {
     claims: Claims,
+    /// Without the steps that always run again.
     complete: BTreeMap<RequestId, BTreeSet<JobPlace>>,
     /// Kept jobs that were not reset since.
     kept: BTreeMap<RequestId, BTreeSet<JobPlace>>,
@@ -53,7 +55,13 @@ impl CompleteIsKept {
                 return Err("it was complete from the start".to_owned());
             }
             WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
-                complete.insert(ended.job);
+                let frame = self.claims.terms(request).frame.as_ref();
+                let runs_again = frame.is_some_and(|frame| match frame.shape {
+                    _ if frame.workspace != Workspace::None => ended.job.0 > 0,
+                    Shape::Guarded => ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete,
+                    _ => false,
+                });
+                complete.extend((!runs_again).then_some(ended.job));
             }
             WorkflowEvent::SequenceReset { sequence, .. } => {
                 for job in self.claims.created(request).chain.members(*sequence) {
@@ -77,8 +85,12 @@ impl CompleteIsKept {
             return Err(format!("request {of} has ended as {ended:?}"));
         }
         let old = &self.claims.created(*of).chain;
-        let is_same =
-            if chain == old { kept == complete } else { keeps_same_names(chain, kept, old, complete) };
+        // The jobs of a child have other ids each time, but the same places.
+        let is_same = if chain == old || terms.parent.is_some() {
+            kept == complete
+        } else {
+            keeps_same_names(chain, kept, old, complete)
+        };
         if is_same { Ok(()) } else { Err(format!("request {of} has completed {complete:?}")) }
     }
 }

@@ -74,7 +74,7 @@ impl Invariant for DataIsPassedOn {
 
 /// The first data of the jobs in a retry of a finished request. If the chain is the same, each job has all
 /// its data from there. If the chain was built again, only kept jobs have theirs, found by name, and pass it
-/// on to later jobs.
+/// on to later jobs. The same goes for steps, which must not see their own earlier outputs.
 fn first_data(
     last: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
     claims: &Claims,
@@ -83,10 +83,15 @@ fn first_data(
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
     let RetryOf { request, kept } = terms.retry_of.as_ref()?;
     let (old, had) = (&claims.created(*request).chain, last.get(request)?);
-    if chain == old {
+    // The jobs of a child have other ids each time, but the same places.
+    let is_same = chain == old || terms.parent.is_some();
+    if is_same && terms.frame.is_none() {
         return Some(had.clone());
     }
-    let find = |job: JobPlace| old.places().find(|place| names(old, *place) == names(chain, job));
+    let find = |job: JobPlace| match is_same {
+        true => Some(job),
+        false => old.places().find(|place| names(old, *place) == names(chain, job)),
+    };
     let mut data: BTreeMap<JobPlace, JsonMap> =
         kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();
     for job in kept {

@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Committed, Invariant, claims::Claims};
 use crate::{
     ids::RequestId,
+    steps::Shape,
     workflow::{
         chain::JobPlace,
+        command::TryEnd,
         event::{AfterTry, WorkflowEvent},
         request::RequestState,
     },
 };
 
-/// Complete if every job is; stopped if a user stopped it and no job failed; otherwise failed.
+/// Complete if every job is; stopped if a user stopped it and no job failed; otherwise failed. Steps
+/// before `finally` and in it let later ones run, but their ends still count.
 #[derive(Default)]
 pub(crate) struct EndsFollowJobs {
     claims: Claims,
@@ -23,6 +26,8 @@ pub(crate) struct EndsFollowJobs {
 struct Jobs {
     complete: BTreeSet<JobPlace>,
     failed: BTreeSet<JobPlace>,
+    /// The real ends of such steps.
+    passed_over: Vec<AfterTry>,
     is_stopped: bool,
     is_out_of_time: bool,
 }
@@ -41,6 +46,15 @@ impl Invariant for EndsFollowJobs {
             match event {
                 WorkflowEvent::RequestCreated { .. } => jobs.complete.extend(self.claims.kept(request)),
                 WorkflowEvent::TryEnded(ended) => {
+                    let real_end = self.claims.real_end(ended);
+                    if real_end == AfterTry::Complete && ended.report.end != TryEnd::Complete {
+                        return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
+                    }
+                    let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
+                        matches!(frame.shape, Shape::Guarded | Shape::Finally)
+                            && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
+                    });
+                    jobs.passed_over.extend((counts && real_end != ended.then).then_some(real_end));
                     match ended.then {
                         AfterTry::Complete => jobs.complete.insert(ended.job),
                         AfterTry::Failed => jobs.failed.insert(ended.job),
@@ -59,9 +73,13 @@ impl Invariant for EndsFollowJobs {
                 WorkflowEvent::RequestStopped { .. } => jobs.is_stopped = true,
                 WorkflowEvent::RequestTimedOut { .. } => jobs.is_out_of_time = true,
                 WorkflowEvent::RequestEnded { state, .. } => {
-                    let Jobs { complete, failed, is_stopped, is_out_of_time } = &*jobs;
+                    let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
                     let end = if complete.len() == self.claims.created(request).chain.len() {
-                        RequestState::Complete
+                        match &passed_over[..] {
+                            [] => RequestState::Complete,
+                            ends if ends.contains(&AfterTry::Failed) => RequestState::Failed,
+                            _ => RequestState::Stopped,
+                        }
                     } else if *is_stopped && !is_out_of_time && failed.is_empty() {
                         RequestState::Stopped
                     } else {

@@ -28,6 +28,7 @@ impl Invariant for EpochsFence {
             let id = match command {
                 Command::FinishTry(finish) => finish.id,
                 Command::StartRetry(start) => start.id,
+                Command::StartChild(start) => start.id,
                 _ => continue,
             };
             let TryId { request, epoch, .. } = id;

@@ -101,6 +101,9 @@ impl Progress {
             WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
                 self.rejected.insert(*job);
             }
+            WorkflowEvent::ChildRejected { job, .. } => {
+                self.rejected.insert(*job);
+            }
             WorkflowEvent::RequestStopped { .. } | WorkflowEvent::RequestTimedOut { .. } => {
                 self.is_stopped = true;
             }
@@ -118,7 +121,8 @@ impl Progress {
         let follows = match ended.then {
             AfterTry::RetryAt(until) => is_due(Some(until), now, wait),
             AfterTry::RetryNow => is_due(None, now, wait),
-            AfterTry::Failed if self.may_retry(chain, ended) && spent < spec.retry => {
+            // A step may count as complete after its last failure.
+            AfterTry::Failed | AfterTry::Complete if self.may_retry(chain, ended) && spent < spec.retry => {
                 Err(format!("it has failed for good after {spent} of {} retries", spec.retry))
             }
             AfterTry::RunAgain if !spec.idempotent => Err("it is not idempotent".to_owned()),

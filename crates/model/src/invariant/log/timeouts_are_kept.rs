@@ -125,19 +125,24 @@ impl Times {
             }
             WorkflowEvent::TryEnded(ended) => {
                 let is_approval = &*claims.spec(ended.request, ended.job).job_type == "approval";
-                return self.ended(is_approval, now, ended);
+                return self.ended(is_approval, now, ended, claims.real_end(ended));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn ended(&mut self, is_approval: bool, now: Timestamp, ended: &EndedTry) -> Result<(), String> {
+    fn ended(
+        &mut self,
+        is_approval: bool,
+        now: Timestamp,
+        ended: &EndedTry,
+        then: AfterTry,
+    ) -> Result<(), String> {
         let trying = self.tries.remove(&ended.job);
-        let has_failed = matches!(ended.then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow);
+        let has_failed = matches!(then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow);
         let is_overdue = trying.as_ref().is_some_and(|trying| trying.is_overdue);
-        let is_passed_over =
-            matches!(ended.then, AfterTry::Complete | AfterTry::Resumed | AfterTry::RunAgain);
+        let is_passed_over = matches!(then, AfterTry::Complete | AfterTry::Resumed | AfterTry::RunAgain);
         if is_overdue && is_passed_over && !self.is_stopped {
             return Err("it was out of time".to_owned());
         }

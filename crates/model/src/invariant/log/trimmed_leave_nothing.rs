@@ -1,4 +1,4 @@
-//! A request that has been trimmed has no rows left, in no table and no index.
+//! A request that has been trimmed has no rows left, in no table and no index. Neither have its children.
 //!
 //! This follows the rows that entries write. The simulator also compares them between nodes.
 
@@ -9,11 +9,14 @@ use bytes::Bytes;
 use super::{Committed, Invariant};
 use crate::{
     event::Event,
+    ids::RequestId,
     rows::{RowChange, Table},
+    workflow::event::WorkflowEvent,
 };
 
 /// Tables whose keys begin with a request: all data of a finished one.
-const OF_REQUESTS: [Table; 8] = [
+const OF_REQUESTS: [Table; 9] = [
+    Table::Child,
     Table::FinishedRequest,
     Table::FinishedChain,
     Table::FinishedJobs,
@@ -42,6 +45,8 @@ pub(crate) struct TrimmedLeaveNothing {
     rows: BTreeMap<[u8; ID_BYTES], BTreeSet<Bytes>>,
     /// The rows that number finished requests in the order of their ends.
     numbers: BTreeSet<Bytes>,
+    /// The descendants of each root.
+    children: BTreeMap<RequestId, Vec<RequestId>>,
 }
 
 impl Invariant for TrimmedLeaveNothing {
@@ -53,9 +58,17 @@ impl Invariant for TrimmedLeaveNothing {
         for row in &committed.rows {
             self.follow(row);
         }
+        for event in committed.workflow() {
+            if let WorkflowEvent::RequestCreated { request, terms, .. } = event
+                && let Some(parent) = terms.parent
+            {
+                self.children.entry(parent.root).or_default().push(request.id);
+            }
+        }
         for event in &committed.events {
             let Event::RequestsTrimmed(trimmed) = event else { continue };
-            for id in trimmed.whole.iter().map(|whole| whole.indexed.id) {
+            let family = |root| self.children.remove(&root).into_iter().flatten().chain([root]);
+            for id in trimmed.whole.iter().map(|whole| whole.indexed.id).flat_map(family) {
                 if let Some(left) = self.rows.get(&id.0) {
                     return Err(format!(
                         "index {}: request {id} still has the rows {left:?}",

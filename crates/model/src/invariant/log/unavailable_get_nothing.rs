@@ -1,11 +1,13 @@
-//! A node that is drained, shuts down or is lost gets no request and no job.
+//! A node that is drained, shuts down or is lost gets no request and no job. Only the steps of a workspace
+//! continue on a drained node, because they cannot move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Committed, Invariant};
 use crate::{
     event::Event,
     ids::{Incarnation, NodeId, RequestId},
+    steps::Workspace,
     workflow::event::WorkflowEvent,
 };
 
@@ -13,6 +15,9 @@ use crate::{
 pub(crate) struct UnavailableGetNothing {
     nodes: BTreeMap<NodeId, Availability>,
     owners: BTreeMap<RequestId, Incarnation>,
+    in_workspace: BTreeSet<RequestId>,
+    /// New children in the workspace of their parent, each with that parent.
+    sharing: BTreeMap<RequestId, RequestId>,
 }
 
 /// The reasons why a node gets no work, if any.
@@ -44,13 +49,24 @@ impl Invariant for UnavailableGetNothing {
                 Event::NodeDrained { node, draining } => {
                     self.change(*node, |known| known.is_drained = *draining);
                 }
+                Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
+                    let workspace = terms.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
+                    self.in_workspace.extend((workspace != Workspace::None).then_some(request.id));
+                    if let (Workspace::Of(_) | Workspace::IfAlive(_), Some(parent)) =
+                        (workspace, terms.parent)
+                    {
+                        self.sharing.insert(request.id, parent.request);
+                    }
+                }
                 Event::Workflow(WorkflowEvent::RequestOwned { request, owner, .. }) => {
+                    let of_parent = self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
+                    let is_bound = of_parent == Some(owner);
                     self.owners.insert(*request, *owner);
-                    self.given(committed.index, *request)?;
+                    self.given(committed.index, *request, is_bound)?;
                 }
                 Event::Workflow(
                     WorkflowEvent::TryStarted { request, .. } | WorkflowEvent::JobReady { request, .. },
-                ) => self.given(committed.index, *request)?,
+                ) => self.given(committed.index, *request, self.in_workspace.contains(request))?,
                 _ => {}
             }
         }
@@ -65,11 +81,13 @@ impl UnavailableGetNothing {
         }
     }
 
-    fn given(&self, index: u64, request: RequestId) -> Result<(), String> {
+    /// `is_bound` says that the work belongs to a workspace on that node.
+    fn given(&self, index: u64, request: RequestId, is_bound: bool) -> Result<(), String> {
         let owner = self.owners.get(&request);
         let node = owner.and_then(|owner| self.nodes.get(&owner.node));
-        let is_available =
-            node.is_some_and(|node| Some(&node.newest) == owner && !node.is_drained && !node.is_leaving);
+        let is_available = node.is_some_and(|node| {
+            Some(&node.newest) == owner && (!node.is_drained || is_bound) && !node.is_leaving
+        });
         if is_available {
             return Ok(());
         }

@@ -1,0 +1,87 @@
+//! A try has one child request at most. It ends with that child, and a stop reaches the child in its entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::{RequestId, TryNo},
+    workflow::{chain::JobPlace, command::TryEnd, event::WorkflowEvent, request::RequestState},
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+type ParentTry = (RequestId, JobPlace, TryNo);
+
+#[derive(Default)]
+pub(crate) struct ChildrenFollowParents {
+    /// The tries that have had a child.
+    served: BTreeSet<ParentTry>,
+    live: BTreeMap<RequestId, ParentTry>,
+    /// The children that have ended before their tries. Empty between entries.
+    ended: BTreeMap<ParentTry, RequestState>,
+}
+
+impl Invariant for ChildrenFollowParents {
+    fn name(&self) -> &'static str {
+        "a child starts once, is stopped with its parent, and does not outlive it"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let index = committed.index;
+        for event in committed.workflow() {
+            self.heed(event).map_err(|found| format!("index {index}: {found}: {event:?}"))?;
+        }
+        self.check(committed).map_err(|found| format!("index {index}: {found}"))
+    }
+}
+
+impl ChildrenFollowParents {
+    fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+        match event {
+            WorkflowEvent::RequestCreated { request, terms, .. } => {
+                let Some(parent) = terms.parent else { return Ok(()) };
+                let of = (parent.request, parent.job, parent.try_no);
+                self.live.insert(request.id, of);
+                if !self.served.insert(of) {
+                    return Err("the try has had a child".to_owned());
+                }
+            }
+            WorkflowEvent::RequestEnded { request, state, .. } => {
+                self.ended.extend(self.live.remove(request).map(|of| (of, *state)));
+            }
+            WorkflowEvent::TryEnded(ended) => {
+                let of = (ended.request, ended.job, ended.try_no);
+                match self.ended.remove(&of) {
+                    None if self.served.contains(&of) => return Err("its child is live".to_owned()),
+                    Some(state)
+                        if state != RequestState::Complete && ended.report.end == TryEnd::Complete =>
+                    {
+                        return Err(format!("its child has ended as {state:?}"));
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, committed: &Committed) -> Result<(), String> {
+        if let Some((of, _)) = self.ended.pop_first() {
+            return Err(format!("{of:?} continues after the end of its child"));
+        }
+        let requests = &committed.after.requests;
+        for (id, (of, job, _)) in &self.live {
+            let Some((child, parent)) = requests.get(id).zip(requests.get(of)) else {
+                return Err(format!("request {id} has outlived its parent {of}"));
+            };
+            // The first job of a request with `finally` has all other steps.
+            let must_stop = parent.progress.stopped_at.is_some() || parent.control.is_closing && job.0 == 1;
+            if must_stop && child.progress.stopped_at.is_none() && !child.control.is_closing {
+                return Err(format!("request {of} is stopped, and its child {id} is not"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Each end starts the request of each trigger that waits for it, once. The simulated triggers pass the name,
+//! the state and the id of the end in the arg `cause`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::{
+    event::Event,
+    ids::{Incarnation, RequestId},
+    sometimes,
+    triggers::{Trigger, TriggerEvent, When},
+    workflow::{command::CreateRequest, event::WorkflowEvent, terms::Terms},
+};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+/// The type of a request, its root, and the triggers that led to it.
+type Watched = (Arc<str>, RequestId, Vec<Arc<str>>);
+
+#[derive(Default)]
+pub(crate) struct EndsFireOnce {
+    triggers: BTreeMap<Arc<str>, Arc<Trigger>>,
+    /// The live requests whose ends count.
+    requests: BTreeMap<RequestId, Watched>,
+    leaving: BTreeSet<Incarnation>,
+    /// The starts that are still to come, each with its trigger and its cause.
+    owed: Vec<(Arc<str>, String)>,
+}
+
+impl Invariant for EndsFireOnce {
+    fn name(&self) -> &'static str {
+        "each end starts the request of its trigger once"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Committed(committed) => {
+                let heeded = committed.events.iter().try_for_each(|event| self.heed(event));
+                heeded.map_err(|found| format!("index {}: {found}", committed.index))
+            }
+            Observation::Settled { .. } if !self.owed.is_empty() => {
+                Err(format!("{:?} never started", self.owed))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl EndsFireOnce {
+    fn heed(&mut self, event: &Event) -> Result<(), String> {
+        match event {
+            Event::Trigger(TriggerEvent::Changed { name, trigger }) => {
+                self.triggers.remove(name);
+                self.triggers.extend(trigger.clone().map(|trigger| (Arc::clone(name), trigger)));
+            }
+            Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
+                return self.created(request, terms);
+            }
+            Event::Workflow(WorkflowEvent::RequestEnded { request, state, .. }) => {
+                if let Some((kind, root, earlier)) = self.requests.remove(request) {
+                    self.ended(("request", &kind), state.name(), &root.to_string(), &earlier);
+                }
+            }
+            Event::NodeLeaving { incarnation } => drop(self.leaving.insert(*incarnation)),
+            Event::NodeLost { incarnation } if !self.leaving.contains(incarnation) => {
+                self.ended(("node", &incarnation.node.to_string()), "LOST", "", &[]);
+            }
+            Event::Trigger(TriggerEvent::Missed { name, earlier, .. }) => {
+                self.ended(("trigger", name), "MISSED", "", earlier);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn created(&mut self, request: &CreateRequest, terms: &Terms) -> Result<(), String> {
+        let led_by = terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let is_fired = terms.parent.is_none() && terms.retry_of.is_none();
+        let waits = |name: &&Arc<str>| {
+            self.triggers.get(*name).is_some_and(|it| matches!(it.when, When::After { .. }))
+        };
+        if let Some(name) = led_by.last().filter(waits).filter(|_| is_fired) {
+            let cause = request.args.iter().find(|arg| &*arg.name == "cause").map(|arg| arg.value.to_plain());
+            let at = self.owed.iter().position(|(of, owed)| of == name && Some(owed) == cause.as_ref());
+            self.owed
+                .remove(at.ok_or_else(|| format!("{name} starts for {cause:?}, and owes {:?}", self.owed))?);
+            sometimes!("the request of a trigger fires another one", led_by.len() > 1);
+        }
+        if terms.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc) {
+            let root = terms.parent.map_or(request.id, |parent| parent.root);
+            self.requests.insert(request.id, (Arc::clone(&request.request_type), root, led_by));
+        }
+        Ok(())
+    }
+
+    fn ended(&mut self, (kind, name): (&str, &str), state: &str, id: &str, earlier: &[Arc<str>]) {
+        for (own, trigger) in &self.triggers {
+            let When::After { subject, states, .. } = &trigger.when else { continue };
+            let is_named = subject.split_once('/').is_some_and(|of| of == (kind, name) || of == (kind, "*"));
+            let is_wanted = states.is_empty() || states.iter().any(|wanted| **wanted == *state);
+            if is_named && is_wanted && trigger.paused.is_none() && !earlier.contains(own) {
+                self.owed.push((Arc::clone(own), format!("{name}:{state}:{id}")));
+            }
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The steps of `finally` run once after every end of a request that has started. Only a forced stop skips them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    command::Command,
+    ids::RequestId,
+    sometimes,
+    steps::Shape,
+    workflow::{chain::JobPlace, event::WorkflowEvent, request::RequestState},
+};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+#[derive(Default)]
+pub(crate) struct FinallyRunsOnce {
+    /// The roots that were stopped with force.
+    forced: BTreeSet<RequestId>,
+    /// The live requests that have `finally`, and those that run its steps.
+    requests: BTreeMap<RequestId, Duty>,
+}
+
+#[derive(Debug)]
+struct Duty {
+    root: RequestId,
+    /// Whether it runs the steps of `finally` itself.
+    has_steps: bool,
+    has_started: bool,
+    /// The jobs that still have to run: that of `finally`, or its steps.
+    left: BTreeSet<JobPlace>,
+}
+
+impl Invariant for FinallyRunsOnce {
+    fn name(&self) -> &'static str {
+        "all steps of finally run once, after every end"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        for (command, reply) in &committed.commands {
+            if let (Command::StopRequest(stop), Ok(_)) = (command, reply) {
+                self.forced.extend(stop.force.then_some(stop.request));
+            }
+        }
+        let heeded = committed.workflow().try_for_each(|event| self.heed(event));
+        heeded.map_err(|found| format!("index {}: {found}", committed.index))
+    }
+}
+
+impl FinallyRunsOnce {
+    fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+        let id = event.request();
+        match (event, self.requests.get_mut(&id)) {
+            (WorkflowEvent::RequestCreated { terms, .. }, _) => {
+                let Some(frame) = &terms.frame else { return Ok(()) };
+                let left = match frame.shape {
+                    Shape::Guarded => [JobPlace(2)].into(),
+                    Shape::Finally => (1..).map(JobPlace).take(frame.steps.len()).collect(),
+                    _ => return Ok(()),
+                };
+                let root = terms.parent.map_or(id, |parent| parent.root);
+                let has_steps = frame.shape == Shape::Finally;
+                self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, left });
+                if let Some(parent) = terms.parent.filter(|_| has_steps)
+                    && !self
+                        .requests
+                        .get_mut(&parent.request)
+                        .is_some_and(|duty| duty.left.remove(&parent.job))
+                {
+                    return Err(format!("request {} runs its finally again", parent.request));
+                }
+            }
+            (WorkflowEvent::RequestOwned { .. }, Some(duty)) => duty.has_started = true,
+            (WorkflowEvent::TryStarted { job, .. }, Some(duty)) if duty.has_steps => {
+                duty.left.remove(job);
+            }
+            (WorkflowEvent::RequestEnded { state, .. }, Some(duty)) => {
+                let is_due = duty.has_started && !self.forced.contains(&duty.root);
+                if is_due && !duty.left.is_empty() {
+                    return Err(format!("request {id} has ended as {state:?}: {duty:?}"));
+                }
+                sometimes!("finally runs after a stop", is_due && *state == RequestState::Stopped);
+                self.requests.remove(&id);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,137 @@
+//! A lock or a limit has at most `max` holders, nothing waits for a free one, and waiters get it by priority,
+//! then by age. This reads the phases of all jobs after each entry, and none of the product's indexes.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::{
+    ids::{JobId, RequestId, TryNo},
+    sometimes,
+    state::State,
+    time::Timestamp,
+    workflow::{
+        event::WorkflowEvent,
+        job::{Phase, takes_slot},
+        locks::Lock,
+        request::LiveRequest,
+    },
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+/// The queues of locks, and of limits, which have `true`.
+type Queues = BTreeMap<(bool, Arc<str>), Queue>;
+/// A try, or a request without one. The first in order goes first.
+type Turn = (Reverse<u8>, Timestamp, RequestId, Option<(JobId, TryNo)>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    max: usize,
+    holders: BTreeSet<Turn>,
+    /// Each with whether it lacks nothing else.
+    waiters: BTreeMap<Turn, bool>,
+}
+
+/// The queues after the last entry.
+#[derive(Default)]
+pub(crate) struct LocksAreFair(Queues);
+
+impl Invariant for LocksAreFair {
+    fn name(&self) -> &'static str {
+        "a lock has at most its holders, goes to its waiters in order, and is not left free"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let before = std::mem::replace(&mut self.0, queues(&committed.after));
+        for (name, queue) in &self.0 {
+            let checked = queue.check(before.get(name), committed);
+            checked.map_err(|found| format!("index {}: {found}: {name:?} is {queue:?}", committed.index))?;
+        }
+        let mut begun = committed.after.requests.iter().filter(|live| live.progress.started_at.is_some());
+        match begun.find(|live| live.terms.not_before > live.progress.started_at) {
+            Some(early) => Err(format!("request {} has started before its time", early.id())),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Queue {
+    fn check(&self, before: Option<&Self>, committed: &Committed) -> Result<(), &'static str> {
+        if self.holders.len() > self.max {
+            return Err("too many hold it");
+        }
+        if self.holders.len() < self.max
+            && self.waiters.first_key_value().is_some_and(|(_, is_able)| *is_able)
+        {
+            return Err("its first waiter could have it");
+        }
+        let Some(before) = before else { return Ok(()) };
+        // Such a request may have been out of the queue in the middle of the entry.
+        let has_left = |request: RequestId| {
+            committed.workflow().filter(|event| event.request() == request).any(|event| {
+                matches!(
+                    event,
+                    WorkflowEvent::RequestPaused { .. }
+                        | WorkflowEvent::RequestSuspended { .. }
+                        | WorkflowEvent::SequenceFailed { .. }
+                )
+            })
+        };
+        let waited = self.waiters.keys().find(|turn| before.waiters.contains_key(turn) && !has_left(turn.2));
+        let Some((waited, taker)) = waited.zip(self.holders.difference(&before.holders).last()) else {
+            return Ok(());
+        };
+        sometimes!(
+            "work of a higher priority overtakes older work",
+            taker.0 < waited.0 && taker.1 > waited.1
+        );
+        if taker < waited { Ok(()) } else { Err("a waiter was passed over") }
+    }
+}
+
+fn queues(state: &State) -> Queues {
+    let mut queues = Queues::new();
+    let mut add = |is_limit, lock: &Lock, turn, is_able: Option<bool>| {
+        let queue = queues.entry((is_limit, Arc::clone(&lock.name))).or_default();
+        queue.max = queue.max.max(lock.max as usize);
+        match is_able {
+            Some(is_able) => drop(queue.waiters.insert(turn, is_able)),
+            None => drop(queue.holders.insert(turn)),
+        }
+    };
+    for live in state.requests.iter() {
+        let (terms, progress) = (&live.terms, &live.progress);
+        let turn = |of| (Reverse(terms.priority.unwrap_or(5)), progress.created_at, live.id(), of);
+        if let Some(limit) =
+            terms.limit.as_ref().filter(|_| terms.not_before.is_none() || live.control.is_due)
+        {
+            let holds = live.control.is_admitted || progress.started_at.is_some();
+            add(true, limit, turn(None), (!holds).then_some(true));
+        }
+        for (place, lock) in terms.jobs.iter().filter_map(|(place, job)| Some((*place, job.lock.as_ref()?))) {
+            let (id, job) = (live.chain().job(place).id, live.job_at(place));
+            if job.phase.runs() {
+                add(false, lock, turn(Some((id, job.try_no))), None);
+            } else if job.phase == Phase::Ready && progress.owner.is_some() && live.control.paused.is_none() {
+                add(false, lock, turn(Some((id, TryNo(job.try_no.0 + 1)))), Some(has_slot(state, live)));
+            }
+        }
+    }
+    queues
+}
+
+/// Whether the owner of a request is available, and has a free slot.
+fn has_slot(state: &State, live: &LiveRequest) -> bool {
+    let owner = live.progress.owner;
+    let jobs = state.requests.iter().filter(|live| live.progress.owner == owner).flat_map(LiveRequest::jobs);
+    let taken = jobs.filter(|(spec, job)| job.phase.runs() && takes_slot(&spec.job_type)).count();
+    state
+        .nodes
+        .values()
+        .any(|node| Some(node.incarnation) == owner && node.is_available() && taken < node.slots as usize)
+}

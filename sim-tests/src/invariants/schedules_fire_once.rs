@@ -1,0 +1,112 @@
+//! Each due time of a schedule starts one request or has one record. All simulated schedules are due every
+//! minute.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use capstan_model::{
+    command::Command,
+    event::Event,
+    ids::RequestId,
+    sometimes,
+    time::Timestamp,
+    triggers::{Cause, Fire, Overlap, TriggerCommand, TriggerEvent, When},
+    workflow::event::WorkflowEvent,
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+const PERIOD: Duration = Duration::from_secs(60);
+/// After a longer gap, the cluster stops counting.
+const COUNTED_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+#[derive(Default)]
+pub(crate) struct SchedulesFireOnce {
+    /// The newest due time of each schedule that was served.
+    served: BTreeMap<Arc<str>, Timestamp>,
+    /// The schedules that were neither resumed nor changed since then, and so must leave no gap.
+    unbroken: BTreeSet<Arc<str>>,
+    /// The newest request of each trigger, while it is live.
+    running: BTreeMap<Arc<str>, RequestId>,
+}
+
+impl Invariant for SchedulesFireOnce {
+    fn name(&self) -> &'static str {
+        "each due time of a schedule starts one request or has one record"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        self.heed(committed).map_err(|found| format!("index {}: {found}", committed.index))
+    }
+}
+
+impl SchedulesFireOnce {
+    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+        // By schedule: the due times that this entry serves, less its starts and records.
+        let mut open = BTreeMap::<&Arc<str>, i64>::new();
+        let mut scheduled = BTreeSet::new();
+        for (command, reply) in &committed.commands {
+            let (Command::Trigger(command), Ok(_)) = (command, reply) else { continue };
+            match command {
+                TriggerCommand::Declare { .. } => self.unbroken.clear(),
+                TriggerCommand::Resume { trigger, .. } => drop(self.unbroken.remove(trigger)),
+                TriggerCommand::Fire(fire) => {
+                    let Some(count) = self.serve(fire, committed.after.log_time())? else { continue };
+                    *open.entry(&fire.trigger).or_default() += count;
+                    scheduled.extend(fire.request.as_ref().ok().map(|request| request.create.id));
+                }
+                TriggerCommand::Pause { .. } => {}
+            }
+        }
+        for event in &committed.events {
+            match event {
+                Event::Trigger(TriggerEvent::Fired { name, request }) => {
+                    let earlier = self.running.insert(Arc::clone(name), *request);
+                    let when = committed.after.triggers.get(name).map(|trigger| &trigger.when);
+                    let may_overlap = matches!(when, Some(When::Cron { overlap: Overlap::Together, .. }));
+                    if scheduled.contains(request) {
+                        *open.entry(name).or_default() -= 1;
+                        if let Some(earlier) = earlier.filter(|_| !may_overlap) {
+                            return Err(format!("{name} starts {request} while {earlier} is live"));
+                        }
+                    }
+                }
+                Event::Trigger(TriggerEvent::Missed { name, missed, .. }) => {
+                    *open.entry(name).or_default() -= i64::from(missed.count);
+                }
+                Event::Workflow(WorkflowEvent::RequestEnded { request, .. }) => {
+                    self.running.retain(|_, running| running != request);
+                }
+                _ => {}
+            }
+        }
+        for (name, count) in open {
+            let next = committed.after.triggers.get(name).and_then(|trigger| trigger.next);
+            if count != 0 || next <= self.served.get(name).copied() {
+                return Err(format!("{count} due times of {name} are left, and the next is {next:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of due times that a command serves, if it is about a schedule.
+    fn serve(&mut self, fire: &Fire, now: Timestamp) -> Result<Option<i64>, String> {
+        let Cause::Due { first, newest, passed, .. } = fire.cause else { return Ok(None) };
+        let served = self.served.insert(Arc::clone(&fire.trigger), newest);
+        let is_unbroken = !self.unbroken.insert(Arc::clone(&fire.trigger));
+        let is_next =
+            served.is_none_or(|served| first == served.after(PERIOD) || first > served && !is_unbroken);
+        let is_counted = newest.since(first) == PERIOD * passed || newest.since(first) >= COUNTED_MAX;
+        sometimes!("a schedule has missed several due times", passed > 0);
+        sometimes!("a schedule is too late", fire.request.is_err());
+        if is_next && is_counted && newest <= now {
+            return Ok(Some(i64::from(passed) + 1));
+        }
+        Err(format!("at {now} {} fires for {:?}, and before for {served:?}", fire.trigger, fire.cause))
+    }
+}

@@ -1,0 +1,112 @@
+//! The value of a secret is in no entry and no row; events are rows too. It is encrypted with the current key, a
+//! rotation keeps it, and a process gets a value that its secret has had since the claim of its try.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    encoding,
+    event::Event,
+    invariant::log::claims::Claims,
+    rows::RowChange,
+    secrets::{Key, KeyId, SecretsEvent},
+    sometimes,
+};
+
+use super::Invariant;
+use crate::{
+    ledger::Committed,
+    oracle::Observation,
+    processes::Process,
+    secret_load::{has_planted, secret_of},
+};
+
+/// A value, and the log index from which on it counts. A deleted secret has none.
+type Revision = (u64, Option<Vec<u8>>);
+
+#[derive(Default)]
+pub(crate) struct SecretsStaySecret {
+    claims: Claims,
+    /// All keys that any node has stored.
+    keys: BTreeMap<KeyId, Key>,
+    current: Option<KeyId>,
+    /// The values of each secret, oldest first.
+    values: BTreeMap<String, Vec<Revision>>,
+}
+
+impl Invariant for SecretsStaySecret {
+    fn name(&self) -> &'static str {
+        "a secret is stored only encrypted, with the current key, and reaches its processes unchanged"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::KeysStored { keys } => {
+                self.keys.extend(keys.iter().map(|key| (key.id(), key.clone())));
+                Ok(())
+            }
+            Observation::Committed(committed) => {
+                self.heed(committed).map_err(|found| format!("index {}: {found}", committed.index))
+            }
+            Observation::ProcessStarted { process } => self.check(process),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl SecretsStaySecret {
+    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in &committed.events {
+            match event {
+                // Another invariant judges the claims.
+                Event::Workflow(event) => drop(self.claims.record(committed.index, event)),
+                Event::Secrets(event) => self.change(committed.index, event)?,
+                _ => {}
+            }
+        }
+        if self.current.is_none() {
+            return Ok(());
+        }
+        for (command, _) in &committed.commands {
+            if has_planted(&encoding::encode(command)) {
+                return Err(format!("a value is in {command:?}"));
+            }
+        }
+        let shows = |row: &&RowChange| matches!(row, RowChange::Put { key, value } if has_planted(key) || has_planted(value));
+        committed.rows.iter().find(shows).map_or(Ok(()), |row| Err(format!("a value is in {row:?}")))
+    }
+
+    fn change(&mut self, index: u64, event: &SecretsEvent) -> Result<(), String> {
+        match event {
+            SecretsEvent::KeysChanged(keys) => self.current = keys.current,
+            SecretsEvent::Deleted { name } => {
+                self.values.entry(name.to_string()).or_default().push((index, None));
+            }
+            SecretsEvent::Put { name, secret } | SecretsEvent::Resealed { name, secret } => {
+                let key = self.keys.get(&secret.key).filter(|_| self.current == Some(secret.key));
+                let value = key.and_then(|key| key.open(name, secret));
+                let values = self.values.entry(name.to_string()).or_default();
+                let is_resealed = matches!(event, SecretsEvent::Resealed { .. });
+                sometimes!("a secret is encrypted with a new key", is_resealed);
+                if value.is_none() || is_resealed && values.last().map(|(_, last)| last) != Some(&value) {
+                    return Err(format!("the key is {:?}, and {event:?} has {value:?}", self.current));
+                }
+                values.push((index, value));
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self, process: &Process) -> Result<(), String> {
+        let key = process.key;
+        let claimed = self.claims.of(&(key.request, key.job, key.try_no)).map_or(0, |claim| claim.index);
+        for (variable, given) in &process.given.secrets {
+            sometimes!("a process gets a secret");
+            let values = self.values.get(&secret_of(variable)).map_or(&[][..], Vec::as_slice);
+            let since = &values[values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1)..];
+            if since.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
+                return Err(format!("{process:?} has a wrong {variable}; it was claimed at index {claimed}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! A step sees exactly the outputs of the tries that completed.
+//!
+//! The output of a simulated step names its try. This finds the right tries in the tree of requests, without
+//! job data, and compares them with the arguments of each process.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::{RequestId, TryNo},
+    invariant::log::claims::Claims,
+    sometimes,
+    steps::Shape,
+    workflow::{
+        chain::JobPlace,
+        command::TryEnd,
+        event::{AfterTry, WorkflowEvent},
+    },
+};
+
+use super::Invariant;
+use crate::{
+    oracle::Observation,
+    processes::{OUTPUT_PREFIX, Process, output_of},
+};
+
+#[derive(Default)]
+pub(crate) struct StepsSeeTheirInputs {
+    claims: Claims,
+    children: BTreeMap<(RequestId, JobPlace, TryNo), RequestId>,
+    /// The last try of each job that has ended for good, and whether it ran to completion.
+    ends: BTreeMap<(RequestId, JobPlace), (TryNo, bool)>,
+}
+
+impl Invariant for StepsSeeTheirInputs {
+    fn name(&self) -> &'static str {
+        "a step sees exactly the outputs of the tries that completed"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Committed(committed) => {
+                for event in committed.workflow() {
+                    // Another invariant judges the claims.
+                    drop(self.claims.record(committed.index, event));
+                    self.heed(event);
+                }
+                Ok(())
+            }
+            Observation::ProcessStarted { process } => self.check(process),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl StepsSeeTheirInputs {
+    fn heed(&mut self, event: &WorkflowEvent) {
+        match event {
+            WorkflowEvent::RequestCreated { request, terms, .. } => {
+                self.children.extend(terms.parent.map(|of| ((of.request, of.job, of.try_no), request.id)));
+            }
+            WorkflowEvent::TryEnded(ended)
+                if matches!(ended.then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped) =>
+            {
+                let is_complete = ended.report.end == TryEnd::Complete && !ended.report.skipped;
+                self.ends.insert((ended.request, ended.job), (ended.try_no, is_complete));
+            }
+            _ => {}
+        }
+    }
+
+    fn check(&self, process: &Process) -> Result<(), String> {
+        let request = process.key.request;
+        if self.claims.terms(request).frame.is_none() {
+            return Ok(());
+        }
+        for input in process.given.args.get(2..).unwrap_or_default().chunks_exact(2) {
+            let words = input[1].split(['"', '\'', '[', ']', ',', ' ']);
+            let seen: Vec<&str> = words.filter(|word| word.starts_with(OUTPUT_PREFIX)).collect();
+            let parent = |request: &RequestId| Some(self.claims.terms(*request).parent?.request);
+            let mut around = std::iter::successors(Some(request), parent);
+            let expected = around.find_map(|request| self.outputs_in(request, &input[0])).unwrap_or_default();
+            sometimes!("a step reads the outputs of several items", expected.len() > 1);
+            if seen != expected {
+                return Err(format!("{process:?} should see {expected:?} of step {}", input[0]));
+            }
+        }
+        Ok(())
+    }
+
+    /// The outputs of a step, in the order of its items; `None` if the step is not in this request.
+    fn outputs_in(&self, request: RequestId, name: &str) -> Option<Vec<String>> {
+        let frame = self.claims.terms(request).frame.as_ref()?;
+        let at = frame.steps.iter().position(|step| step.with_inner().any(|step| *step.name == *name))?;
+        let (first, count) = match &frame.shape {
+            Shape::Each { items, .. } => (0, items.len()),
+            _ => (at, 1),
+        };
+        let jobs = (1..).map(JobPlace).skip(first).take(count);
+        Some(jobs.flat_map(|job| self.outputs_of(request, job, name)).collect())
+    }
+
+    fn outputs_of(&self, request: RequestId, job: JobPlace, name: &str) -> Vec<String> {
+        if let Some(retry_of) =
+            self.claims.terms(request).retry_of.as_ref().filter(|of| of.kept.contains(&job))
+        {
+            sometimes!("a step reads an output that a retry has kept");
+            return self.outputs_of(retry_of.request, job, name);
+        }
+        let Some((try_no, is_complete)) = self.ends.get(&(request, job)).copied() else { return Vec::new() };
+        match self.children.get(&(request, job, try_no)) {
+            Some(child) => self.outputs_in(*child, name).unwrap_or_default(),
+            None if is_complete => vec![output_of(&self.claims.name(request, job, try_no))],
+            None => Vec::new(),
+        }
+    }
+}

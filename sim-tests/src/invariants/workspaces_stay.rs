@@ -1,0 +1,47 @@
+//! No step runs in a workspace without the files of its predecessors. Each new directory has another path in
+//! the simulator, so all steps of a workspace must get the same one.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{ids::RequestId, steps::Workspace, workflow::event::WorkflowEvent};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+#[derive(Default)]
+pub(crate) struct WorkspacesStay {
+    of_requests: BTreeMap<RequestId, Workspace>,
+    /// The first path of each workspace.
+    paths: BTreeMap<RequestId, String>,
+}
+
+impl Invariant for WorkspacesStay {
+    fn name(&self) -> &'static str {
+        "all steps of a workspace run in one directory"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Committed(committed) => {
+                for event in committed.workflow() {
+                    let WorkflowEvent::RequestCreated { request, terms, .. } = event else { continue };
+                    self.of_requests.extend(terms.frame.as_ref().map(|frame| (request.id, frame.workspace)));
+                }
+                Ok(())
+            }
+            Observation::ProcessStarted { process } => {
+                let request = process.key.request;
+                let workspace = self.of_requests.get(&request).copied().unwrap_or_default();
+                let (holder, path) = match (workspace, &process.given.workspace) {
+                    (Workspace::None | Workspace::IfAlive(_), None) => return Ok(()),
+                    (Workspace::Own, Some(path)) => (request, path),
+                    (Workspace::Of(holder) | Workspace::IfAlive(holder), Some(path)) => (holder, path),
+                    _ => return Err(format!("{process:?} should run in {workspace:?}")),
+                };
+                let first = self.paths.entry(holder).or_insert_with(|| path.clone());
+                if first == path { Ok(()) } else { Err(format!("{process:?} should run in {first}")) }
+            }
+            _ => Ok(()),
+        }
+    }
+}

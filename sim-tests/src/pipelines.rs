@@ -1,0 +1,229 @@
+//! The clients of pipelines. They push specs with newer features, start requests from them, and stop, pause,
+//! approve and retry these. Each load adds its specs and its own calls.
+
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_model::{ids::RequestId, sometimes, state::State, workflow::request::LiveRequest};
+use http::{Method, Response, StatusCode, header};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{
+    calls::{Answer, Bearer, Call, Calls},
+    lock_load,
+    requests::specs,
+    secret_load, steps_load, trigger_load,
+    world::World,
+};
+
+/// Clients start nothing while this many requests are live, children included. So all of them end in time.
+const LIVE_MAX: usize = 30;
+/// The pause between two attempts to set up the cluster, or to settle it.
+pub(crate) const AGAIN: Duration = Duration::from_millis(300);
+
+/// The number of clients of each load.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PipelineLoad {
+    pub steps: u64,
+    pub locks: u64,
+    pub secrets: u64,
+    pub triggers: u64,
+    /// The longest pause between two calls of a client.
+    #[serde(with = "humantime_serde")]
+    pub think_max: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Steps,
+    Locks,
+    Secrets,
+    Triggers,
+}
+
+impl PipelineLoad {
+    /// The load whose turn it is has several clients. Each other load has one client in a quarter of the runs.
+    pub(crate) fn draw(rng: &mut SmallRng, turn: u64) -> Self {
+        let mut load =
+            Self { think_max: Duration::from_millis(700 << rng.random_range(0..3)), ..Self::default() };
+        let counts = [&mut load.steps, &mut load.locks, &mut load.secrets, &mut load.triggers];
+        let turn = turn % counts.len() as u64;
+        for (number, count) in (0..).zip(counts) {
+            *count = if number == turn { rng.random_range(2..=3) } else { rng.random_bool(0.25).into() };
+        }
+        load
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.clients().next().is_some()
+    }
+
+    fn clients(&self) -> impl Iterator<Item = Kind> + use<> {
+        let counts = [
+            (Kind::Steps, self.steps),
+            (Kind::Locks, self.locks),
+            (Kind::Secrets, self.secrets),
+            (Kind::Triggers, self.triggers),
+        ];
+        counts.into_iter().flat_map(|(kind, count)| (0..count).map(move |_| kind))
+    }
+}
+
+/// The state that all these clients share.
+#[derive(Clone)]
+pub(crate) struct Pipelines {
+    pub(crate) world: World,
+    pub(crate) calls: Calls,
+    load: PipelineLoad,
+    specs_seed: u64,
+    is_closed: Rc<Cell<bool>>,
+}
+
+pub(crate) struct PipelineClient {
+    pub(crate) shared: Pipelines,
+    pub(crate) rng: SmallRng,
+    /// The requests that it has started.
+    started: Vec<RequestId>,
+}
+
+impl Pipelines {
+    pub(crate) fn new(world: World, load: PipelineLoad, specs_seed: u64) -> Self {
+        let calls =
+            Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "pipelines");
+        Self { world, calls, load, specs_seed, is_closed: Rc::default() }
+    }
+
+    /// Pushes the specs, and runs all clients until they are closed.
+    pub(crate) async fn run(self, seed: u64) {
+        sometimes!("a run has pipelines");
+        let mut first = self.client(seed);
+        while first.state().specs.current().is_none() && !self.is_closed.get() {
+            tokio::time::sleep(AGAIN).await;
+            if self.load.triggers > 0 {
+                trigger_load::set_up(&mut first).await;
+            }
+            first.push().await;
+        }
+        let clients = self.load.clients().map(|kind| self.client(first.rng.random()).run(kind));
+        futures::future::join_all(clients).await;
+    }
+
+    /// Each client stops after its current call.
+    pub(crate) fn close(&self) {
+        self.is_closed.set(true);
+    }
+
+    pub(crate) fn client(&self, seed: u64) -> PipelineClient {
+        PipelineClient { shared: self.clone(), rng: SmallRng::seed_from_u64(seed), started: Vec::new() }
+    }
+}
+
+impl PipelineClient {
+    async fn run(mut self, kind: Kind) {
+        while !self.shared.is_closed.get() {
+            tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.shared.load.think_max)).await;
+            match kind {
+                _ if self.rng.random_bool(0.35) || self.state().requests.len() >= LIVE_MAX => {
+                    self.steer().await;
+                }
+                Kind::Steps => steps_load::act(&mut self).await,
+                Kind::Locks => lock_load::act(&mut self).await,
+                Kind::Secrets => secret_load::act(&mut self).await,
+                Kind::Triggers => trigger_load::act(&mut self).await,
+            }
+        }
+    }
+
+    /// The newest state. Clients choose their calls by it, so that most calls have an effect.
+    pub(crate) fn state(&self) -> State {
+        self.shared.world.machines.oracle.committed_state()
+    }
+
+    /// Pushes the specs of the run, and those of its loads.
+    pub(crate) async fn push(&mut self) {
+        let Pipelines { load, specs_seed, .. } = &self.shared;
+        let mut files = specs::files(*specs_seed).to_vec();
+        files.extend((load.steps > 0).then(|| steps_load::files(*specs_seed)).into_iter().flatten());
+        files.extend((load.locks > 0).then(lock_load::files).into_iter().flatten());
+        files.extend((load.triggers > 0).then(|| trigger_load::files(&mut self.rng)).into_iter().flatten());
+        let files: Vec<Value> =
+            files.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
+        let call =
+            Call::new(Method::PUT, "/cluster/v1/specs").with_body(json!({ "files": files }).to_string());
+        let call = match self.state().specs.current_id() {
+            Some(current) => call.with(header::IF_MATCH, &format!("\"{current}\"")),
+            None => call.with(header::IF_NONE_MATCH, "*"),
+        };
+        self.write(&call).await;
+    }
+
+    /// Starts a request with a `POST`.
+    pub(crate) async fn start(&mut self, path: &str, body: &Value) {
+        let response = self.write(&Call::new(Method::POST, path).with_body(body.to_string())).await;
+        self.started.extend(response.and_then(|response| created(&response)));
+    }
+
+    /// Changes or reads one of its requests.
+    async fn steer(&mut self) {
+        let state = self.state();
+        let (live, ended): (Vec<RequestId>, Vec<RequestId>) =
+            self.started.iter().partition(|id| state.requests.get(id).is_some());
+        let is_live = !live.is_empty() && self.rng.random_bool(0.7);
+        let newest = if is_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
+        let Some(id) = newest.choose(&mut self.rng).copied() else { return };
+        let path = format!("/cluster/v1/requests/{id}");
+        let mut awaiting = state.requests.family(id).flat_map(LiveRequest::awaiting);
+        let is_paused = state.requests.get(&id).is_some_and(|live| live.control.paused.is_some());
+        let (method, path) = match (self.rng.random_range(0..12), awaiting.next()) {
+            (0, _) => (Method::GET, path),
+            (1, _) => (Method::GET, format!("{path}/outline")),
+            (2, _) => (Method::GET, format!("{path}/tries")),
+            _ if !is_live => return self.start(&format!("{path}/retry"), &json!({})).await,
+            (3, _) => (Method::PUT, format!("{path}/force-stop")),
+            (4..6, _) => (Method::PUT, format!("/api/v1/requests/{id}/stop")),
+            _ if is_paused => (Method::PUT, format!("{path}/resume")),
+            (6..8, _) => (Method::PUT, format!("{path}/pause")),
+            (8, Some(awaited)) => (Method::POST, format!("{path}/jobs/{}/reject", awaited.spec.id)),
+            (_, Some(awaited)) => (Method::POST, format!("{path}/jobs/{}/approve", awaited.spec.id)),
+            (_, None) => (Method::GET, format!("/api/v1/requests/{id}/log")),
+        };
+        self.send(&Call::new(method, path)).await;
+    }
+
+    /// Sends a call under an idempotency key until its outcome is known. The log must agree with the response.
+    pub(crate) async fn write(&mut self, call: &Call) -> Option<Response<Bytes>> {
+        let answer = self.shared.calls.write(&mut self.rng, call, &Bearer::Everybody).await;
+        self.checked(call, answer)
+    }
+
+    /// Sends a call once.
+    pub(crate) async fn send(&mut self, call: &Call) -> Option<Response<Bytes>> {
+        let answer = self.shared.calls.read(&mut self.rng, call).await;
+        self.checked(call, answer)
+    }
+
+    /// These clients send only valid calls. But a node may lag, and so lack a request type or a secret.
+    fn checked(&self, call: &Call, answer: Answer) -> Option<Response<Bytes>> {
+        let Answer::Response(response) = answer else { return None };
+        let text = String::from_utf8_lossy(response.body());
+        let is_missing = ["secret_missing", "no request type", "cannot find specs"]
+            .iter()
+            .any(|words| text.contains(words));
+        let is_invalid =
+            response.status() == StatusCode::BAD_REQUEST && (!is_missing || text.contains("invalid_specs"));
+        if is_invalid || response.status().is_server_error() {
+            self.shared.calls.misunderstood(&format!("{call:?}"), &response);
+        }
+        secret_load::check_response(self.shared.calls.oracle(), &response);
+        Some(response)
+    }
+}
+
+/// The id of the request that a call has created.
+pub(crate) fn created(response: &Response<Bytes>) -> Option<RequestId> {
+    let body: Value = serde_json::from_slice(response.body()).ok()?;
+    body["id"].as_str().filter(|_| response.status() == StatusCode::CREATED)?.parse().ok()
+}

@@ -1,0 +1,58 @@
+//! Plans with pipelines. They have their own seeds, so that the plans of all small seeds stay as they were.
+
+use std::{ops::Range, time::Duration};
+
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+
+use super::{Plan, narrow, swarm};
+use crate::{
+    auth_load::AuthLoad,
+    backup_load::BackupLoad,
+    faults::{self, Moment, Swarm},
+    pipelines::PipelineLoad,
+    specs_load::SpecLoad,
+    trigger_load,
+    versions_load::VersionsLoad,
+};
+
+/// All these seeds have pipelines, and no smaller ones.
+pub const PIPELINE_SEEDS: Range<u64> = 1_000_000..2_000_000;
+/// One in this many larger seeds has pipelines. It is a prime, so that no narrow plan loses all its seeds.
+const EVERY: u64 = 7;
+/// Added to the seed, so that these choices differ from those of the underlying plan.
+const PIPELINES: u64 = 0x919e;
+
+pub(super) fn has_pipelines(seed: u64) -> bool {
+    PIPELINE_SEEDS.contains(&seed) || seed >= PIPELINE_SEEDS.end && seed.is_multiple_of(EVERY)
+}
+
+/// Half of the plans are narrow. The others add pipelines to a plan that combines everything, except the loads
+/// that need their own specs, tokens, old binaries or new clusters.
+pub(super) fn draw(seed: u64) -> Plan {
+    let mut rng = SmallRng::seed_from_u64(seed ^ PIPELINES);
+    let is_narrow = rng.random_bool(0.5);
+    let plan = if is_narrow { narrow::draw(seed, Moment::Pipeline) } else { swarm::draw(seed) };
+    let pipelines = PipelineLoad::draw(&mut rng, seed);
+    let safety = plan.safety.max(Duration::from_secs(40));
+    let safety = if pipelines.triggers > 1 { trigger_load::SAFETY } else { safety };
+    let swarm = Swarm { seed: rng.random(), time: safety, nodes: plan.nodes, timing: plan.timing.clone() };
+    let mut schedule = Vec::new();
+    if !plan.schedule.is_empty() {
+        schedule = if is_narrow { Moment::Pipeline.schedule(&swarm) } else { faults::schedule(&swarm) };
+        schedule.extend(plan.members.is_on().then(|| Moment::Members.schedule(&swarm)).into_iter().flatten());
+        schedule.extend(
+            (pipelines.triggers > 0).then(|| trigger_load::faults(&mut rng, safety)).into_iter().flatten(),
+        );
+        schedule.sort_by_key(|planned| planned.at);
+    }
+    Plan {
+        safety,
+        pipelines,
+        schedule,
+        auth: AuthLoad::default(),
+        specs: SpecLoad::default(),
+        versions: VersionsLoad::default(),
+        backups: BackupLoad::default(),
+        ..plan
+    }
+}

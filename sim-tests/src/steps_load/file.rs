@@ -1,0 +1,128 @@
+//! Generates files in the steps format.
+//!
+//! Most steps run `PROGRAM MS FAILS`, followed by the name and the output `out` of each step that they read.
+
+use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
+
+/// The most groups around a step.
+const DEPTH_MAX: usize = 2;
+
+struct Generator<'a> {
+    rng: &'a mut SmallRng,
+    /// The request types that steps may start.
+    callable: &'a [&'a str],
+    /// Counts the steps, for their names.
+    steps: u32,
+}
+
+/// A step that runs a process, and has ended before another one starts.
+#[derive(Clone)]
+struct Source {
+    name: String,
+    /// Whether its outputs are lists, because it is in an `each`.
+    is_listed: bool,
+}
+
+pub(super) fn draw(rng: &mut SmallRng, callable: &[&str]) -> String {
+    let mut generator = Generator { rng, callable, steps: 0 };
+    let mut keys = vec!["args: {flag: true}".to_owned()];
+    keys.extend(generator.maybe(0.2, "workspace: true"));
+    keys.extend(generator.maybe(0.15, "timeout: 6s"));
+    keys.extend(generator.maybe(0.15, "limit: 2"));
+    let (steps, sources) = generator.group(0, &[]);
+    keys.push(format!("steps: {steps}"));
+    if generator.rng.random_bool(0.5) {
+        keys.push(format!("finally: {}", generator.group(1, &sources).0));
+    }
+    keys.join("\n") + "\n"
+}
+
+impl Generator<'_> {
+    /// A mapping of steps, and the sources in it. Its steps may read those of `outer`.
+    fn group(&mut self, depth: usize, outer: &[Source]) -> (String, Vec<Source>) {
+        let (mut steps, mut inner) = (Vec::new(), Vec::new());
+        for _ in 0..self.rng.random_range(1..=4 - depth) {
+            self.steps += 1;
+            let name = format!("s{}", self.steps);
+            let at_once = self.maybe(0.2, "needs: []");
+            let visible = if at_once.is_some() { outer.to_vec() } else { [outer, &inner].concat() };
+            let (mut keys, sources) = self.step(&name, depth, &visible);
+            keys.extend(at_once);
+            steps.push(format!("{name}: {{{}}}", keys.join(", ")));
+            inner.extend(sources);
+        }
+        (format!("{{{}}}", steps.join(", ")), inner)
+    }
+
+    /// The keys of a step, and the sources in it.
+    fn step(&mut self, name: &str, depth: usize, visible: &[Source]) -> (Vec<String>, Vec<Source>) {
+        let (mut keys, mut sources) = (Vec::new(), Vec::new());
+        match (self.rng.random_range(0..20), self.callable.choose(self.rng)) {
+            (0..4, _) if depth < DEPTH_MAX => {
+                let (steps, inner) = self.group(depth + 1, visible);
+                keys.push(format!("steps: {steps}"));
+                keys.extend(self.maybe(0.3, "workspace: true"));
+                sources = inner;
+            }
+            (4, Some(called)) => keys.push(format!("request: {called}")),
+            (5, _) => keys.push("request: again, with: {cmd: moody, args: '300 1 child'}".to_owned()),
+            (6, _) => keys.push("approve: Continue".to_owned()),
+            (7, _) => keys.push("sleep: 500ms".to_owned()),
+            _ => {
+                keys.push(self.run(visible));
+                keys.extend(self.maybe(0.3, "idempotent: true"));
+                keys.extend(self.maybe(0.1, "lock: {name: tool, max: 2}"));
+                sources.push(Source { name: name.to_owned(), is_listed: false });
+            }
+        }
+        if self.rng.random_bool(0.2) {
+            keys.push(match visible.choose(self.rng).filter(|source| !source.is_listed) {
+                Some(source) => format!("each: \"${{{{ steps.{}.lines | default([]) }}}}\"", source.name),
+                None => "each: [a, b, c]".to_owned(),
+            });
+            keys.extend(self.maybe(0.5, "parallel: 2"));
+            sources.iter_mut().for_each(|source| source.is_listed = true);
+        }
+        if self.rng.random_bool(0.2) {
+            keys.push(match visible.choose(self.rng) {
+                Some(source) => format!("if: \"steps.{}.out | default('none') != 'none'\"", source.name),
+                None => "if: args.flag".to_owned(),
+            });
+        }
+        let retry = if self.rng.random() { "retry: 1" } else { "retry: {times: 2, wait: 400ms}" };
+        keys.extend(self.maybe(0.3, retry));
+        keys.extend(self.maybe(0.1, "timeout: 1500ms"));
+        keys.extend(self.maybe(0.25, "continue_on_error: true"));
+        (keys, sources)
+    }
+
+    fn run(&mut self, visible: &[Source]) -> String {
+        let program = ["work", "work", "work", "moody", "moody", "deaf"][self.rng.random_range(0..6)];
+        let (ms, fails) = (50 << self.rng.random_range(0..7), u8::from(self.rng.random_bool(0.15)));
+        let read = |Source { name, .. }: &Source| {
+            format!(", {name}, \"${{{{ steps.{name}.out | default('none') }}}}\"")
+        };
+        let inputs: String = visible.sample(self.rng, 3).map(read).collect();
+        format!("run: [{program}, '{ms}', '{fails}'{inputs}]")
+    }
+
+    fn maybe(&mut self, odds: f64, key: &str) -> Option<String> {
+        self.rng.random_bool(odds).then(|| key.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::spec::Specs;
+
+    use crate::{requests::specs, steps_load};
+
+    #[test]
+    fn random_files_are_valid() {
+        for seed in 0..100 {
+            let files = steps_load::files(seed);
+            let loaded = Specs::load(specs::files(seed).into_iter().chain(files.clone()));
+            assert!(loaded.is_ok(), "{:?} in {files:?}", loaded.err());
+        }
+    }
+}

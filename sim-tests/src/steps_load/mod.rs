@@ -1,0 +1,63 @@
+//! Clients that run random files in the steps format, pushed and ad hoc.
+//!
+//! The invariants are `children_follow_parents.rs`, `finally_runs_once.rs`, `steps_see_their_inputs.rs` and
+//! `workspaces_stay.rs`.
+
+mod file;
+
+use std::sync::Arc;
+
+use capstan_model::{
+    command::Command,
+    ids::RequestId,
+    workflow::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
+};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use serde_json::json;
+
+use crate::{console, pipelines::PipelineClient};
+
+/// The request types of the pushed files. Each may start those before it.
+const PUSHED: [&str; 3] = ["part", "whole", "outer"];
+
+pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
+    let mut rng = SmallRng::seed_from_u64(specs_seed);
+    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at]));
+    PUSHED.iter().enumerate().map(file).collect()
+}
+
+pub(crate) async fn act(client: &mut PipelineClient) {
+    let args = json!({ "flag": client.rng.random_bool(0.7) });
+    match client.rng.random_range(0..10) {
+        0 => start_child_again(client).await,
+        1..3 => {
+            let kind = PUSHED[client.rng.random_range(0..PUSHED.len())];
+            client.start("/api/v1/requests", &json!({ "type": kind, "args": args })).await;
+        }
+        _ => {
+            let files = [json!({ "path": "own.yaml", "text": file::draw(&mut client.rng, &PUSHED[..1]) })];
+            client
+                .start("/cluster/v1/runs", &json!({ "spec": "own.yaml", "files": files, "args": args }))
+                .await;
+        }
+    }
+}
+
+/// Proposes a second child for a try, as an owner would that has built it twice. No fault makes an owner do
+/// that, because its repeats have the id of the first child.
+async fn start_child_again(client: &mut PipelineClient) {
+    let state = client.state();
+    let children = state.requests.iter().filter(|live| live.terms.retry_of.is_none());
+    let children = children.filter_map(|live| Some((live, live.terms.parent?)));
+    let Some((child, parent)) = children.choose(&mut client.rng) else { return };
+    let Some(progress) = state.requests.get(&parent.request).map(|live| &live.progress) else { return };
+    let Some(incarnation) = progress.owner else { return };
+    let (request, job, try_no, epoch) = (parent.request, parent.job_id, parent.try_no, progress.epoch);
+    let create = Arc::new(CreateRequest { id: RequestId(client.rng.random()), ..(*child.created).clone() });
+    let start = StartChild {
+        id: TryId { request, job, try_no, epoch, incarnation },
+        child: CreateWithTerms { create, terms: Arc::clone(&child.terms), data: Arc::default() },
+    };
+    let node = client.shared.calls.any_node(&mut client.rng);
+    console::propose(&client.shared.world, node, Command::StartChild(Box::new(start))).await;
+}

@@ -1,0 +1,171 @@
+//! Clients that call webhooks, run, pause and resume triggers, and push changed schedules. Faults strike the
+//! leader around each due time.
+//!
+//! The invariants are `schedules_fire_once.rs` and `ends_fire_once.rs`.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_model::{
+    sometimes,
+    triggers::{Overlap, When},
+};
+use http::{HeaderName, Method, StatusCode};
+use rand::{RngExt, rngs::SmallRng};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::{
+    calls::Call,
+    faults::{Fault, NetworkFault, Planned, ProcessFault, Target},
+    pipelines::{self, AGAIN, PipelineClient},
+    secret_load::PLANTED,
+};
+
+/// The time with faults, in plans that are about triggers. It has three due times.
+pub(crate) const SAFETY: Duration = Duration::from_secs(190);
+/// A healed cluster serves the due times that have passed within this time.
+const SERVED_WITHIN: Duration = Duration::from_secs(90);
+
+/// Triggers that clients may run.
+const SCHEDULES: [&str; 4] = ["tick/together", "tick/strict", "slow/skip", "slow/wait"];
+const OTHERS: [&str; 3] = ["tick/hook", "follow/tick", "echo/follow"];
+
+const TICK: &str = "
+args: {fails: '0'}
+triggers:
+  together: {cron: '* * * * *', overlap: together}
+  strict: {cron: '* * * * *', late: LATE, args: {fails: '1'}}
+  hook: {webhook: hook, args: {fails: '${{ body.fails }}'}}
+steps:
+  only: {run: [work, '800', '${{ args.fails }}']}
+";
+
+const SLOW: &str = "
+triggers:
+  skip: {cron: '* * * * *'}
+  wait: {cron: '* * * * *', overlap: wait}
+steps:
+  only: {sleep: 70s}
+";
+
+/// This and the next one would start each other without end.
+const FOLLOW: &str = "
+args: {cause: {}}
+triggers:
+  tick: {after: request/tick, args: CAUSE}
+  echo: {after: request/echo, args: CAUSE}
+  failed: {after: request/again, state: [FAIL, STOPPED], args: CAUSE}
+  lost: {after: 'node/*', args: CAUSE}
+  missed: {after: 'trigger/*', args: CAUSE}
+steps:
+  only: {run: [moody, '200', '1']}
+";
+
+const ECHO: &str = "
+args: {cause: {}}
+triggers:
+  follow: {after: request/follow, state: COMPLETE, args: CAUSE}
+steps:
+  only: {sleep: 100ms}
+";
+
+pub(crate) fn files(rng: &mut SmallRng) -> Vec<(String, String)> {
+    let cause = "{cause: '${{ event.name }}:${{ event.state }}:${{ event.id }}'}";
+    let late = format!("{}s", rng.random_range(1..=3));
+    let file = |(name, text): (&str, &str)| {
+        (format!("{name}.yaml"), text.replace("CAUSE", cause).replace("LATE", &late))
+    };
+    [("tick", TICK), ("slow", SLOW), ("follow", FOLLOW), ("echo", ECHO)].map(file).into()
+}
+
+/// A run begins at a full minute. Some of these faults outlast the next due time too.
+pub(crate) fn faults(rng: &mut SmallRng, safety: Duration) -> Vec<Planned> {
+    let around = |minute: u64| Planned {
+        at: Duration::from_millis(minute * 60_000 - 600 + rng.random_range(0..700)),
+        lasts: Duration::from_millis(if rng.random_bool(0.15) {
+            65_000
+        } else {
+            rng.random_range(500..6_000)
+        }),
+        fault: match rng.random_range(0..5) {
+            0 => Fault::Process(ProcessFault::Kill(Target::Leader)),
+            1 => Fault::Process(ProcessFault::KillMany(Target::Leader, 2)),
+            2 => Fault::Process(ProcessFault::Pause(Target::Leader)),
+            _ => Fault::Network(NetworkFault::Isolate(Target::Leader)),
+        },
+    };
+    (1..=safety.as_secs() / 60).map(around).collect()
+}
+
+/// Sets the secret of the webhook, which the specs need.
+pub(crate) async fn set_up(client: &mut PipelineClient) {
+    if client.state().secrets.get("hook").is_none() {
+        client.write(&Call::new(Method::PUT, "/cluster/v1/secrets/hook").with_body(PLANTED.to_owned())).await;
+    }
+}
+
+pub(crate) async fn act(client: &mut PipelineClient) {
+    let state = client.state();
+    let all = [&SCHEDULES[..], &OTHERS].concat();
+    let paused = state.triggers.iter().find(|(_, trigger)| trigger.paused.is_some());
+    match (client.rng.random_range(0..40), paused) {
+        (0, _) => client.push().await,
+        (1..3, _) => {
+            let name = all[client.rng.random_range(0..all.len())];
+            change(client, name, "pause").await;
+        }
+        (3..10, Some((name, _))) => change(client, name, "resume").await,
+        (10..13, _) => {
+            let name = SCHEDULES[client.rng.random_range(0..SCHEDULES.len())];
+            client.start(&format!("/cluster/v1/triggers/{name}/run"), &json!({})).await;
+        }
+        (13..23, _) => deliver(client).await,
+        _ => drop(client.send(&Call::new(Method::GET, "/cluster/v1/triggers")).await),
+    }
+}
+
+async fn change(client: &mut PipelineClient, name: &str, verb: &str) {
+    client.write(&Call::new(Method::POST, format!("/cluster/v1/triggers/{name}/{verb}"))).await;
+}
+
+/// Calls the webhook twice with one delivery id. One caller in ten has a wrong token.
+async fn deliver(client: &mut PipelineClient) {
+    let is_known = client.rng.random_bool(0.9);
+    let body = json!({ "fails": client.rng.random_range(0..2).to_string() });
+    let call = Call::new(Method::POST, "/cluster/v1/hooks/tick/hook")
+        .with_body(body.to_string())
+        .with(HeaderName::from_static("x-gitlab-token"), if is_known { PLANTED } else { "another" })
+        .with(HeaderName::from_static("x-gitlab-event-uuid"), &client.rng.random::<u64>().to_string());
+    let is_declared = !client.state().triggers.is_empty();
+    let responses: Vec<_> =
+        [client.send(&call).await, client.send(&call).await].into_iter().flatten().collect();
+    let ids: Vec<_> = responses.iter().filter_map(pipelines::created).collect();
+    sometimes!("a webhook is delivered twice", ids.len() == 2);
+    let oracle = client.shared.calls.oracle();
+    // If log time jumps, the cluster may have forgotten the first delivery.
+    let is_repeated = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
+    let is_misjudged = responses.iter().any(|it| (it.status() == StatusCode::UNAUTHORIZED) == is_known);
+    if is_repeated || is_misjudged && is_declared {
+        let found = format!("{call:?} was answered {responses:?}");
+        oracle.violated("a delivery starts one request, if its caller knows the secret", found);
+    }
+}
+
+/// Waits until a healed cluster has served all due times. Then pauses the schedules, so that the log can rest.
+pub(crate) async fn settle(client: &mut PipelineClient) {
+    let (start, healed_at) = (Instant::now(), client.state().log_time());
+    loop {
+        let state = client.state();
+        let mut active = state.triggers.iter().filter(|(_, it)| it.next.is_some() && it.paused.is_none());
+        let Some((name, trigger)) = active.next() else { return };
+        let waits =
+            matches!(trigger.when, When::Cron { overlap: Overlap::Wait, .. }) && trigger.running().is_some();
+        if start.elapsed() > SERVED_WITHIN {
+            let found = format!("healed at {healed_at}, and {name} is {trigger:?}");
+            return client.shared.calls.oracle().violated("a healed cluster serves its schedules", found);
+        } else if waits || trigger.next > Some(healed_at) {
+            change(client, name, "pause").await;
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
