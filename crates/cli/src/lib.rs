@@ -3,7 +3,7 @@
 //! They call a running cluster through `capstan-client`. They never open a data directory, so this crate does
 //! not link the store. `capstan spec lint` and `graph` need no cluster: they read files through [`ports`].
 //! `capstan backup inspect` and `verify` need none either. The program embeds [`Command`] in its command line
-//! and passes the parsed command to [`run`]:
+//! and passes the parsed command to [`run()`]:
 //!
 //! ```
 //! #[derive(clap::Parser)]
