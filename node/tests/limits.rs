@@ -71,7 +71,8 @@ fn shown(name: &str, expression: &str) -> String {
             .parse()
             .unwrap_or_else(|_| panic!("{name} is not a product: {expression}"))
     };
-    let value: u64 = secs.unwrap_or(expression).split('*').map(factor).product();
+    let (product, less) = expression.split_once(" - ").unwrap_or((secs.unwrap_or(expression), "0"));
+    let value = product.split('*').map(factor).product::<u64>() - factor(less);
     let units: &[(u64, &str)] = if secs.is_some() || name.contains("SECS") {
         &[(24 * 3_600, " d"), (3_600, " h"), (60, " min"), (1, " s")]
     } else if name.contains("BYTES") {

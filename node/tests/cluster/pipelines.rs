@@ -106,8 +106,8 @@ async fn a_secret_is_in_no_file_and_no_response() {
         client.put_secret(&format!("shop/s{number}"), value.clone()).await.unwrap();
     }
     assert_eq!(client.rotate_secrets().await.unwrap().resealed, 12);
-    // The other nodes must have got the new key.
-    world.cluster.node(1).kill();
+    // The other nodes must have got the new key. A killed node could still be given the request.
+    world.cluster.node(1).stop().await;
     let names = |prefix: &str, numbers: std::ops::Range<u32>| {
         Value::from_iter(numbers.map(|number| (format!("{prefix}{number}"), format!("shop/s{number}"))))
     };
