@@ -508,10 +508,11 @@ mod tests {
     #[test]
     fn a_date_draws_some_and_always_the_same() {
         assert_eq!(of_the_day("2026-11-20", 5), of_the_day("2026-11-20", 5));
-        let days = (1..=28).map(|day| format!("2026-02-{day:02}"));
+        // As many draws as there are bugs reach about 63 % of them.
+        let days = (0..all().count() / 5).map(|day| format!("day {day}"));
         let drawn: BTreeSet<&str> =
             days.flat_map(|day| of_the_day(&day, 5)).map(|mutant| mutant.name).collect();
-        assert!(drawn.len() > all().count() / 2, "the days of a month draw many");
+        assert!(drawn.len() > all().count() / 2, "different days draw different bugs");
         assert_eq!(
             of_the_day("2026-11-20", 1_000).len(),
             all().count() - ELUSIVE.len(),
