@@ -44,7 +44,10 @@ pub use self::{
         response_body::{ResponseBody, ResponseBroken},
     },
     openapi::manifest_schema,
-    ops::requests::create::{build as build_request, draw_request_id},
+    ops::{
+        requests::create::{build as build_request, draw_request_id},
+        volumes::{lost_volumes, stranded_lrps},
+    },
     routes::{Route, routes},
     service::{ACCESS_LOG, Api},
 };

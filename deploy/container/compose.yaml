@@ -67,6 +67,7 @@ services:
     ports: ["127.0.0.1:8641:8641"]
     volumes:
       - node-1:/var/lib/capstan
+      - node-1-volumes:/var/lib/capstan-volumes
       # The specs, the programs that they call, and your own job types: the same on every node.
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
@@ -81,6 +82,7 @@ services:
     ports: ["127.0.0.1:8642:8641"]
     volumes:
       - node-2:/var/lib/capstan
+      - node-2-volumes:/var/lib/capstan-volumes
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
       - ../../examples/jobs:/usr/local/lib/capstan/jobs:ro
@@ -94,6 +96,7 @@ services:
     ports: ["127.0.0.1:8643:8641"]
     volumes:
       - node-3:/var/lib/capstan
+      - node-3-volumes:/var/lib/capstan-volumes
       - ../../examples/specs:/etc/capstan/specs:ro
       - ../../examples/bin:/usr/local/lib/capstan/bin:ro
       - ../../examples/jobs:/usr/local/lib/capstan/jobs:ro
@@ -102,8 +105,11 @@ networks:
   # For the nodes. Jobs can reach other networks through it.
   peers: {}
 
-# One for each node. They outlive the containers. `down --volumes` deletes the data of the cluster.
+# Two for each node. They outlive the containers. `down --volumes` deletes the data of the cluster.
 volumes:
   node-1: {}
+  node-1-volumes: {}
   node-2: {}
+  node-2-volumes: {}
   node-3: {}
+  node-3-volumes: {}

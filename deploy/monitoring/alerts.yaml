@@ -255,6 +255,33 @@ groups:
         annotations:
           summary: A schedule has missed a start, or could not build its request. Run capstan cluster doctor.
 
+      - alert: CapstanStrandedLrp
+        expr: max(capstan_lrps_stranded) > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: stranded_lrp
+        annotations:
+          summary: An LRP is pinned to a cell that is unreachable, lost or drained. Run capstan cluster doctor.
+
+      - alert: CapstanLostVolume
+        expr: max(capstan_volumes_lost) > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: lost_volume
+        annotations:
+          summary: The node of a volume was removed. Run capstan cluster doctor.
+
+      - alert: CapstanPullFails
+        expr: capstan_image_pulls_failing > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: pull_fails
+        annotations:
+          summary: "{{ $labels.instance }} cannot pull an image. Run capstan cluster doctor."
+
       - alert: CapstanAlarm
         expr: capstan_alarms > 0
         for: 5m

@@ -1,4 +1,4 @@
-# A web server as a long-running process: two instances with a health check.
+# A web server in the long form of Diego's API: two instances with a health check. web.yaml is shorter.
 #
 #   capstan lrp desire examples/lrps/hello.yaml
 #   capstan lrp show hello            # lists the instances with their cells and ports
@@ -7,8 +7,8 @@
 #   capstan lrp scale hello 3
 #   capstan lrp rm hello
 #
-# The members are those of Diego's API, and the file may also be JSON. Instances share the network of their
-# cell, so a process must listen on the port in CAPSTAN_PORT_8080, and not on 8080.
+# The file may also be JSON. Instances share the network of their cell, so a process must listen on the port
+# in CAPSTAN_PORT_8080, and not on 8080.
 process_guid: hello
 domain: examples
 rootfs: preloaded:host

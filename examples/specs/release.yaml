@@ -13,11 +13,10 @@ steps:
     retry: {times: 3, wait: 5s}
   deploy:
     apply:
-      process_guid: shop
-      domain: examples
-      env: [{name: VERSION, value: "${{ args.version }}"}]
+      name: shop
+      run: python3 -m http.server "$PORT"
+      env: {VERSION: "${{ args.version }}"}
       ports: [8080]
-      action: {run: {path: sh, args: [-c, exec python3 -m http.server $CAPSTAN_PORT_8080], user: nobody}}
       health: {http: /}
   find: {http: "${{ args.api }}/cluster/v1/endpoints/shop"}
   smoke:

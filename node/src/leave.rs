@@ -92,7 +92,7 @@ fn has_any(state: &State, me: Incarnation) -> bool {
     let is_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
     has_requests(state, me)
         || state.tasks.on_cell(me).next().is_some()
-        || state.lrps.on_cell(me).next().is_some() && is_other_cell()
+        || state.lrps.on_cell(me).any(|record| !record.actual.is_pinned()) && is_other_cell()
 }
 
 fn has_requests(state: &State, me: Incarnation) -> bool {

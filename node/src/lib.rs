@@ -9,10 +9,12 @@
 //! | process 1 of a container | [`init`] |
 //! | the move of work to a user of its own | [`isolate`] |
 //! | instances and tasks | [`cell`]: those of this node; [`instance`]: a single one; [`callbacks`] |
+//! | containers, and the files of the work user | [`images`], [`work_user`] |
 //! | other nodes | [`peer_net`]: connections; [`peer_calls`], [`peers_answered`]: calls and answers |
 //! | status and output of running work, on any node | [`live_status`], [`instance_output`], [`job_output`] |
 //! | the status of other nodes | [`node_status`] |
 //! | the resources that instances use, on any node | [`instance_usage`] |
+//! | commands in instances and the digests of tags, on any node | [`exec`], [`image_tags`] |
 //! | healthy instances by name, for resolvers | [`dns`] |
 //! | specs | [`specs_dir`], [`specs_seed`], [`spec_tools`] |
 //! | keys and certificates | [`tls`] |
@@ -30,8 +32,11 @@ pub mod config;
 pub mod dev;
 pub mod dns;
 pub mod entropy;
+pub mod exec;
 pub mod executor;
 pub mod guardian;
+pub mod image_tags;
+pub mod images;
 pub mod init;
 pub mod instance;
 pub mod instance_output;
@@ -57,3 +62,4 @@ pub mod specs_seed;
 pub mod telemetry;
 pub mod tls;
 mod traces;
+pub mod work_user;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use capstan_cli::ports::LocalNode;
+use capstan_container::{PROGRAM, request::ImageRequest};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -24,11 +25,11 @@ pub struct TemporaryNode {
 }
 
 impl TemporaryNode {
-    /// Starts the process. `jobs` is a directory with plugins.
+    /// Starts the process. `jobs` is a directory with plugins, and `images` whether the node runs images.
     ///
     /// # Errors
     /// The directory or the process cannot be made.
-    pub fn start(jobs: Option<&Path>) -> io::Result<Self> {
+    pub fn start(jobs: Option<&Path>, images: bool) -> io::Result<Self> {
         let directory = std::env::temp_dir().join(format!("capstan-local-{:016x}", rand::random::<u64>()));
         fs::DirBuilder::new().mode(0o700).create(&directory)?;
         let listeners = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
@@ -40,12 +41,12 @@ impl TemporaryNode {
             http = { listen = listen }
             peer = { listen = peer_listen }
             work = { isolate = false }
-            cell = { allow_root = true }
+            cell = { allow_root = true, images = images }
             log = { level = "error" }
             voter = [{ id = 1, peer = peer, http = http }]
         };
         fs::write(directory.join("capstan.toml"), config.to_string())?;
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(PROGRAM);
         command
             .arg0("capstan")
             .args(["server", "--supervised", "--config"])
@@ -89,6 +90,10 @@ impl Drop for TemporaryNode {
         }
         let _ = self.process.wait();
         // On an error the directory stays in the system's temporary one.
-        let _ = fs::remove_dir_all(&self.directory);
+        if fs::remove_dir_all(&self.directory).is_err() {
+            // The files of images belong to other users.
+            let removal = ImageRequest::Remove { dir: self.directory.clone() }.invocation();
+            let _ = Command::new(PROGRAM).args(removal.args).envs(removal.env).status();
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 use capstan_node::{
     config::{Config, EXIT_CONFIG, ServerArgs, Start, environment},
     dev,
+    exec::helper,
     guardian::{self, GuardianArgs},
     init,
     instance::{host, network::relay, secrets::launcher},
@@ -71,9 +72,13 @@ fn main() -> ExitCode {
         Some(host::TRANSFER_ARGUMENT) => return host::main_transfer(),
         Some(launcher::ARGUMENT) => return launcher::main(args),
         Some(launcher::PARENT_ARGUMENT) => return launcher::main_parent(args),
+        Some(helper::ARGUMENT) => return helper::main(args),
+        Some(helper::LEADER_ARGUMENT) => return helper::main_leader(args),
         Some(relay::ARGUMENT) => return relay::main(),
         Some(argument) => {
-            if let Some(exit_code) = jobs::run_process(argument) {
+            if let Some(exit_code) =
+                jobs::run_process(argument).or_else(|| capstan_container::run_process(argument))
+            {
                 return exit_code;
             }
         }

@@ -1,15 +1,20 @@
 //! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
 //! Nodes of different releases must understand each other, so a released number keeps its types.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, time::Duration};
 
 use bytes::Bytes;
-use capstan_api::ports::{JobOutputRead, MeasuredInstance, OutputPage, ReadJobOutput, ReadOutput, TryStatus};
+use capstan_api::ports::{
+    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputPage,
+    ReadJobOutput, ReadOutput, ResolveError, SessionKey, TryStatus,
+};
 use capstan_model::{
-    ids::RequestId,
+    auth::Author,
+    ids::{NodeId, RequestId},
     secrets::{Key, KeyId},
 };
-use capstan_raft_store::peer::{Opaque, PeerReply, PeerRequest};
+use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
+use futures::future::{BoxFuture, FutureExt};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Gets the statuses of the tries that run on a node, of one request or of all.
@@ -37,6 +42,18 @@ pub const GET_KEY: PeerCall<KeyId, Option<Key>> = PeerCall::new(16, 14);
 /// [`capstan_model::versions::BUDGETS`] on.
 pub const STORE_KEY: PeerCall<Key, Result<(), String>> = PeerCall::new(17, 15);
 
+/// Resolves the tag of an image to its digest. Cells that announce images know this call.
+pub const RESOLVE_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(18, 16);
+
+/// Creates a session of `capstan exec` for a caller, in the instance with this guid. Nodes know this call and
+/// the next two from [`capstan_model::versions::BUDGETS`] on.
+pub const CREATE_EXEC: PeerCall<(Author, u128, ExecStart), Result<u128, ExecError>> = PeerCall::new(19, 17);
+/// Sends input to a session.
+pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, ExecError>> =
+    PeerCall::new(20, 18);
+/// Waits for the output of a session after an offset.
+pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
+
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {
     request: u32,
@@ -59,6 +76,23 @@ where
 
     pub fn reply(&self, reply: &A) -> PeerReply {
         PeerReply::Application(Opaque { number: self.reply, content: encode(reply) })
+    }
+
+    /// Calls a node. The error is the reason that it gave no reply.
+    pub fn call(
+        &self,
+        transport: &dyn Transport,
+        node: NodeId,
+        request: &Q,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<A, String>>
+    where
+        Q: 'static,
+        A: 'static,
+    {
+        let this = Self::new(self.request, self.reply);
+        let reply = transport.call(node, Channel::Forward, self.request(request), time_max);
+        reply.map(move |reply| this.read_reply(reply.map_err(|error| error.to_string())?)).boxed()
     }
 
     /// Decodes a request; `None` if it is that of another call, or damaged.

@@ -15,6 +15,8 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tracing::Instrument;
 
 use crate::{
+    exec::Sessions,
+    image_tags::TagResolver,
     instance_output::Outputs,
     instance_usage::Usages,
     job_output::JobOutputs,
@@ -22,7 +24,8 @@ use crate::{
     live_status::Statuses,
     node_status,
     peer_calls::{
-        GET_KEY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT, STORE_KEY,
+        CREATE_EXEC, GET_KEY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_JOB_OUTPUT,
+        READ_OUTPUT, RESOLVE_IMAGE, STORE_KEY, WRITE_EXEC,
     },
     peer_spans,
 };
@@ -41,6 +44,10 @@ pub struct PeersAnswered {
     pub usages: Usages,
     /// Answers [`GET_KEY`] and [`STORE_KEY`].
     pub keyring: Keyring,
+    /// Answers [`RESOLVE_IMAGE`].
+    pub image_tags: TagResolver,
+    /// Answers [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
+    pub sessions: Sessions,
     /// Answers [`NODE_STATUS`], once this node serves callers.
     pub api: Arc<OnceLock<Api>>,
 }
@@ -117,6 +124,18 @@ impl PeersAnswered {
         if let Some(key) = STORE_KEY.read_request(message) {
             let keyring = self.keyring.clone();
             return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
+        }
+        if let Some(image) = RESOLVE_IMAGE.read_request(message) {
+            return self.image_tags.of_this_node(image).map(|digest| RESOLVE_IMAGE.reply(&digest)).boxed();
+        }
+        if let Some((owner, instance, start)) = CREATE_EXEC.read_request(message) {
+            return ready(CREATE_EXEC.reply(&self.sessions.create(owner, instance, start))).boxed();
+        }
+        if let Some((session, input)) = WRITE_EXEC.read_request(message) {
+            return self.sessions.clone().write(session, input).map(|taken| WRITE_EXEC.reply(&taken)).boxed();
+        }
+        if let Some((session, offset)) = READ_EXEC.read_request(message) {
+            return self.sessions.clone().read(session, offset).map(|read| READ_EXEC.reply(&read)).boxed();
         }
         if NODE_STATUS.read_request(message).is_some() {
             return ready(node_status::of_this_node(self.api.get())).boxed();

@@ -40,8 +40,8 @@ impl SpecTools for NodeTools {
         capstan_api::manifest_schema()
     }
 
-    fn local_node(&self, jobs: Option<&Path>) -> Result<Box<dyn LocalNode>, String> {
-        Ok(Box::new(TemporaryNode::start(jobs).map_err(|error| error.to_string())?))
+    fn local_node(&self, jobs: Option<&Path>, images: bool) -> Result<Box<dyn LocalNode>, String> {
+        Ok(Box::new(TemporaryNode::start(jobs, images).map_err(|error| error.to_string())?))
     }
 
     fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>> {

@@ -100,9 +100,15 @@ async fn a_member_joins_votes_and_leads_and_another_leaves() {
     until("node 4 leads", || joined.leadership().borrow().is_some()).await;
     put(cluster.node(stays), "a", 10).await.expect("the cluster serves");
 
-    let leave = MembersCommand::SetRole { node: NodeId(leaves), role: Role::Leaving, seen: None };
+    let leave = MembersCommand::SetRole {
+        node: NodeId(leaves),
+        role: Role::Leaving,
+        seen: None,
+        lose_volumes: false,
+    };
     command(&joined, leave).await;
-    let remove = MembersCommand::Remove { node: NodeId(leaves), seen: None, by: "ann".into() };
+    let remove =
+        MembersCommand::Remove { node: NodeId(leaves), seen: None, by: "ann".into(), lose_volumes: false };
     command(&joined, remove).await;
     let learns = tokio::time::timeout(PATIENCE, cluster.node(leaves).removed()).await;
     learns.expect("a learner sees its own removal");

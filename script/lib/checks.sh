@@ -99,6 +99,11 @@ run_tests() {
   have zsh fish || install_packages "to check the scripts for shell completion" zsh fish
   have ip script || install_packages "to test in network namespaces" iproute2 bsdutils
   have mkfs.ext4 || install_packages "to cut the power of a file system" e2fsprogs
+  # Without these rights, the tests of containers are skipped.
+  if ((EUID == 0)) && unshare --mount true 2>/dev/null; then
+    ensure_container_packages
+    "$ROOT/script/test-images" >/dev/null
+  fi
   if [[ ${CAPSTAN_OLD_PROGRAM-} == required ]]; then
     [[ $(git -C "$ROOT" rev-parse --is-shallow-repository) == false ]] || git -C "$ROOT" fetch --quiet --unshallow || true
     if git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" >/dev/null; then

@@ -1,22 +1,32 @@
 # shellcheck shell=bash
-# Checks of deploy/ and of the packages. They need no registry of images and no systemd. Source this file
-# after build-env.sh.
+# Checks of deploy/ and of the packages. They need no registry of images, and no systemd on this machine. Source
+# this file after build-env.sh.
+
+# shellcheck source=script/lib/images.sh
+source "$ROOT/script/lib/images.sh"
 
 # The Containerfile copies every member of the workspace into the image. Cargo needs them all.
 check_container_context() (
-  local context line words
+  local context
   context=$(mktemp -d)
   trap 'rm -rf "$context"' EXIT
-  cd "$ROOT" || exit
-  while read -r line; do
-    read -ra words <<<"$line"
-    # All words between COPY and the last one are sources.
-    cp -r --parents --target-directory="$context" "${words[@]:1:${#words[@]}-2}"
-  done < <(sed -n '/AS builder/,/^FROM/{/^COPY /p}' deploy/container/Containerfile)
+  copy_container_context "$context"
   cd "$context" || exit
   cargo metadata --locked --offline --no-deps --format-version 1 >/dev/null &&
     echo "the Containerfile copies all files that cargo reads"
 )
+
+# The Containerfile builds, and its image runs a node. The image gets the debug build of the tests.
+check_image() {
+  if ((EUID != 0)) || ! unshare --mount true 2>/dev/null; then
+    echo "NOT CHECKED: testing the container image takes root and namespaces"
+    return 0
+  fi
+  ensure_container_packages
+  have podman || install_packages "to test the container image" podman
+  build_capstan dev
+  unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/image-test" "$(capstan_program dev)"
+}
 
 # The firewall rules agree with docs/network.md. Network namespaces stand for the machines.
 check_firewall() {
@@ -28,7 +38,7 @@ check_firewall() {
   unshare --net --mount "$ROOT/script/lib/firewall-test"
 }
 
-# A package of profile $1 works on a Debian that has only the base system.
+# The packages of profile $1 work on a Debian that has only the base system.
 check_debian_package() {
   if ((EUID != 0)) || ! unshare --net true 2>/dev/null; then
     echo "NOT CHECKED: testing the package takes root and namespaces"
@@ -40,27 +50,15 @@ check_debian_package() {
   ls -l --human-readable "$ROOT/target/package"
   local debian
   debian=$(debian_root)
-  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" "$ROOT"/target/package/*.deb
-}
+  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" "$ROOT"/target/package/capstan_*.deb
 
-# Prints a folder with a new Debian, of the same release and from the same mirror as this machine. The cache
-# keeps it for the rest of the month, because the test changes only a copy.
-debian_root() {
-  local codename mirror folder
-  # shellcheck source=/dev/null
-  codename=$(. /etc/os-release && echo "$VERSION_CODENAME")
-  folder=$CACHE/debian/$codename-$(date +%Y-%m)
-  if [[ ! -d $folder ]]; then
-    say "installing a new Debian in $folder"
-    rm -rf "$CACHE/debian"
-    mkdir -p "$CACHE/debian"
-    # shellcheck disable=SC2016 # apt replaces this variable
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' "Codename: $codename" | head -n 1)
-    debootstrap --variant=minbase "$codename" "$folder.new" "$mirror" >&2 ||
-      die "debootstrap failed: see $folder.new/debootstrap"
-    mv "$folder.new" "$folder"
+  have qemu-system-x86_64 mkfs.ext4 || install_packages "to boot a Debian with the packages" qemu-system-x86 e2fsprogs
+  if [[ $(uname -m) != x86_64 ]]; then
+    echo "NOT CHECKED: the virtual machine for capstan-containers is x86-64"
+    return 0
   fi
-  printf '%s\n' "$folder"
+  unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/guest-test" "$debian" \
+    "$("$ROOT/script/test-images" web)" "$ROOT"/target/package/*.deb
 }
 
 # `cargo install --git` works with a clone, as README.md says. A debug build in the shared target folder finds

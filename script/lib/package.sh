@@ -63,10 +63,26 @@ package_deb() {
   mkdir "$tree/DEBIAN"
   install --mode=755 --target-directory="$tree/DEBIAN" "$ROOT"/deploy/debian/{preinst,postinst,prerm,postrm}
   (cd "$tree" && find etc -type f -printf '/%p\n' | sort) >"$tree/DEBIAN/conffiles"
+  sed "s/@ARCHITECTURE@/$architecture/; s/@DEPENDS@/$(shared_libraries "$1/capstan")/" \
+    "$ROOT/deploy/debian/control.in" | build_deb "$tree" "$name"
+}
+
+# Makes the package that lets a cell run images. It has no program.
+package_containers_deb() {
+  local tree=$1/containers-deb
+  install -D --mode=644 --target-directory="$tree/lib/systemd/system/capstan-guardian.service.d" \
+    "$ROOT/deploy/systemd/containers.conf"
+  install -D --mode=644 "$ROOT/LICENSE" "$tree/usr/share/doc/capstan-containers/copyright"
+  install -D --mode=755 --target-directory="$tree/DEBIAN" "$ROOT"/deploy/debian/containers/{postinst,postrm}
+  build_deb "$tree" "capstan-containers_$(package_version)_all.deb" <"$ROOT/deploy/debian/containers/control.in"
+}
+
+# Packs folder $1 as the package with the file name $2. Reads the template of its control file.
+build_deb() {
+  local tree=$1 name=$2
   (cd "$tree" && find . -path ./DEBIAN -prune -o -type f -printf '%P\0' | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
-  sed "s/@VERSION@/$(package_version)/; s/@ARCHITECTURE@/$architecture/; s/@DEPENDS@/$(shared_libraries "$1/capstan")/;
-    s/@SIZE@/$(du --summarize --apparent-size --block-size=1K "$tree" | cut -f1)/" \
-    "$ROOT/deploy/debian/control.in" >"$tree/DEBIAN/control"
+  sed "s/@VERSION@/$(package_version)/; s/@SIZE@/$(du --summarize --apparent-size --block-size=1K "$tree" | cut -f1)/" \
+    >"$tree/DEBIAN/control"
   dpkg-deb --root-owner-group -Z"$PACKAGE_COMPRESSION" --build "$tree" "$ROOT/target/package/$name" >&2
   say "built target/package/$name"
 }

@@ -10,7 +10,7 @@ use crate::{
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::lrps::explain::{add_usage, explained},
+    ops::lrps::explain::{add_reports, explained},
 };
 
 pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
@@ -21,6 +21,6 @@ pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     let mut explanation = found.ok_or_else(no_such_lrp)?;
     let index = view.index();
     drop(view);
-    add_usage(api, &mut explanation).await;
+    add_reports(api, &mut explanation).await;
     Ok(at_index(response::json(StatusCode::OK, &explanation), index))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use capstan_model::{
     command::{Idempotency, IdempotencyScope},
     reply::CommandOutput,
+    state::State,
     steps::Scope,
     triggers::{Cause, When},
     workflow::json::JsonText,
@@ -66,12 +67,23 @@ pub(crate) async fn call(
         Idempotency { scope, body_hash: 0 }
     });
     let scope = Scope { others: [("body".into(), json(body)?)].into(), ..Scope::default() };
+    if !is_wanted(api, view.state(), &trigger, &scope).await? {
+        return Ok(response::json(StatusCode::OK, &HookAccepted { id: None }));
+    }
     let options = ProposeOptions { idempotency, author: None, ..ProposeOptions::client() };
     let committed = triggers::fire(api, (&trigger, Cause::Webhook), &scope, user, options).await?;
     let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
-        unreachable!("a creation is answered as one")
+        unreachable!("the reply to a creation has its id")
     };
     Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
+}
+
+/// Evaluates the `if` of a webhook.
+async fn is_wanted(api: &Context, state: &State, trigger: &str, scope: &Scope) -> Result<bool, ApiError> {
+    let specs = api.specs_in_use(state).await?.specs;
+    let condition = specs.trigger(trigger).and_then(|spec| spec.condition.as_ref());
+    let holds = condition.map_or(Ok(true), |condition| condition.holds(scope));
+    Ok(holds.map_err(|reason| InputError::Body { reason: format!("trigger {trigger}: {reason}") })?)
 }
 
 /// Whether the call has GitHub's signature of the body, or the secret itself. Both comparisons take constant

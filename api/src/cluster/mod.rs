@@ -9,6 +9,7 @@ pub(crate) mod cells;
 pub(crate) mod endpoints;
 pub(crate) mod error;
 pub(crate) mod events;
+pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod export;
 pub(crate) mod health;
@@ -27,6 +28,7 @@ pub(crate) mod status;
 pub(crate) mod tokens;
 pub(crate) mod triggers;
 pub(crate) mod variables;
+pub(crate) mod volumes;
 
 use crate::http::{
     error::ApiError,

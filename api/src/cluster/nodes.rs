@@ -12,7 +12,10 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::nodes::{node_id, views},
+    ops::{
+        nodes::{node_id, views},
+        volumes::pinned_to,
+    },
 };
 
 pub(crate) async fn list(api: &Context) -> Response {
@@ -30,7 +33,8 @@ pub(crate) async fn drain(
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
     let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
-    Ok(at_index(response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining }), index))
+    let pinned = if draining { pinned_to(api.parts.cluster.view().state(), node) } else { Vec::new() };
+    Ok(at_index(response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining, pinned }), index))
 }
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.

@@ -20,7 +20,7 @@ use crate::{
     context::{Context, auth, read},
     http::{
         error::{ApiError, InputError, SecretError, requests::Refusal},
-        headers,
+        headers, query,
         request::{Head, Params, decode_segment},
         response::{self, Response, at_index},
     },
@@ -49,6 +49,16 @@ pub(crate) async fn put(
     let name = secret_name(path)?;
     if value.is_empty() {
         return Err(InputError::Body { reason: "the value of a secret cannot be empty".to_owned() }.into());
+    }
+    // This reveals no value: a wrong guess replaces it.
+    if query::bare_flag(head.query, "if_changed")? {
+        let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+        if let Some(old) = view.state().secrets.get(name.as_str())
+            && api.parts.secret_keys.reveal(view.state(), &name).await.is_ok_and(|old| old == value)
+        {
+            let kept = SecretPut { name: name.to_string(), revision: old.revision };
+            return Ok(at_index(response::json(StatusCode::OK, &kept), view.index()));
+        }
     }
     // A hash of the value would let readers of the log guess short ones.
     let idempotency = headers::idempotency(head, b"")?;

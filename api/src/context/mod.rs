@@ -49,6 +49,9 @@ pub struct Parts {
     pub job_output: Arc<dyn JobOutput>,
     /// Measures instances on any node.
     pub instance_usage: Arc<dyn InstanceUsage>,
+    /// Runs commands in instances on any node.
+    pub exec: Arc<dyn ports::ExecSessions>,
+    pub image_tags: Arc<dyn ports::ImageTags>,
     /// Reads the status of other nodes.
     pub other_nodes: Arc<dyn OtherNodes>,
     pub health: Arc<dyn NodeHealth>,

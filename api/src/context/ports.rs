@@ -1,5 +1,7 @@
 //! Traits that the node implements for the HTTP API.
 
+mod exec;
+mod images;
 mod job_output;
 mod output;
 mod secret_keys;
@@ -19,11 +21,13 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    exec::{ExecAccepted, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, SessionKey},
+    images::{ImageTags, ResolveError},
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
     output::{OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput},
     secret_keys::SecretKeys,
 };
-pub use crate::http::error::{OutputError, SecretError};
+pub use crate::http::error::{ExecError, OutputError, SecretError};
 
 /// Provides the specs of this node, which are in use until the cluster has its own.
 pub trait Workflows: Send + Sync + 'static {

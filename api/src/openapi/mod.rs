@@ -2,6 +2,8 @@
 //!
 //! It comes from the table of routes and from the wire types of the handlers, so it always matches them.
 
+#[cfg(test)]
+mod manifests;
 mod schemas;
 
 use std::{collections::BTreeMap, sync::LazyLock};
@@ -9,7 +11,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use bytes::Bytes;
 use capstan_types::INDEX_HEADER;
 use http::StatusCode;
-use schemars::{Schema, SchemaGenerator, json_schema};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
 use self::schemas::Schemas;
@@ -227,7 +229,17 @@ fn meaning(status: u16) -> &'static str {
 
 /// The JSON Schema of an LRP's manifest, for editors.
 pub fn manifest_schema() -> Value {
-    SchemaGenerator::default().into_root_schema_for::<capstan_types::LrpManifest>().to_value()
+    with_short_forms::<capstan_types::LrpManifest>()
+}
+
+fn with_short_forms<T: JsonSchema>() -> Value {
+    let mut generator = SchemaGenerator::default();
+    let short = capstan_types::short::ShortForms::json_schema(&mut generator).to_value();
+    let mut schema = generator.into_root_schema_for::<T>().to_value();
+    for (name, field) in short["properties"].as_object().into_iter().flatten() {
+        schema["properties"][name] = field.clone();
+    }
+    schema
 }
 
 #[cfg(test)]

@@ -110,5 +110,6 @@ pub(crate) fn shown(state: &State, key: &ActualKey, presence: Presence, actual: 
         replacement_error: replacement.map(|actual| placement_error(&actual.phase)).unwrap_or_default(),
         stopping: actual.stopping().is_some(),
         usage: None,
+        pinned: actual.is_pinned(),
     }
 }

@@ -14,3 +14,4 @@ pub(crate) mod specs;
 pub(crate) mod status;
 pub(crate) mod triggers;
 pub(crate) mod variables;
+pub(crate) mod volumes;

@@ -49,6 +49,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         | ApiError::Archive(_)
         | ApiError::Output(_)
         | ApiError::Secret(_)
+        | ApiError::Exec(_)
         | ApiError::Backup(_) => response::error(status, "UnknownError", message),
     }
 }

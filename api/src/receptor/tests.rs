@@ -47,6 +47,7 @@ fn record(phase: Phase) -> Actual {
         since: Timestamp(1_795_184_892_022_392_276),
         tag: TAG,
         version: 1,
+        bindings: None,
     }
 }
 
@@ -113,7 +114,7 @@ fn a_running_record_has_its_cell_address_and_ports() {
     let cell = Incarnation { node: NodeId(7), boot: 1, nonce: 2 };
     let instance = InstanceKey { instance_guid: 0xabc, cell };
     let port = PortMapping { container_port: 8080, host_port: 61_001 };
-    let net = NetInfo { address: "10.0.0.1".into(), ports: vec![port] };
+    let net = NetInfo { address: "10.0.0.1".into(), ports: vec![port], ..NetInfo::default() };
     let running = record(Phase::Running { instance, net: Arc::new(net), stopping: None });
     let expected = format!(
         r#"{{"process_guid":"p1","instance_guid":"00000000-0000-0000-0000-000000000abc","cell_id":"cell-7","domain":"apps","index":4,"address":"10.0.0.1","ports":[{{"container_port":8080,"host_port":61001}}],"state":"RUNNING","crash_count":2,"since":1795184892022392276,"evacuating":true,{TAG_SHOWN}}}"#

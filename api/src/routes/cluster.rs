@@ -26,8 +26,8 @@ use super::{
     Route, delete, get, json,
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
-        LOCATION, LOST, NEXT, OF_EVENTS, OF_EXPORTS, OF_JOB_OUTPUT, OF_SUMMARIES, OPERATION, PREFIX, STALE,
-        WITHOUT_KEYS,
+        LOCATION, LOSE_VOLUMES, LOST, NEXT, OF_EVENTS, OF_EXPORTS, OF_JOB_OUTPUT, OF_SUMMARIES, OPERATION,
+        PREFIX, STALE, WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
@@ -297,7 +297,7 @@ pub(super) const ROUTES: &[Route] = &[
     delete("remove_node", "/cluster/v1/nodes/{node_id}", Granted(Administer), "Remove a node for ever")
         .counted_as("manage_node")
         .writes()
-        .with(&[LOST, IF_MEMBERS])
+        .with(&[LOST, LOSE_VOLUMES, IF_MEMBERS])
         .responses(&[(202, json::<NodeRemoval>())])
         .refuses(&[409, 410, 412])
         .by(serve!(|api, call| removal::remove(api, call.head, call.params[0]).await)),

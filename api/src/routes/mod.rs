@@ -1,6 +1,6 @@
 //! The table of all calls that a node serves.
 //!
-//! Each API has a file of rows: `cluster`, `spin_cycle` and `receptor`. `pipelines`, `updates` and `endpoints` have the
+//! Each API has a file of rows: `cluster`, `spin_cycle` and `receptor`. `pipelines`, `updates`, `volumes` and `endpoints` have the
 //! rest of Capstan's own API. A row determines the match of its path (`filter`), the check of the permission,
 //! the metrics of the call, its part of the OpenAPI document ([`crate::openapi`]), and a line of
 //! `docs/reference/routes.md`. The rows of the web UI are in `ui`. The OpenAPI document leaves them out,
@@ -26,6 +26,7 @@ macro_rules! serve {
 
 mod cluster;
 mod endpoints;
+mod exec;
 mod filter;
 pub(crate) mod parameters;
 mod pipelines;
@@ -35,6 +36,7 @@ mod reference;
 mod spin_cycle;
 mod ui;
 mod updates;
+mod volumes;
 
 use std::sync::Arc;
 
@@ -133,10 +135,12 @@ const fn json<T: JsonSchema>() -> Content {
 }
 
 /// The rows of all APIs.
-const APIS: [&[Route]; 6] = [
+const APIS: [&[Route]; 8] = [
     cluster::ROUTES,
     pipelines::ROUTES,
     updates::ROUTES,
+    volumes::ROUTES,
+    exec::ROUTES,
     endpoints::ROUTES,
     spin_cycle::ROUTES,
     receptor::ROUTES,

@@ -69,11 +69,13 @@ pub(crate) const SEGMENTS: &[Segment] = &[
         "The name of an LRP, in any case: one of `names` in its routes, or else its guid",
         "web",
     ),
+    segment("session", "The session, from the response that created it", "1-0"),
     segment("setting", "The setting, as GET /cluster/v1/settings names it", "archive_days"),
     segment("task_guid", "The task", "t"),
     segment("token_id", "The token: 16 hexadecimal digits", "0000000000000000"),
     segment("trigger", "The name of the trigger in its spec", "nightly"),
     segment("version", "The version: its first four digits or more, or `current`", "current"),
+    segment("volume", "The volume: 1 to 128 characters of A-Z a-z 0-9 . _ -", "data"),
 ];
 
 /// The parameters of every read.
@@ -141,8 +143,13 @@ pub(super) const PLAN: Parameter = query(
     "Show the effect that the manifest would have now, and change nothing",
 );
 
+pub(super) const IF_CHANGED: Parameter =
+    query("if_changed", Form::OneOf(&["", "true", "false"]), "Keep the revision if the value is the same");
+
 pub(super) const LOST: Parameter =
     query("lost", Form::Flag, "Remove the node at once, because it will never return");
+pub(super) const LOSE_VOLUMES: Parameter =
+    query("lose_volumes", Form::Flag, "Remove the node although it has volumes, and give them up");
 
 pub(super) const STALE: Parameter = query(
     "stale",

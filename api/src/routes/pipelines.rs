@@ -14,7 +14,7 @@ use super::{
     Route,
     cluster::{SPECS_BYTES_MAX, refused_specs, steer},
     delete, get, json,
-    parameters::LOCATION,
+    parameters::{IF_CHANGED, LOCATION},
     post, put,
 };
 use crate::{
@@ -155,6 +155,7 @@ const fn put_secret(route: Route) -> Route {
         .counted_as("secrets")
         .writes()
         .takes(Bytes, SECRET_BYTES_MAX)
+        .with(&[IF_CHANGED])
         .responses(RESPONSES)
         .refuses(&[409]);
     route.by(serve!(|api, call| secrets::put(api, call.head, call.params, &call.body).await))

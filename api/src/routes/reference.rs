@@ -15,9 +15,12 @@ share. `GET /cluster/v1/openapi.json` describes parameters, bodies and responses
 The last column is the value of the label `operation` in the [metrics](metrics.md) of API calls.
 ";
 
-const TITLES: [&str; 6] = [
+const TITLES: [&str; APIS.len() + 1] = [
     "The cluster",
+    "Steps, triggers and secrets",
     "Versions of processes",
+    "Volumes",
+    "Commands in instances",
     "Healthy endpoints",
     "Requests, as in Spin Cycle",
     "Processes and tasks, as in the Receptor",

@@ -31,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
     .with(&[PLAN, FOR_REQUEST, IF_VERSION])
     .with_headers(&[ETAG])
     .responses(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])
-    .refuses(&[409, 412])
+    .refuses(&[409, 412, 422])
     .by(serve!(|api, call| changes::apply(api, call.head, call.params[0], &call.body).await)),
     get(
         "list_lrp_versions",

@@ -36,6 +36,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::Denied(_)
             | InputError::TooManyCalls { .. } => true,
             InputError::Name(_)
+            | InputError::VolumeName(_)
             | InputError::Query { .. }
             | InputError::Header { .. }
             | InputError::Build(_)
@@ -46,6 +47,8 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::NoSuchNode { .. }
             | InputError::NoSuchCell { .. }
             | InputError::NoLrpVersions { .. }
+            | InputError::NoSuchImage { .. }
+            | InputError::RegistryUnreachable { .. }
             | InputError::NoSuchName { .. }
             | InputError::TooStale { .. }
             | InputError::NoSuchRequest { .. }
@@ -77,6 +80,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
         | ApiError::Read(_)
         | ApiError::Archive(_)
         | ApiError::Secret(_)
+        | ApiError::Exec(_)
         | ApiError::Output(_)
         | ApiError::Backup(_) => false,
     };

@@ -23,7 +23,7 @@ use capstan_ui::{
 use super::Reading;
 use crate::{
     http::{error::ApiError, query},
-    ops::{cells, lrps::shapes::cell_id, nodes},
+    ops::{cells, lrps::shapes::cell_id, nodes, volumes::pinned_to},
 };
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
@@ -74,6 +74,7 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
         moves,
         staying,
         staying_count,
+        pinned: pinned_to(state, node),
         tasks: state.tasks.count_on(cell).into(),
     }
 }
@@ -92,10 +93,10 @@ fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Planned
     places.collect()
 }
 
-/// The places of the instances that a drained node still runs.
+/// The places of the instances that a drained node still runs, and that may leave it.
 fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let from = record.incarnation;
-    let places = state.lrps.on_cell(from).map(|record| {
+    let places = state.lrps.on_cell(from).filter(|record| !record.actual.is_pinned()).map(|record| {
         let group = state.lrps.group(record.key);
         let replacement = group.and_then(|group| group.get(Presence::Ordinary));
         let place = replacement.map_or(Ok(String::new()), |replacement| place_of(replacement, from));

@@ -1,4 +1,4 @@
-//! `/ui/triggers` and `/ui/secrets`. The parameter `name` selects those whose names contain it.
+//! `/ui/triggers`, `/ui/secrets` and `/ui/volumes`. The parameter `name` selects those whose names contain it.
 
 use capstan_model::auth::Operation;
 use capstan_ui::{
@@ -7,6 +7,7 @@ use capstan_ui::{
         named::{Named, ROWS_MAX},
         secrets,
         triggers::{self, ListedTrigger},
+        volumes,
     },
 };
 
@@ -34,6 +35,13 @@ pub(super) async fn secrets(reading: &Reading) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(state).await?.specs;
     let all = ops::secrets::list(state, &specs).secrets;
     Ok(secrets::page(&select(reading, all.into_iter(), |secret| &secret.name)))
+}
+
+pub(super) fn volumes(reading: &Reading) -> Page {
+    let state = reading.view.state();
+    let Named { name, first, more } = select(reading, state.volumes.iter(), |(name, _)| name.as_str());
+    let shown = first.into_iter().map(|(name, volume)| ops::volumes::shown(state, name, volume));
+    volumes::page(&Named { name, first: shown.collect(), more })
 }
 
 fn select<T>(reading: &Reading, all: impl Iterator<Item = T>, name_of: impl Fn(&T) -> &str) -> Named<T> {

@@ -42,6 +42,7 @@ pub(super) enum Screen {
     Triggers,
     Variables,
     Secrets,
+    Volumes,
     Access,
 }
 
@@ -71,6 +72,7 @@ impl Screen {
             ("triggers", None) => Self::Triggers,
             ("variables", None) => Self::Variables,
             ("secrets", None) => Self::Secrets,
+            ("volumes", None) => Self::Volumes,
             ("access", None) => Self::Access,
             _ => return Err(InputError::UnknownRoute),
         })
@@ -83,9 +85,13 @@ impl Screen {
             Self::Requests | Self::Request(_) | Self::Start(_) => Section::Requests,
             Self::Processes | Self::Process(_) => Section::Processes,
             Self::Cluster | Self::Node(_) => Section::Cluster,
-            Self::Events | Self::Specs | Self::Triggers | Self::Variables | Self::Secrets | Self::Access => {
-                Section::More
-            }
+            Self::Events
+            | Self::Specs
+            | Self::Triggers
+            | Self::Variables
+            | Self::Secrets
+            | Self::Volumes
+            | Self::Access => Section::More,
         }
     }
 
@@ -103,7 +109,8 @@ impl Screen {
             | Self::Events
             | Self::Specs
             | Self::Variables
-            | Self::Secrets => Operation::Read,
+            | Self::Secrets
+            | Self::Volumes => Operation::Read,
         }
     }
 
@@ -136,6 +143,7 @@ impl Screen {
             }
             Self::Triggers => now.triggers != before.triggers || now.specs != before.specs,
             Self::Secrets => now.secrets != before.secrets || now.specs != before.specs,
+            Self::Volumes => !now.volumes.is_unchanged(&before.volumes),
             Self::Access => now.auth != before.auth,
         }
     }
@@ -147,8 +155,9 @@ impl Screen {
             Self::Request(id) => live_request(state, id).map(|_| OUTPUT_EVERY),
             Self::Process(_) => Some(OUTPUT_EVERY),
             Self::Now | Self::Processes | Self::Cluster | Self::Node(_) => Some(NODES_EVERY),
-            // The state of a last request and the users of a secret: most entries may change them, and few do.
-            Self::Triggers | Self::Secrets => Some(NODES_EVERY),
+            // The state of a last request and the users of a secret or a volume: most entries may change
+            // them, and few do.
+            Self::Triggers | Self::Secrets | Self::Volumes => Some(NODES_EVERY),
             Self::Requests | Self::Start(_) | Self::Events | Self::Specs | Self::Variables | Self::Access => {
                 None
             }
@@ -181,6 +190,7 @@ pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, Api
         Screen::Variables => variables::page(reading).await,
         Screen::Triggers => named::triggers(reading).await,
         Screen::Secrets => named::secrets(reading).await,
+        Screen::Volumes => Ok(named::volumes(reading)),
         Screen::Access => access::page(reading).await,
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
     let crashing = crashing(state, &guid, timestamp(reading.now));
     let key = ActualKey::new(&guid, index);
     let ((), output, crashes) = join3(
-        explain::add_usage(&reading.api, &mut explanation),
+        explain::add_reports(&reading.api, &mut explanation),
         output::newest(reading, &key, &past, LINES_MAX),
         last_lines(reading, &guid, &crashing, &past),
     )

@@ -4,8 +4,8 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use capstan_api::{Access, Credentials, Permission, Route, routes};
 use capstan_model::auth::Operation::{
-    self, Administer, Endpoints, Metrics, Read, ReadRequests, Start, Stop, WriteCluster, WriteLrps,
-    WriteSecrets, WriteSpecs, WriteVariables,
+    self, Administer, Endpoints, ExecInLrps, Metrics, Read, ReadRequests, Start, Stop, WriteCluster,
+    WriteLrps, WriteSecrets, WriteSpecs, WriteVariables,
 };
 use futures::StreamExt;
 use http::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The operations of each role, without those that every known caller may do.
-const ROLES: [(&str, &[Operation]); 12] = [
+const ROLES: [(&str, &[Operation]); 13] = [
     (
         "admin",
         &[
@@ -29,19 +29,24 @@ const ROLES: [(&str, &[Operation]); 12] = [
             Endpoints,
             WriteVariables,
             WriteLrps,
+            ExecInLrps,
             WriteCluster,
             WriteSpecs,
             WriteSecrets,
             Administer,
         ],
     ),
-    ("operator", &[Read, Metrics, Endpoints, WriteVariables, WriteLrps, WriteCluster, WriteSecrets]),
+    (
+        "operator",
+        &[Read, Metrics, Endpoints, WriteVariables, WriteLrps, ExecInLrps, WriteCluster, WriteSecrets],
+    ),
     ("reader", &[Read, Metrics, Endpoints]),
     ("read", &[Read, Endpoints]),
     ("metrics", &[Metrics]),
     ("endpoints", &[Endpoints]),
     ("variables:write", &[WriteVariables]),
     ("lrps:write", &[WriteLrps]),
+    ("lrps:exec", &[ExecInLrps]),
     ("cluster:write", &[WriteCluster]),
     ("specs:write", &[WriteSpecs]),
     ("secrets:write", &[WriteSecrets]),

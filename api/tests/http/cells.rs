@@ -5,6 +5,7 @@ use std::{error::Error, sync::Arc};
 
 use capstan_model::{
     command::Command as Proposal,
+    ids::Incarnation,
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping, Presence},
         cell::{Announcement, Capacity, RootfsProviders},
@@ -41,7 +42,7 @@ pub(crate) async fn act(cluster: &ClusterHandle, command: &Command) -> Done {
 /// The same with the name of the command, and its parameters.
 pub(crate) async fn step(cluster: &ClusterHandle, name: &str, what: Option<&str>, text: &str) -> Done {
     let step = match (name, what) {
-        ("announce", None) => Proposal::Lrp(announce(cluster)),
+        ("announce", None) => Proposal::Lrp(announce(cluster.incarnation())),
         ("away", None) => Proposal::Lrp(LrpCommand::CellAway { incarnation: cluster.incarnation() }),
         ("converge", None) => Proposal::Lrp(LrpCommand::Converge { draw: 1 }),
         (name @ ("do" | "done" | "failed"), Some(guid)) => {
@@ -60,9 +61,9 @@ pub(crate) fn key(text: &str) -> Result<ActualKey, Box<dyn Error>> {
     Ok(ActualKey::new(&guid.parse()?, index.parse()?))
 }
 
-fn announce(cluster: &ClusterHandle) -> LrpCommand {
+pub(crate) fn announce(incarnation: Incarnation) -> LrpCommand {
     LrpCommand::AnnounceCell(Box::new(Announcement {
-        incarnation: cluster.incarnation(),
+        incarnation,
         zone: "z1".into(),
         capacity: Capacity { memory_mb: 1024, disk_mb: 2048, containers: 256 },
         rootfs: RootfsProviders { preloaded: vec!["cflinuxfs2".into()], schemes: vec!["docker".into()] },
@@ -100,7 +101,7 @@ fn about_index(
         }
         "run" => {
             let ports = vec![PortMapping { container_port: 8080, host_port: 61_001 }];
-            let net = NetInfo { address: "10.0.0.1".into(), ports };
+            let net = NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() };
             LrpCommand::Running { key, instance: instance()?, net: Arc::new(net) }
         }
         "crash" => LrpCommand::Crashed { key, instance: instance()?, reason: text.into(), draw },

@@ -7,6 +7,7 @@ mod auth;
 mod backup;
 mod cells;
 mod connections;
+mod containers;
 mod contention;
 mod endpoints;
 mod events;

@@ -112,12 +112,17 @@ impl TestNode {
 
 /// The HTTP API of a running node.
 pub(crate) fn surface(cluster: &ClusterHandle) -> Api {
-    Api::new(parts_over(cluster, &Arc::default(), &TestOutput::default()))
+    Api::new(parts(cluster))
+}
+
+/// The parts of [`surface`], for tests that replace some.
+pub(crate) fn parts(cluster: &ClusterHandle) -> Parts {
+    parts_over(cluster, &Arc::default(), &TestOutput::default())
 }
 
 /// As [`surface`], with other job types.
 pub(crate) fn surface_with(cluster: &ClusterHandle, job_types: Arc<dyn JobTypes>) -> Api {
-    Api::new(Parts { job_types, ..parts_over(cluster, &Arc::default(), &TestOutput::default()) })
+    Api::new(Parts { job_types, ..parts(cluster) })
 }
 
 /// The store, and stand-ins for the rest of a node.

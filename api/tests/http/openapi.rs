@@ -8,7 +8,7 @@ use http::{
 };
 use serde_json::{Value, json};
 
-use crate::node::TestNode;
+use crate::{cells::step, node::TestNode};
 
 /// A node and its OpenAPI document.
 struct Described {
@@ -228,4 +228,20 @@ async fn answers_about_versions_are_as_described() {
             node.call(method, &format!("/cluster/v1/lrps/none/{call}"), &pattern, &nothing, 404).await;
         }
     }
+}
+
+#[tokio::test]
+async fn responses_about_volumes_are_as_described() {
+    let node = Described::start().await;
+    node.node.raise_to(versions::BUDGETS).await;
+    step(&node.node.cluster, "announce", None, "").await.unwrap();
+    let (nothing, cell) = (Value::Null, json!({ "cell": "cell-1" }));
+    let (all, path, pattern) =
+        ("/cluster/v1/volumes", "/cluster/v1/volumes/a", "/cluster/v1/volumes/{volume}");
+    node.call("GET", path, pattern, &nothing, 404).await;
+    node.call("PUT", path, pattern, &cell, 200).await;
+    node.call("POST", &format!("{path}/move"), &format!("{pattern}/move"), &cell, 200).await;
+    node.call("GET", all, all, &nothing, 200).await;
+    node.call("DELETE", path, pattern, &nothing, 202).await;
+    node.call("PUT", path, pattern, &cell, 409).await;
 }

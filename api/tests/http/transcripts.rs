@@ -147,6 +147,11 @@ fn instance_output() {
 }
 
 #[test]
+fn exec() {
+    run("exec");
+}
+
+#[test]
 fn cells_and_explanations() {
     run("cells_and_explanations");
 }
@@ -159,6 +164,11 @@ fn lrp_summaries() {
 #[test]
 fn lrp_versions() {
     run("lrp_versions");
+}
+
+#[test]
+fn volumes() {
+    run("volumes");
 }
 
 #[test]

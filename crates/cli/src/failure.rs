@@ -21,17 +21,27 @@ Exit codes:
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    Done = 0,
-    Refused = 1,
-    Usage = 2,
-    NotFound = 3,
-    Unavailable = 4,
-    Unknown = 5,
+    Done,
+    Refused,
+    Usage,
+    NotFound,
+    Unavailable,
+    Unknown,
+    /// For `capstan exec`, which has other exit codes.
+    Code(u8),
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        Self::from(exit as u8)
+        Self::from(match exit {
+            Exit::Done => 0,
+            Exit::Refused => 1,
+            Exit::Usage => 2,
+            Exit::NotFound => 3,
+            Exit::Unavailable => 4,
+            Exit::Unknown => 5,
+            Exit::Code(code) => code,
+        })
     }
 }
 

@@ -25,10 +25,13 @@ mod auth;
 mod backup;
 mod cell;
 mod cluster;
+mod compose;
+mod confirm;
 mod console;
 mod domain;
 mod endpoints;
 mod event;
+mod exec;
 mod failure;
 mod keys;
 mod lrp;
@@ -51,9 +54,11 @@ mod token;
 mod trigger;
 mod ui;
 mod variable;
+mod volume;
 
 use std::{process::ExitCode, time::Duration};
 
+pub use compose::convert_compose_files;
 use console::Console;
 pub use failure::EXIT_CODES;
 use failure::Failure;
@@ -96,12 +101,20 @@ pub enum Command {
     /// Desire, change and show long-running processes
     #[command(after_help = EXIT_CODES)]
     Lrp(Called<lrp::LrpCommand>),
+    /// Run the services of a compose file
+    #[command(after_help = EXIT_CODES)]
+    Compose(CalledAlone<compose::Compose>),
+    /// Run a command in an instance
+    Exec(CalledAlone<exec::Exec>),
     /// Show the healthy instances under a name, or keep a file for a proxy up to date
     #[command(after_help = EXIT_CODES)]
     Endpoints(CalledAlone<endpoints::Endpoints>),
     /// Create, show and cancel tasks, which run once
     #[command(after_help = EXIT_CODES)]
     Task(Called<task::TaskCommand>),
+    /// Create, list, move and delete volumes, which keep data on one cell
+    #[command(after_help = EXIT_CODES)]
+    Volume(Called<volume::VolumeCommand>),
     /// Show and evacuate cells, which host instances and tasks
     #[command(after_help = EXIT_CODES)]
     Cell(Called<cell::CellCommand>),
@@ -140,6 +153,7 @@ impl Command {
             Self::Lrp(called) => matches!(called.command, Lrp::Logs(_) | Lrp::Events(_)),
             Self::Request(called) => matches!(called.command, Request::Log(_) | Request::Export(_)),
             Self::Task(called) => matches!(called.command, task::TaskCommand::Logs(_)),
+            Self::Compose(called) => called.command.is_stream(),
             _ => false,
         }
     }
@@ -204,8 +218,11 @@ async fn execute(command: Command, tools: &dyn SpecTools, console: &mut Console)
         Command::Approval(called) => approval::run(called.command, &called.options, console).await,
         Command::Event(called) => event::run(called.command, &called.options, console).await,
         Command::Lrp(called) => lrp::run(called.command, &called.options, console).await,
+        Command::Compose(called) => compose::run(called.command, &called.options, console).await,
+        Command::Exec(called) => exec::run(called.command, &called.options, console).await,
         Command::Endpoints(called) => endpoints::run(&called.command, &called.options, console).await,
         Command::Task(called) => task::run(called.command, &called.options, console).await,
+        Command::Volume(called) => volume::run(called.command, &called.options, console).await,
         Command::Cell(called) => cell::run(called.command, &called.options, console).await,
         Command::Domain(called) => domain::run(called.command, &called.options, console).await,
         Command::Settings(called) => settings::run(called.command, &called.options, console).await,

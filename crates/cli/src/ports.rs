@@ -32,7 +32,7 @@ pub trait SpecTools: Send + Sync {
     ///
     /// # Errors
     /// A message: the node cannot be started.
-    fn local_node(&self, _jobs: Option<&Path>) -> Result<Box<dyn LocalNode>, String> {
+    fn local_node(&self, _jobs: Option<&Path>, _images: bool) -> Result<Box<dyn LocalNode>, String> {
         Err("this program has no node".to_owned())
     }
 }

@@ -88,7 +88,9 @@ pub(crate) async fn run(
         files.into_iter().filter_map(|(path, text)| Some(SpecText { path, text: text.ok()? })).collect();
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
     check_start(sequence, &file, run.local)?;
-    let mut node = run.local.then(|| tools.local_node(run.jobs.as_deref())).transpose().map_err(no_node)?;
+    let images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
+    let mut node =
+        run.local.then(|| tools.local_node(run.jobs.as_deref(), images)).transpose().map_err(no_node)?;
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
         None => options.client()?,

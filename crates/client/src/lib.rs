@@ -9,7 +9,8 @@
 mod http;
 
 pub use capstan_types::{
-    IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster, doctor, input, receptor, spin_cycle, words,
+    Container, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network, Ulimit, cluster,
+    doctor, input, receptor, short, spin_cycle, words,
 };
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;

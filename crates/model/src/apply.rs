@@ -28,7 +28,7 @@ use crate::{
     state::State,
     task,
     time::Timestamp,
-    triggers, variables, workflow,
+    triggers, variables, volumes, workflow,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -109,6 +109,9 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
                 .map(|event| event.map(Event::Secrets).into_iter().collect()),
         ),
         Command::Trigger(command) => triggers::handle(state, at, command),
+        Command::Volume(command) => {
+            done(volumes::handle(state, command).map(|event| event.map(Event::Volume).into_iter().collect()))
+        }
         Command::Release => Ok(new_cluster::release(state, at)),
         Command::ReportBudget { incarnation, bytes_max } => {
             done(nodes::report_budget(state, *incarnation, *bytes_max))
@@ -172,6 +175,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::Members(_)
         | Event::Secrets(_)
         | Event::Trigger(_)
+        | Event::Volume(_)
         | Event::NewCluster { .. } => vec![],
     }
 }

@@ -20,6 +20,7 @@ use crate::{
     state::State,
     task::command::TaskCommand,
     triggers::TriggerCommand,
+    volumes::VolumeCommand,
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -215,6 +216,7 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
         Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
+        Command::Volume(VolumeCommand::Create { .. }) => !events.is_empty(),
         Command::PushSpecs(push) => {
             let bytes: usize = push.files.iter().map(|file| file.text.len()).sum();
             !events.is_empty() && bytes as u64 > state.specs.current_bytes()

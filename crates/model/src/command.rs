@@ -22,6 +22,7 @@ use crate::{
     time::Timestamp,
     triggers::TriggerCommand,
     versions,
+    volumes::VolumeCommand,
     workflow::command::{
         CreateRequest, CreateWithTerms, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest,
         StartChild, StartRetry, StopRequest,
@@ -137,6 +138,7 @@ pub enum Command {
     StartChild(Box<StartChild>),
     Secrets(SecretsCommand),
     Trigger(TriggerCommand),
+    Volume(VolumeCommand),
 }
 
 /// A condition that a variable must meet for a write.
@@ -361,6 +363,7 @@ impl Command {
             | Self::Secrets(_)
             | Self::Release => false,
             Self::Trigger(command) => command.has_natural_key(),
+            Self::Volume(command) => command.is_report(),
             Self::Lrp(command) => command.has_natural_key(),
             Self::Task(command) => command.has_natural_key(),
             Self::Auth(command) => command.has_natural_key(),
@@ -407,9 +410,11 @@ impl Command {
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
             Self::Release => versions::MEMBERS,
-            Self::ReportBudget { .. } | Self::StartChild(_) | Self::Secrets(_) | Self::Trigger(_) => {
-                versions::BUDGETS
-            }
+            Self::ReportBudget { .. }
+            | Self::StartChild(_)
+            | Self::Secrets(_)
+            | Self::Trigger(_)
+            | Self::Volume(_) => versions::BUDGETS,
         }
     }
 }

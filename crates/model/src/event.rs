@@ -22,6 +22,7 @@ use crate::{
     task::TaskEvent,
     time::Timestamp,
     triggers::TriggerEvent,
+    volumes::VolumeEvent,
     workflow::event::WorkflowEvent,
 };
 
@@ -101,4 +102,5 @@ pub enum Event {
     },
     Secrets(SecretsEvent),
     Trigger(TriggerEvent),
+    Volume(VolumeEvent),
 }

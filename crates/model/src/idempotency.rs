@@ -81,7 +81,7 @@ impl IdempotencyKeys {
     }
 
     /// The remembered reply to a call.
-    pub(crate) fn earlier_reply(&self, call: &Idempotency) -> Option<Reply> {
+    pub fn earlier_reply(&self, call: &Idempotency) -> Option<Reply> {
         let first = self.by_scope.get(&call.scope)?;
         sometimes!("a repeated call gets its first answer", first.answers(call));
         Some(if first.answers(call) { first.reply.clone() } else { Err(Rejection::IdempotencyKeyReused) })

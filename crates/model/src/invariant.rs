@@ -9,7 +9,7 @@ use crate::{
     rows::{RowChange, RowSink},
     spec_store,
     state::State,
-    task, workflow,
+    task, volumes, workflow,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +53,7 @@ fn check_content(state: &State) -> Result<(), Violation> {
     spec_store::check(state)
         .map_err(|found| violation("versions of specs agree with their texts and their requests", found))?;
     state.secrets.check().map_err(|found| violation("members keep the key of each secret", found))?;
+    volumes::check(state).map_err(|found| violation("pinned work is on its cell", found))?;
     task::check(&state.tasks).map_err(|found| violation("tasks agree with their indexes", found))?;
     auth::check(&state.auth).map_err(|found| violation("tokens and policy keep their bounds", found))?;
     members::check(state).map_err(|found| violation("members agree with their keys and nodes", found))?;

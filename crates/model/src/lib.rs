@@ -22,8 +22,8 @@
 //!
 //! * Input: [`command`]. Output: [`reply`], [`rejection`], [`event`], [`rows`]. Their bytes: [`encoding`].
 //! * State: [`state`], and its parts [`cluster`], [`nodes`], [`session`], [`idempotency`], [`settings`],
-//!   [`variables`], [`spec_store`], [`workflow`], [`lrp`], [`task`], [`auth`], [`secrets`] and [`triggers`], each with its handlers, its
-//!   `evolve` and its rows in one place.
+//!   [`variables`], [`spec_store`], [`workflow`], [`lrp`], [`task`], [`volumes`], [`auth`], [`secrets`] and
+//!   [`triggers`], each with its handlers, its `evolve` and its rows in one place.
 //! * The members of the cluster: [`members`]. The formats that they may use: [`versions`]. A cluster with the
 //!   content of another one: [`new_cluster`].
 //! * The most memory that State may take: [`budget`].
@@ -149,4 +149,5 @@ pub mod time;
 pub mod triggers;
 pub mod variables;
 pub mod versions;
+pub mod volumes;
 pub mod workflow;

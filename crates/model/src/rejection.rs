@@ -9,11 +9,13 @@ use crate::{
     budget::Overrun,
     ids::{DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     lrp::{
+        cell::cell_id,
         guid::{Guid, ProcessGuid},
         tag::ModificationTag,
     },
     secrets::SecretName,
     spec_store::SpecsId,
+    volumes::VolumeName,
 };
 
 /// The reason why a command was refused; the same on every node. New variants go at the end.
@@ -282,6 +284,45 @@ pub enum Rejection {
     TriggerPaused { name: Arc<str> },
     #[error("webhook {name} had {} calls in this minute, its limit", crate::triggers::WEBHOOK_CALLS_MAX)]
     WebhookTooFast { name: Arc<str> },
+    #[error("there is no volume {name}: create it with capstan volume create {name} --cell CELL")]
+    NoSuchVolume { name: VolumeName },
+    #[error("volume {name} exists already on {}", cell_id(*node))]
+    VolumeExists { name: VolumeName, node: NodeId },
+    #[error("volume {name} is being removed: wait until its cell has deleted it")]
+    VolumeRemoving { name: VolumeName },
+    /// It cannot be removed. `user` is such as `LRP db`.
+    #[error("volume {name} is used by {user}: remove that first, and wait until it has stopped")]
+    VolumeInUse { name: VolumeName, user: String },
+    /// It cannot move.
+    #[error("volume {name} is mounted by {user}: stop that first, and wait until it has ended")]
+    VolumeMounted { name: VolumeName, user: String },
+    /// It cannot move.
+    #[error(
+        "volume {name} may be in use on {}, which is unreachable: wait until it returns, or remove node {node}",
+        cell_id(*node)
+    )]
+    VolumeUnreachable { name: VolumeName, node: NodeId },
+    /// The field `cell` or another volume pins the same work to another cell.
+    #[error(
+        "volume {name} is on {}, but the field cell or another volume requires {}: all must be on one cell",
+        cell_id(*node),
+        cell_id(*pinned_to)
+    )]
+    VolumeElsewhere { name: VolumeName, node: NodeId, pinned_to: NodeId },
+    #[error("{} does not exist, is down or is being removed: capstan cell ls lists the cells", cell_id(*node))]
+    NoSuchCell { node: NodeId },
+    #[error("LRP {guid} mounts a volume, so it can have only one instance")]
+    OneInstanceOnly { guid: ProcessGuid },
+    #[error(
+        "node {node} has volumes ({}): move or remove them, or give them up with --lose-volumes",
+        first_of(volumes, *count)
+    )]
+    NodeHasVolumes {
+        node: NodeId,
+        /// The first few.
+        volumes: Vec<VolumeName>,
+        count: u64,
+    },
 }
 
 /// Refuses a text that is too long.
@@ -290,6 +331,14 @@ pub(crate) fn check_size(what: &str, text: &str, bytes_max: usize) -> Result<(),
         return Ok(());
     }
     Err(Rejection::TooLarge { what: what.to_owned(), bytes: text.len() as u64, bytes_max: bytes_max as u64 })
+}
+
+fn first_of(volumes: &[VolumeName], count: u64) -> String {
+    let names = volumes.iter().map(VolumeName::as_str).collect::<Vec<_>>().join(", ");
+    match count.saturating_sub(volumes.len() as u64) {
+        0 => names,
+        more => format!("{names} and {more} more"),
+    }
 }
 
 fn by_whom(caller: &str) -> String {

@@ -113,6 +113,8 @@ pub enum Table {
     Trigger = 0x3a,
     /// By its number: an end that has yet to start the request of a trigger.
     PendingTrigger = 0x3b,
+    /// By name.
+    Volume = 0x3c,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -157,7 +159,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 62] = [
+    const ALL: [Self; 63] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -201,6 +203,7 @@ impl Table {
         Self::Triggers,
         Self::Trigger,
         Self::PendingTrigger,
+        Self::Volume,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

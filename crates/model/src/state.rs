@@ -31,6 +31,7 @@ use crate::{
     triggers::Triggers,
     variables::Variables,
     versions,
+    volumes::Volumes,
     workflow::{LiveRequests, event::WorkflowEvent},
 };
 
@@ -67,6 +68,7 @@ pub struct State {
     pub members: Members,
     pub secrets: Secrets,
     pub triggers: Triggers,
+    pub volumes: Volumes,
     /// The range of public events that are kept as rows.
     pub history: History,
     /// The range of finished requests that are kept as rows.
@@ -265,6 +267,7 @@ impl State {
             Table::Triggers | Table::Trigger | Table::PendingTrigger => {
                 self.triggers.load_row(table, key, value)?;
             }
+            Table::Volume => self.volumes.load_row(key, value)?,
             Table::Store
             | Table::FinishedRequest
             | Table::FinishedChain
@@ -321,6 +324,7 @@ impl State {
             }
             Event::Secrets(event) => self.secrets.evolve(event, sink),
             Event::Trigger(event) => self.triggers.evolve(event, sink),
+            Event::Volume(event) => self.volumes.evolve(event, sink),
             Event::Lrp(event) => self.lrps.evolve(event, sink),
             Event::Task(event) => self.tasks.evolve(event, sink),
             Event::Auth(event) => self.auth.evolve(event, sink),
@@ -361,6 +365,7 @@ impl State {
         self.members.dump(sink);
         self.secrets.dump(sink);
         self.triggers.dump(sink);
+        self.volumes.dump(sink);
         History::default().replace_with(&self.history, sink);
         Archive::default().replace_with(&self.archive, sink);
     }

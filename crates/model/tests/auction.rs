@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_model::{
-    auction::{Auction, Bidder, Item, Outcome, Reason, Standing, Work, explain, plan},
+    auction::{Auction, Bidder, Constraints, Item, Outcome, Reason, Standing, Work, explain, plan},
     ids::{Incarnation, NodeId},
     lrp::{
         actual::{ActualKey, Needs},
@@ -31,6 +31,7 @@ fn cell(node: u64, zone: &str, memory_mb: u32) -> Bidder {
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
         standing: Standing::Open,
+        ports: vec![],
     }
 }
 
@@ -41,6 +42,7 @@ fn index(guid: &str, index: u32, memory_mb: u32) -> Work {
         item: Item::Instance { key, tag },
         needs: Needs { memory_mb, disk_mb: 0 },
         rootfs: "preloaded:host".into(),
+        constraints: Constraints::default(),
     }
 }
 

@@ -104,6 +104,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::StartChild(_)
         | Command::Secrets(_)
         | Command::Trigger(_)
+        | Command::Volume(_)
         | Command::Members(_) => None,
         Command::NodeLost { .. } => Some(Command::TakeOver),
         Command::TakeOver => Some(Command::DrainNode { node: NodeId(300) }),
@@ -193,6 +194,7 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
     let (request, job) = (RequestId([0xab; 12]), JobId(*b"a0B1"));
     let text = || "text".to_owned();
     let guid = || "a-guid".parse().unwrap();
+    let (volume, node) = (|| "a-volume".parse().unwrap(), NodeId(300));
     Some(match rejection {
         Rejection::Bug { .. } => Rejection::Undecodable { message: text() },
         Rejection::Undecodable { .. } => Rejection::SessionOver { incarnation },
@@ -297,7 +299,21 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::NoSuchTrigger { .. } => Rejection::TriggerNotDue { name: "a/b".into() },
         Rejection::TriggerNotDue { .. } => Rejection::TriggerPaused { name: "a/b".into() },
         Rejection::TriggerPaused { .. } => Rejection::WebhookTooFast { name: "a/b".into() },
-        Rejection::WebhookTooFast { .. } => return None,
+        Rejection::WebhookTooFast { .. } => Rejection::NoSuchVolume { name: volume() },
+        Rejection::NoSuchVolume { .. } => Rejection::VolumeExists { name: volume(), node },
+        Rejection::VolumeExists { .. } => Rejection::VolumeRemoving { name: volume() },
+        Rejection::VolumeRemoving { .. } => Rejection::VolumeInUse { name: volume(), user: text() },
+        Rejection::VolumeInUse { .. } => Rejection::VolumeMounted { name: volume(), user: text() },
+        Rejection::VolumeMounted { .. } => Rejection::VolumeUnreachable { name: volume(), node },
+        Rejection::VolumeUnreachable { .. } => {
+            Rejection::VolumeElsewhere { name: volume(), node, pinned_to: NodeId(2) }
+        }
+        Rejection::VolumeElsewhere { .. } => Rejection::NoSuchCell { node },
+        Rejection::NoSuchCell { .. } => Rejection::OneInstanceOnly { guid: guid() },
+        Rejection::OneInstanceOnly { .. } => {
+            Rejection::NodeHasVolumes { node, volumes: vec![volume()], count: 300 }
+        }
+        Rejection::NodeHasVolumes { .. } => return None,
     })
 }
 

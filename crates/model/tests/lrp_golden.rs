@@ -13,7 +13,7 @@ use capstan_model::{
         action::{
             Action, Download, EmitProgress, EnvVar, Kind, List, ResourceLimits, Run, Timeout, Try, Upload,
         },
-        actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{
             Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure, UpdateDesired,
@@ -26,6 +26,7 @@ use capstan_model::{
         tag::ModificationTag,
         version::{Health, LrpVersion},
     },
+    members::{MembersCommand, Role},
     rows::Table,
     task::{
         Outcome,
@@ -33,11 +34,13 @@ use capstan_model::{
         definition::TaskDefinition,
     },
     time::Timestamp,
+    volumes::VolumeCommand,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     common::{Replica, command_id, entry, incarnation, joined, sealed},
+    containers::with_every_field,
     golden_common::{compare, hex},
 };
 
@@ -55,6 +58,7 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     }
     lines.extend(updates());
     lines.extend(with_secrets().map(line));
+    lines.extend(with_containers());
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -114,6 +118,7 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
             if_version: Some(300),
             by: "ann".into(),
             draw,
+            label: "".into(),
         })),
         LrpCommand::Apply(_) => LrpCommand::RestartAll(of_version()),
         LrpCommand::RestartAll(_) => LrpCommand::Promote(of_version()),
@@ -146,6 +151,7 @@ fn updates() -> Vec<String> {
         at: Timestamp(300),
         by: "ann".into(),
         was_complete: true,
+        label: "".into(),
     };
     let failed = Failure { version: 8, reason: "no room".into(), at: Timestamp(300) };
     let rollout = |stage| Rollout {
@@ -174,7 +180,13 @@ fn updates() -> Vec<String> {
         UpdateStep::Complete => Some(UpdateStep::Failed { reason: "no room".into(), back_to: Some(7) }),
         UpdateStep::Failed { .. } => None,
     });
-    let news = steps.map(|step| UpdateNews { guid: guid("a-guid"), domain: "d".into(), version: 300, step });
+    let news = steps.map(|step| UpdateNews {
+        guid: guid("a-guid"),
+        domain: "d".into(),
+        version: 300,
+        step,
+        label: "".into(),
+    });
     let version = [value("version", &version)].into_iter();
     let rollouts = stages.map(|stage| value("update", &rollout(stage)));
     version.chain(rollouts).chain(news.map(|news| value("news", &news))).collect()
@@ -332,7 +344,7 @@ fn instance(instance_guid: u128) -> InstanceKey {
 
 fn net() -> Arc<NetInfo> {
     let ports = vec![PortMapping { container_port: 8_080, host_port: 61_000 }];
-    Arc::new(NetInfo { address: "10.0.0.1".into(), ports })
+    Arc::new(NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() })
 }
 
 fn outcome() -> Outcome {
@@ -395,6 +407,7 @@ fn action() -> Action {
         cache_key: text("k"),
         user: text("vcap"),
         log_source: text("D"),
+        ..Download::default()
     }));
     let upload = of(Kind::Upload(Upload {
         artifact: text("app"),
@@ -475,11 +488,64 @@ fn with_secrets() -> [Command; 2] {
     [Command::Lrp(LrpCommand::Desire(Arc::new(lrp))), Command::Task(TaskCommand::Desire(Arc::new(task)))]
 }
 
+/// Everything that is stored for containers and volumes.
+fn with_containers() -> Vec<String> {
+    let (name, node, revision) = (|| "shop_data".parse().unwrap(), NodeId(2), 300);
+    let volumes = successors(Some(VolumeCommand::Create { name: name(), node }), |command| match command {
+        VolumeCommand::Create { .. } => Some(VolumeCommand::MarkUsed { name: name(), revision }),
+        VolumeCommand::MarkUsed { .. } => Some(VolumeCommand::Remove { name: name() }),
+        VolumeCommand::Remove { .. } => Some(VolumeCommand::Removed { name: name(), revision }),
+        VolumeCommand::Removed { .. } => Some(VolumeCommand::Move { name: name(), to: node }),
+        VolumeCommand::Move { .. } => None,
+    });
+    let apply = Arc::new(with_every_field());
+    let headers = [("A".to_owned(), "b".to_owned())].into();
+    let download = Download { checksum: "sha256:00".into(), headers, ..Download::default() };
+    let (action, sandbox) =
+        (Action { kinds: vec![Kind::Download(download)] }, apply.definition.sandbox.clone());
+    let definition = Arc::new(TaskDefinition { action, sandbox, ..TaskDefinition::default() });
+    let door = Some(Door { port: 61_000, ticket: [0xab; 16] });
+    let net = Arc::new(NetInfo { door, is_idle: true, ..NetInfo::default() });
+    let others = [
+        Command::Task(TaskCommand::Desire(Arc::new(DesireTask { guid: guid("a-task"), definition }))),
+        Command::Lrp(LrpCommand::Running { key: key(0), instance: instance(7), net }),
+        Command::Members(MembersCommand::Remove { node, seen: None, by: "ann".into(), lose_volumes: true }),
+        Command::Members(MembersCommand::SetRole {
+            node,
+            role: Role::Leaving,
+            seen: None,
+            lose_volumes: true,
+        }),
+        Command::Lrp(LrpCommand::Apply(apply.clone())),
+    ];
+    let commands: Vec<Command> = volumes.map(Command::Volume).chain(others).collect();
+    assert!(commands.iter().all(|command| command.since() == capstan_model::versions::BUDGETS));
+
+    let mut replica = Replica::default();
+    let cell = Box::new(Announcement { incarnation: incarnation(2, 1), ..announcement() });
+    let history = [
+        Command::NodeJoined(joined(2, 1)),
+        Command::Lrp(LrpCommand::AnnounceCell(cell)),
+        Command::Volume(VolumeCommand::Create { name: name(), node }),
+        Command::Lrp(LrpCommand::Apply(apply)),
+    ];
+    for (index, command) in (1..).zip(history) {
+        let sealed = sealed(command_id(2, 1, index), None, command);
+        replica.apply(index, &entry(index, vec![], vec![sealed])).replies[0].1.clone().unwrap();
+    }
+    let tables = [Table::ActualLrp, Table::LrpVersion, Table::Volume, Table::Event].map(|table| table as u8);
+    let rows = replica.rows.iter().filter(|(key, _)| tables.contains(&key[0]));
+    let rows = rows.map(|(key, value)| format!("row {} = {}", hex(key), hex(value)));
+    commands.into_iter().map(line).chain(rows).collect()
+}
+
 /// The bytes must decode to the command again.
 fn line(command: Command) -> String {
     let name = match &command {
         Command::Lrp(command) => format!("{command:?}"),
         Command::Task(command) => format!("{command:?}"),
+        Command::Volume(command) => format!("{command:?}"),
+        Command::Members(command) => format!("{command:?}"),
         other => panic!("not about LRPs: {other:?}"),
     };
     let stored = Stored::V1 { idempotency: None, command };

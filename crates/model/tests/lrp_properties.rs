@@ -266,7 +266,7 @@ impl World {
         let draw = self.draw();
         match report {
             Report::Running => {
-                let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports: vec![] });
+                let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
                 LrpCommand::Running { key, instance, net }
             }
             Report::Crashed => LrpCommand::Crashed { key, instance, reason: "x".into(), draw },

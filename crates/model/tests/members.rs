@@ -159,11 +159,11 @@ fn admit(number: u16, of: u8) -> MembersCommand {
 }
 
 fn set_role(node: u64, role: Role, seen: Option<u64>) -> MembersCommand {
-    MembersCommand::SetRole { node: NodeId(node), role, seen }
+    MembersCommand::SetRole { node: NodeId(node), role, seen, lose_volumes: false }
 }
 
 fn remove(node: u64, seen: Option<u64>) -> MembersCommand {
-    MembersCommand::Remove { node: NodeId(node), seen, by: "ann".into() }
+    MembersCommand::Remove { node: NodeId(node), seen, by: "ann".into(), lose_volumes: false }
 }
 
 fn admitted(node: u64) -> Reply {

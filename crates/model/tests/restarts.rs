@@ -340,7 +340,7 @@ impl World {
         let (key, instance) = reported.swap_remove(pick % reported.len());
         self.lrp(match report {
             Report::Running => {
-                let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports: vec![] });
+                let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
                 LrpCommand::Running { key, instance, net }
             }
             Report::Crashed => LrpCommand::Crashed { key, instance, reason: "x".into(), draw },
@@ -398,9 +398,10 @@ fn the_cluster_does_not_wait_for_a_removed_node() {
     let mut world = World::with_instances();
     let remove = || {
         let (node, by) = (NodeId(1), "ann".into());
-        Command::Members(MembersCommand::Remove { node, seen: None, by })
+        Command::Members(MembersCommand::Remove { node, seen: None, by, lose_volumes: false })
     };
-    let leave = MembersCommand::SetRole { node: NodeId(1), role: Role::Leaving, seen: None };
+    let leave =
+        MembersCommand::SetRole { node: NodeId(1), role: Role::Leaving, seen: None, lose_volumes: false };
     world.apply(Command::Members(leave)).replies[0].1.clone().unwrap();
     [Op::Leave { node: 1, secs: 0 }, Op::Join { node: 1, memory_mb: MEMORY_MB }]
         .into_iter()

@@ -2,6 +2,7 @@
 
 mod golden;
 mod interpreter;
+mod locks;
 mod runner;
 mod schedules;
 mod secrets;

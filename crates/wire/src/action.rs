@@ -1,5 +1,7 @@
 //! Actions: the tree of steps that an instance or a task runs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::null_is_empty;
@@ -58,6 +60,12 @@ pub struct Download {
     pub log_source: String,
     /// The owner of the unpacked files.
     pub user: String,
+    /// `sha256:` and the archive's hash in hex. The download fails if the archive has another one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub checksum: String,
+    /// Headers of the HTTP request. `${NAME}` in a value stands for the variable `NAME` of `secrets`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_empty")]
+    pub headers: BTreeMap<String, String>,
 }
 
 /// An upload of a file from the instance.

@@ -4,6 +4,7 @@
 //! * [`spin_cycle`]: the JSON under `/api/v1`, byte for byte that of Spin Cycle 2.1.1.
 //! * [`receptor`]: the JSON under `/v1`, byte for byte that of Diego's Receptor of November 2015. Its LRPs,
 //!   tasks and actions are also at the root of this crate, beside [`LrpManifest`], which adds fields to them.
+//! * [`short`]: expands the short forms of manifests, such as `name` and `image`.
 //! * [`doctor`]: finds the problems of a cluster in the status of its nodes.
 //! * [`input`]: parses strings that people type, such as `2h` or `state:FAIL`.
 //! * [`words`]: formats times, durations, sizes and values for people.
@@ -16,11 +17,14 @@ pub mod cluster;
 pub mod doctor;
 pub mod input;
 pub mod receptor;
+pub mod short;
 pub mod spin_cycle;
 pub mod words;
 
 mod action;
+mod container;
 mod egress;
+mod image;
 mod lrp;
 mod manifest;
 mod names;
@@ -32,7 +36,9 @@ pub use self::{
     action::{
         Action, Download, EmitProgress, EnvironmentVariable, List, ResourceLimits, Run, Timeout, Try, Upload,
     },
+    container::{Container, File, Mount, Network, Ulimit},
     egress::{EgressRule, IcmpInfo, PortRange},
+    image::{IMAGE_SCHEME, Image, InvalidImage},
     lrp::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ModificationTag, Routes},
     manifest::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules},
     names::member_names,

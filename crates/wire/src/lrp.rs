@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::value::RawValue;
 
-use crate::{Action, EgressRule, EnvironmentVariable, null_is_empty};
+use crate::{Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, null_is_empty};
 
 /// Data for routers: any JSON value by name, kept as the text that the caller sent.
 pub type Routes = BTreeMap<String, Box<RawValue>>;
@@ -70,6 +70,28 @@ pub struct DesiredLrpCreate {
     /// The connections that an instance may open.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
+    /// Overrides the defaults of the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<Container>,
+    /// The network that the container joins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<Network>,
+    /// Directories of the cell that keep their content.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    pub volumes: Vec<Mount>,
+    /// Files that the cell writes before each start.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    pub files: Vec<File>,
+    /// The only cell that may run it, such as `cell-2`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cell: String,
+    /// Fixed ports of the cell, each `[ADDRESS:]HOST_PORT:PORT[/udp]`.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    pub publish: Vec<String>,
+    /// `always`, the default, restarts an instance after any exit. With `on-failure`, exit code 0 leaves it
+    /// idle.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub restart: String,
 }
 
 /// A desired LRP in a response.

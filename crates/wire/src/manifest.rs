@@ -36,9 +36,12 @@ pub struct OwnMembers {
     /// How a new version replaces the old one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateRules>,
+    /// The name of this version in the history and in messages, such as `1.8.2`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
-/// A health check that the cell itself makes: exactly one of `http` and `tcp`.
+/// A health check that the cell itself makes: exactly one of `http`, `tcp` and `command`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -52,6 +55,19 @@ pub struct Health {
     /// A port, one of `ports`, that accepts connections while the instance is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp: Option<u16>,
+    /// A program and its arguments. It runs in the instance, and exits with 0 while that is healthy. An empty
+    /// list turns off the `HEALTHCHECK` of the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<Vec<String>>,
+    /// The time between two runs of `command`; `10s` without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<String>,
+    /// The time limit of one run of `command`; `30s` without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// The failed runs of `command` in a row after which an instance is restarted; 3 without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
 }
 
 /// How instances stop. Durations are strings such as `30s`.

@@ -47,7 +47,10 @@ mod tests {
 
     #[test]
     fn a_struct_names_its_members_as_json_has_them() {
-        assert_eq!(member_names::<Health>(), ["http", "port", "tcp"]);
+        assert_eq!(
+            member_names::<Health>(),
+            ["http", "port", "tcp", "command", "every", "timeout", "retries"]
+        );
         assert!(member_names::<DesiredLrpCreate>().contains(&"start_timeout"));
         assert!(member_names::<Vec<Health>>().is_empty());
     }

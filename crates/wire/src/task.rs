@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, EgressRule, EnvironmentVariable, null_is_empty};
+use crate::{Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, null_is_empty};
 
 /// The manifest of a task, which is also the body of `POST /v1/tasks`.
 ///
@@ -54,6 +54,21 @@ pub struct TaskCreate {
     /// The connections that the task may open.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub egress_rules: Vec<EgressRule>,
+    /// Overrides the defaults of the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<Container>,
+    /// The network that the container joins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<Network>,
+    /// Directories of the cell that keep their content.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    pub volumes: Vec<Mount>,
+    /// Files that the cell writes before each start.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
+    pub files: Vec<File>,
+    /// The only cell that may run it, such as `cell-2`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cell: String,
 }
 
 /// A task in a response.

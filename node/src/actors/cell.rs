@@ -1,7 +1,11 @@
 //! The cell actor: starts the instances and tasks that the state gives this cell, ends all others, and
 //! reports their events.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_model::{
@@ -9,17 +13,22 @@ use capstan_model::{
     failpoint,
     lrp::{
         actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase},
+        bindings::Bindings,
         cell::Announcement,
         command::LrpCommand,
         guid::Guid,
     },
-    mutant, sometimes,
+    mutant,
+    secrets::SecretRefs,
+    sometimes,
     state::State,
     task::Outcome,
     time::Timestamp,
     versions,
+    volumes::VolumeName,
 };
 use capstan_raft_store::{handle::ProposeOptions, runtime};
+use futures::FutureExt;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -31,8 +40,15 @@ use crate::{
         counted::Counted,
         plan::{CellAction, Held, Unit, plan},
         report::{Reporter, Subject},
+        volumes::{self, Removals},
     },
-    instance::{run::InstanceRun, secrets::WithSecrets, stop::StopRules, task::TaskRun},
+    instance::{
+        driver::OpenError,
+        run::{Clearance, InstanceRun},
+        secrets::Secrets,
+        stop::StopRules,
+        task::TaskRun,
+    },
 };
 
 /// The time between looks without a change of the state: an announcement may have to be repeated.
@@ -45,6 +61,10 @@ pub(crate) enum CellMessage {
     StateChanged,
     /// Nothing of this unit is left on the cell, and the report of its end is committed or refused.
     Over(Unit),
+    /// Nothing is left of a kept unit that the cluster had replaced.
+    KeptOver,
+    /// An attempt to delete the directory of this volume has ended.
+    RemovalOver(VolumeName),
 }
 
 /// Has the instances and tasks of one incarnation of the node. They end with it, unless the guardian keeps
@@ -55,6 +75,9 @@ pub(crate) struct Cell {
     cell: CellTools,
     reporter: Reporter,
     held: BTreeMap<Unit, Holding>,
+    /// The number of kept units that are ending. Their volumes and ports are unknown.
+    kept_ending: usize,
+    removals: Removals,
     is_announcing: bool,
 }
 
@@ -62,13 +85,23 @@ pub(crate) struct Cell {
 struct Holding {
     /// Cancelling it ends the instance or task.
     stop: CancellationToken,
+    bindings: Option<Arc<Bindings>>,
 }
 
 impl Cell {
     pub(super) fn new(tools: Tools, changes: StateChanges, cell: CellTools) -> Self {
         let (cluster, entropy) = (tools.cluster.clone(), Arc::clone(&tools.entropy));
         let reporter = Reporter { cluster, entropy, counted: Counted::new() };
-        Self { tools, changes, cell, reporter, held: BTreeMap::new(), is_announcing: false }
+        Self {
+            tools,
+            changes,
+            cell,
+            reporter,
+            held: BTreeMap::new(),
+            kept_ending: 0,
+            removals: Removals::default(),
+            is_announcing: false,
+        }
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
@@ -79,10 +112,14 @@ impl Cell {
         let view = self.tools.cluster.view();
         let me = self.tools.cluster.incarnation();
         let held = self.held.iter().map(|(unit, holding)| (unit.clone(), holding.view())).collect();
-        let kept = self.cell.drivers.kept().into_iter().collect();
+        let kept: BTreeSet<u128> = self.cell.drivers.kept().into_iter().collect();
+        let knows_all_units = kept.is_empty() && self.kept_ending == 0;
         for step in plan(view.state(), me, &held, &kept) {
             match step {
                 CellAction::Announce => self.announce(view.state(), ctx),
+                CellAction::Start(unit) if self.has_to_wait(&unit, view.state(), knows_all_units) => {
+                    sometimes!("an instance waits for the end of one with its volume or its port");
+                }
                 CellAction::Start(unit) => self.start(unit, false, view.state(), ctx),
                 CellAction::Continue(unit) => {
                     sometimes!("a restarted node continues an instance or a task");
@@ -94,8 +131,30 @@ impl Cell {
                     self.held[&unit].stop.cancel();
                 }
                 CellAction::Disown(unit) => self.disown(unit, view.state(), ctx),
-                CellAction::EndKept(guid) => self.end_kept(guid),
+                CellAction::EndKept(guid) => self.end_kept(guid, ctx),
             }
+        }
+        if knows_all_units {
+            self.delete_volumes(view.state(), ctx);
+        }
+    }
+
+    /// Whether another unit on this cell may still have a volume or a fixed port of this one.
+    fn has_to_wait(&self, unit: &Unit, state: &State, knows_all_units: bool) -> bool {
+        let Some(needs) = bindings(state, unit).filter(|needs| needs.is_exclusive()) else { return false };
+        let mut bound =
+            self.held.iter().filter_map(|(other, holding)| Some((other, holding.bindings.as_deref()?)));
+        let waits = !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other));
+        waits && !mutant!("started-before-old-ended")
+    }
+
+    fn delete_volumes(&mut self, state: &State, ctx: &Context<Self>) {
+        let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
+        let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
+        for (name, revision) in self.removals.begin(state, self.tools.cluster.incarnation(), is_in_use) {
+            let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
+            let over = CellMessage::RemovalOver(name.clone());
+            self.spawn(async move { volumes::delete(name, revision, &*drivers, &reporter).await }, over, ctx);
         }
     }
 
@@ -157,7 +216,7 @@ impl Cell {
         if !continues {
             self.reporter.counted.starts.increment(1);
         }
-        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        let (stop, reporter) = (self.hold(&unit, state), self.reporter.clone());
         let driven = match self.cell.drivers.instance(&key, instance, &program.definition) {
             Ok(driven) => driven,
             Err(reason) => {
@@ -168,11 +227,11 @@ impl Cell {
             }
         };
         let (observations, seen) = mpsc::unbounded_channel();
-        let refs = program.definition.secret_refs();
+        let clearance = self.clearance(&unit, program.definition.secret_refs(), continues);
         let run = InstanceRun {
             definition: program.definition,
             health: program.health,
-            driver: WithSecrets::around(Arc::clone(&driven.driver), refs, &self.tools, continues),
+            driver: Arc::clone(&driven.driver),
             continues,
             was_healthy: continues && is_known_as_healthy(record, &driven.net),
             checks: Arc::clone(&self.cell.checks),
@@ -180,7 +239,7 @@ impl Cell {
             stop_rules: stop_rules(state, &key),
             observations,
         };
-        let run = self.cell.shutdown.waits_for(run.finish());
+        let run = self.cell.shutdown.waits_for(run.finish(clearance));
         let (driver, subject) = (driven.driver, Subject { key, instance, net: driven.net });
         self.run_to_its_end(
             unit,
@@ -203,21 +262,17 @@ impl Cell {
     ) {
         let task = state.tasks.get(guid.as_str()).expect("the plan found it in this state");
         let unit = Unit::Task { guid: guid.clone(), created_at };
-        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        let (stop, reporter) = (self.hold(&unit, state), self.reporter.clone());
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
-        let refs = task.definition.secret_refs();
-        let driver = self
-            .cell
-            .drivers
-            .task(task)
-            .map(|driver| WithSecrets::around(driver, refs, &self.tools, continues));
+        let clearance = self.clearance(&unit, task.definition.secret_refs(), continues);
+        let driver = self.cell.drivers.task(task);
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
         let ended = self.cell.shutdown.waits_for(async move {
             match run {
-                Ok(run) => run.finish().await,
+                Ok(run) => run.finish(clearance).await,
                 Err(reason) => Some(failed_task(&reason)),
             }
         });
@@ -231,6 +286,24 @@ impl Cell {
         self.run_to_its_end(unit, run, ctx);
     }
 
+    /// Provides the volumes of a held unit, and decrypts its secrets.
+    fn clearance(&self, unit: &Unit, refs: SecretRefs, continues: bool) -> Clearance {
+        let Holding { stop, bindings } = &self.held[unit];
+        // A kept unit has got its volumes before it was opened.
+        let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
+        let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
+        let (tools, drivers, reporter) =
+            (self.tools.clone(), Arc::clone(&self.cell.drivers), self.reporter.clone());
+        async move {
+            for name in &names {
+                let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
+                provided.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+            }
+            Secrets::reveal(&refs, &tools, continues).await
+        }
+        .boxed()
+    }
+
     /// Reports that an instance is not on this cell. Tasks need no such report: this incarnation has each of
     /// its tasks from the start.
     fn disown(&mut self, unit: Unit, state: &State, ctx: &mut Context<Self>) {
@@ -240,7 +313,7 @@ impl Cell {
         // A kept instance that has to stop gets SIGTERM first.
         let ended = self.cell.drivers.end_kept(instance.instance_guid, stop_rules(state, &key).within);
         let ended = self.cell.shutdown.waits_for(ended);
-        self.hold(&unit).cancel();
+        self.hold(&unit, state).cancel();
         let disowned = async move {
             ended.await;
             reporter.disown(key, instance).await;
@@ -248,38 +321,45 @@ impl Cell {
         self.run_to_its_end(unit, disowned, ctx);
     }
 
-    fn end_kept(&self, guid: u128) {
+    fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
         // The cluster no longer has its record, which named the LRP and so the rules.
         let ended = self.cell.drivers.end_kept(guid, StopRules::default().within);
-        let alarm = self.tools.alarm.clone();
-        runtime::spawn(async move {
-            let _alarm = alarm;
-            ended.await;
-        });
+        self.kept_ending += 1;
+        self.spawn(ended, CellMessage::KeptOver, ctx);
     }
 
-    fn hold(&mut self, unit: &Unit) -> CancellationToken {
+    fn hold(&mut self, unit: &Unit, state: &State) -> CancellationToken {
         let stop = self.cell.shutdown.token();
-        self.held.insert(unit.clone(), Holding { stop: stop.clone() });
+        self.held.insert(unit.clone(), Holding { stop: stop.clone(), bindings: bindings(state, unit) });
         stop
     }
 
-    /// Uses the runtime of the node, not the thread of the actors, so that instances do not delay them.
     fn run_to_its_end(
         &self,
         unit: Unit,
         run: impl Future<Output = ()> + Send + 'static,
         ctx: &Context<Self>,
     ) {
+        self.spawn(run.instrument(unit.span()), CellMessage::Over(unit), ctx);
+    }
+
+    /// Uses the runtime of the node, not the thread of the actors, so that instances do not delay them.
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static, over: CellMessage, ctx: &Context<Self>) {
         let (actor, alarm): (Addr<Self>, _) = (ctx.address(), self.tools.alarm.clone());
-        let run = run.instrument(unit.span());
         runtime::spawn(async move {
             let _alarm = alarm;
-            run.await;
+            work.await;
             // If the actor has stopped, its node has ended.
-            let _ = actor.send(CellMessage::Over(unit)).await;
+            let _ = actor.send(over).await;
         });
+    }
+}
+
+fn bindings(state: &State, unit: &Unit) -> Option<Arc<Bindings>> {
+    match unit {
+        Unit::Instance { key, instance } => record(state, key, *instance)?.bindings.clone(),
+        Unit::Task { guid, .. } => state.tasks.get(guid.as_str())?.definition.bindings(),
     }
 }
 
@@ -329,6 +409,8 @@ impl Handler<CellMessage> for Cell {
             CellMessage::Over(unit) => {
                 self.held.remove(&unit);
             }
+            CellMessage::KeptOver => self.kept_ending -= 1,
+            CellMessage::RemovalOver(name) => self.removals.finish(&name),
         }
         self.look(ctx);
     }

@@ -162,12 +162,18 @@ impl Work {
                 match &step {
                     MembershipChange::HandLeadershipTo(node) => cluster.lead(*node).await?,
                     MembershipChange::Dismiss(node) => {
-                        let leave = MembersCommand::SetRole { node: *node, role: Role::Leaving, seen: None };
+                        let leave = MembersCommand::SetRole {
+                            node: *node,
+                            role: Role::Leaving,
+                            seen: None,
+                            lose_volumes: false,
+                        };
                         propose(tools, Command::Members(leave)).await?;
                     }
                     MembershipChange::Forget(node) => {
                         let by = Arc::from("");
-                        let remove = MembersCommand::Remove { node: *node, seen: None, by };
+                        let remove =
+                            MembersCommand::Remove { node: *node, seen: None, by, lose_volumes: false };
                         propose(tools, Command::Members(remove)).await?;
                     }
                     MembershipChange::Finish
@@ -302,8 +308,10 @@ mod tests {
         }
         assert_eq!(token_of_removed(&state), None);
 
-        let leave = MembersCommand::SetRole { node: NodeId(2), role: Role::Leaving, seen: None };
-        let remove = MembersCommand::Remove { node: NodeId(2), seen: None, by: "ann".into() };
+        let leave =
+            MembersCommand::SetRole { node: NodeId(2), role: Role::Leaving, seen: None, lose_volumes: false };
+        let remove =
+            MembersCommand::Remove { node: NodeId(2), seen: None, by: "ann".into(), lose_volumes: false };
         commit(&mut state, Command::Members(leave));
         commit(&mut state, Command::Members(remove));
         let removed = TokenId([2; 8]);

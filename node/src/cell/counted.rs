@@ -49,6 +49,7 @@ impl Counted {
     pub(crate) fn observe(&self, seen: &Observation) {
         let counter = match seen {
             Observation::Running => &self.healthy,
+            Observation::Idle => return,
             Observation::Crashed { .. } | Observation::Refused { .. } => &self.crashes,
             Observation::Stopped => &self.stops,
         };

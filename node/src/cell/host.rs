@@ -5,10 +5,11 @@ use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
+use capstan_api::ports::ResolveError;
 use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceId, KeptInstance, Resources},
@@ -16,25 +17,33 @@ use capstan_guardian::{
 use capstan_model::{
     lrp::{
         action::EnvVar,
-        actual::{self, ActualKey, InstanceKey, NetInfo},
+        actual::{self, ActualKey, Door, InstanceKey, NetInfo},
         cell::RootfsProviders,
         definition::Definition,
         isolation::{Isolation, Unlimited},
+        publish::Publish,
     },
     task::Task,
 };
+use capstan_raft_store::ports::Entropy;
+use capstan_types::IMAGE_SCHEME;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::runtime::Handle;
 
-use super::{CellTools, Driven, Drivers, capacity};
+use super::{CellTools, Driven, Drivers, capacity, contents::Work};
 use crate::{
     config::CellSettings,
+    entropy::SystemEntropy,
+    exec::ExecProcess,
+    images::Images,
     instance::{
-        driver::Driver,
+        driver::{Driver, Running},
         environment::{Environment, Identity},
-        host::{Folders, HostCell, HostDriver, Instance, Kept, output_name, task_output_name},
+        host::{
+            DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name, task_output_name,
+        },
         monitor::check_permits,
-        network::Networks,
+        network::{self, Networks},
         ports::{HostPorts, PortLease, PortMapping},
     },
 };
@@ -49,64 +58,85 @@ struct HostDrivers {
     networks: Networks,
     /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Allocation>>,
+    /// The drivers by guid, for `capstan exec`.
+    drivers: Mutex<BTreeMap<u128, Weak<HostDriver>>>,
 }
 
 /// The parts of this machine that an instance or a task has for itself.
 struct Allocation {
     ports: PortLease,
-    /// Whether its processes have their own network.
+    door: Option<DoorLease>,
+    /// Whether its host processes have their own network.
     own_network: bool,
     /// The number of its last process, if the guardian has kept it.
     last_number: Option<u32>,
 }
 
-/// Makes a cell of this machine. `data` is the absolute data directory of the node, and `work` its work
-/// directory if it has one. `unlimited` lists the limits that the guardian cannot enforce, and `kept` the
-/// instances and tasks of earlier incarnations that it has kept. Removes the files of all others.
+/// The machine of a cell.
+#[derive(Debug)]
+pub struct CellMachine {
+    /// The host at which callers reach instances.
+    pub address: String,
+    /// The absolute data directory of the node.
+    pub data: PathBuf,
+    /// Its work directory, if work is isolated.
+    pub work: Option<PathBuf>,
+    pub guardian: InstanceClient,
+    /// The limits that the guardian cannot enforce.
+    pub unlimited: Vec<Unlimited>,
+    pub volumes: Volumes,
+    pub images: Option<Arc<Images>>,
+}
+
+/// Makes a cell of this machine. `kept` has the instances and tasks of earlier incarnations that the guardian
+/// has kept. Removes the files of all others.
 ///
 /// Call it on a thread of the runtime that may block.
 ///
 /// # Errors
 /// The files cannot be removed, the machine does not show its size, or the guardian is gone.
-pub fn tools(
-    config: &CellSettings,
-    address: &str,
-    data: &Path,
-    work: Option<&Path>,
-    host: InstanceClient,
-    unlimited: Vec<Unlimited>,
-    kept: Vec<KeptInstance>,
-) -> io::Result<CellTools> {
-    let in_data = Folders::of(data);
-    let folders = work.map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
+pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance>) -> io::Result<CellTools> {
+    let CellMachine { address, data, work, guardian: host, unlimited, volumes, images } = machine;
+    let in_data = Folders::of(&data);
+    let folders = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
+    let address = resolve(&address)?;
+    let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
+    let schemes = images.iter().map(|_| IMAGE_SCHEME.into()).collect();
+    let cell = HostCell::new(host.clone(), folders.clone(), config.allow_root, networks, volumes, images);
     let kept = continuable(&host, &folders, kept)?;
-    folders.clean_up(OUTPUT_AGE_MAX, &kept, |folder| host.remove(folder))?;
+    let remove = |folder: &Path| Handle::current().block_on(cell.remove(folder.to_owned()));
+    folders.clean_up(OUTPUT_AGE_MAX, &kept, remove)?;
     if work.is_some() {
         // They are left from the time before the work was isolated.
         host.remove(&in_data.instances)?;
         host.remove(&in_data.downloads)?;
     }
-    let capacity = capacity::detect(config, work.unwrap_or(data))?;
-    let address = resolve(address)?;
+    let capacity = capacity::detect(config, work.as_ref().unwrap_or(&data))?;
     // Instances may listen on any address of the machine.
     let listened_on: IpAddr = match address {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
     let ports = HostPorts::new(listened_on, config.ports.clone());
     let place = |kept: Kept| {
-        let Kept { id, ports: mappings, own_network, last_number, .. } = kept;
-        (id.0, Allocation { ports: ports.retake(mappings), own_network, last_number: Some(last_number) })
+        let Kept { id, ports: mappings, own_network, door, last_number, .. } = kept;
+        let door = door.map(|(host, ticket)| DoorLease {
+            port: ports.retake(vec![PortMapping { container: 0, host }]),
+            ticket,
+        });
+        (
+            id.0,
+            Allocation { ports: ports.retake(mappings), door, own_network, last_number: Some(last_number) },
+        )
     };
     let kept = Mutex::new(kept.into_iter().map(place).collect());
-    let cell = Arc::new(HostCell::new(host, folders, config.allow_root, networks));
-    let drivers = HostDrivers { cell, ports, address, networks, kept };
+    let drivers =
+        HostDrivers { cell: Arc::new(cell), ports, address, networks, kept, drivers: Mutex::default() };
     let preloaded = config.rootfs.iter().map(|name| name.as_str().into()).collect();
     Ok(CellTools {
         zone: config.zone.as_str().into(),
         capacity,
-        rootfs: RootfsProviders { preloaded, schemes: vec![] },
+        rootfs: RootfsProviders { preloaded, schemes },
         isolation: Isolation { own_network: config.netns, unlimited },
         drivers: Arc::new(drivers),
         checks: check_permits(),
@@ -154,28 +184,62 @@ impl Drivers for HostDrivers {
         definition: &Definition,
     ) -> Result<Driven, String> {
         let id = InstanceId(instance.instance_guid);
-        let place = self.place(id, &definition.ports)?;
-        let net = self.net(place.ports.ports());
+        let Definition { rootfs, action, sandbox, publish, .. } = definition;
+        let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
+        let door = place.door.as_ref().map(|door| Door { port: door.host_port(), ticket: door.ticket });
         let parts = Parts {
+            work: Work { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
             output: output_name(key.guid.as_str(), key.index),
             identity: Some(Identity { guid: id.to_string(), index: key.index }),
             env: definition.env.clone(),
             resources: resources(definition.memory_mb, definition.cpu_weight),
             place,
         };
-        Ok(Driven { driver: self.driver(id, parts), net: Arc::new(net) })
+        let instance = self.describe(id, parts)?;
+        let shown =
+            |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
+        let ports = instance.environment.ports.iter().map(shown).collect();
+        let net = NetInfo { address: self.address.to_string().into(), ports, door, is_idle: false };
+        Ok(Driven { driver: self.driver(instance), net: Arc::new(net) })
     }
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {
         let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
+        let (rootfs, action, sandbox) = (&definition.rootfs, &definition.action, &definition.sandbox);
         let parts = Parts {
+            work: Work { guid: task.guid.as_str(), rootfs, action, sandbox, publish: &[] },
             output: task_output_name(task.guid.as_str()),
             identity: None,
             env: definition.env.clone(),
             resources: resources(definition.memory_mb, definition.cpu_weight),
-            place: self.place(id, &[])?,
+            place: self.place(id, &[], false)?,
         };
-        Ok(self.driver(id, parts))
+        Ok(self.driver(self.describe(id, parts)?))
+    }
+
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.exists(&name).await }.boxed()
+    }
+
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.create(&name).await }.boxed()
+    }
+
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.delete(&name, cell.images.as_deref()).await }.boxed()
+    }
+
+    fn resolve_image(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        let images = self.cell.images.clone();
+        async move { images.ok_or(ResolveError::NoCell)?.resolve(image).await }.boxed()
+    }
+
+    fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
+        let driver = self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade);
+        async move { driver.ok_or("the instance does not run on this cell")?.exec(process).await }.boxed()
     }
 
     fn leave(&self) -> BoxFuture<'static, ()> {
@@ -194,7 +258,8 @@ fn resolve(host: &str) -> io::Result<IpAddr> {
 }
 
 /// The parts that differ between instances and tasks.
-struct Parts {
+struct Parts<'a> {
+    work: Work<'a>,
     output: PathBuf,
     identity: Option<Identity>,
     env: Vec<EnvVar>,
@@ -208,27 +273,56 @@ impl HostDrivers {
     }
 
     /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16]) -> Result<Allocation, String> {
+    fn place(&self, id: InstanceId, ports: &[u16], has_door: bool) -> Result<Allocation, String> {
         if let Some(place) = self.take_kept(id.0) {
             return Ok(place);
         }
-        let ports = self.ports.lease(ports).map_err(|error| error.to_string())?;
-        Ok(Allocation { ports, own_network: self.networks != Networks::Machine, last_number: None })
+        let lease = |ports| self.ports.lease(ports).map_err(|error| error.to_string());
+        let door = has_door.then(|| lease(&[0])).transpose()?;
+        let door = door.map(|port| DoorLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
+        Ok(Allocation {
+            ports: lease(ports)?,
+            door,
+            own_network: self.networks != Networks::Machine,
+            last_number: None,
+        })
     }
 
-    fn driver(&self, id: InstanceId, parts: Parts) -> Arc<dyn Driver> {
-        let Parts { output, identity, env, resources, place } = parts;
-        let Allocation { ports, own_network, last_number } = place;
-        let environment =
-            Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), own_network };
-        let instance = Instance { id, output, environment, resources, ports, last_number };
-        Arc::new(HostDriver::new(Arc::clone(&self.cell), instance))
+    fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, String> {
+        let Parts { work, output, identity, env, resources, place } = parts;
+        let Allocation { ports, door, own_network, last_number } = place;
+        let mut contents = work.contents(self.address)?;
+        let mut environment =
+            Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
+        match &mut contents.container {
+            Some(container) => {
+                (container.door, environment.inside) = (door, Some(capstan_container::ADDRESS))
+            }
+            None if !own_network => bind_fixed_ports(&mut environment, work.publish),
+            None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),
+            None => return Err("on a cell with cell.netns, publish needs an image".to_owned()),
+        }
+        Ok(Instance { id, output, environment, resources, contents, ports, last_number })
     }
 
-    fn net(&self, ports: &[PortMapping]) -> NetInfo {
-        let shown =
-            |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
-        NetInfo { address: self.address.to_string().into(), ports: ports.iter().map(shown).collect() }
+    fn driver(&self, instance: Instance) -> Arc<dyn Driver> {
+        let (guid, driver) = (instance.id.0, Arc::new(HostDriver::new(Arc::clone(&self.cell), instance)));
+        let mut drivers = self.drivers.lock().expect("no holder panics");
+        drivers.retain(|_, driver| driver.strong_count() > 0);
+        drivers.insert(guid, Arc::downgrade(&driver));
+        driver
+    }
+}
+
+/// A host process binds its fixed ports itself. So they are also the host ports of equal `ports`.
+fn bind_fixed_ports(environment: &mut Environment, publish: &[Publish]) {
+    for mapping in &mut environment.ports {
+        if publish.iter().any(|fixed| fixed.port == mapping.container && !fixed.is_udp) {
+            mapping.host = mapping.container;
+        }
+    }
+    if let Some(first) = publish.first().filter(|_| environment.ports.is_empty()) {
+        environment.env.insert(0, EnvVar { name: "PORT".into(), value: first.port.to_string().into() });
     }
 }
 

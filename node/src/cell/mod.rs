@@ -2,20 +2,24 @@
 //!
 //! * `plan` lists the steps for the actor of the cell.
 //! * `report` reports the events to the cluster, and `counted` has the metrics.
+//! * `volumes` decides when the directories of volumes are created and deleted.
 //! * [`Shutdown`] stops all instances and tasks before the node ends.
-//! * [`host`] makes instances and tasks processes of this machine.
+//! * [`host`] makes instances and tasks processes of this machine; `contents` translates their definitions.
 //! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
 
 pub mod capacity;
+mod contents;
 pub(crate) mod counted;
 mod group_limit;
 pub mod host;
 pub(crate) mod plan;
 pub(crate) mod report;
 mod shutdown;
+pub(crate) mod volumes;
 
 use std::{sync::Arc, time::Duration};
 
+use capstan_api::ports::ResolveError;
 use capstan_model::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo},
@@ -29,7 +33,10 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::Semaphore;
 
 pub use self::shutdown::Shutdown;
-use crate::instance::driver::Driver;
+use crate::{
+    exec::ExecProcess,
+    instance::driver::{Driver, Running},
+};
 
 /// The dependencies of a node's cell actor. Cheap to clone.
 #[derive(Clone)]
@@ -72,6 +79,26 @@ pub trait Drivers: Send + Sync {
     /// # Errors
     /// As for an instance.
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String>;
+
+    /// Whether a volume has a directory. As in the next two, the error is a text for people.
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>>;
+
+    /// Creates the directory of a volume durably. An existing one stays as it is.
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Deletes the directory of a volume, if it has one.
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// The present digest of an image's tag.
+    fn resolve_image(&self, _image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        ready(Err(ResolveError::NoCell)).boxed()
+    }
+
+    /// Starts one more process in an instance or a task, with its user, environment, secrets and limits. The
+    /// process ends with the node.
+    fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
+        ready(Err("this cell runs no commands".to_owned())).boxed()
+    }
 
     /// Leaves all instances and tasks to the next incarnation of the node. Those that end from now on stay
     /// with the guardian, and the next incarnation reports their ends. Ready when the ends so far are

@@ -138,6 +138,8 @@ fn is_unknown(state: &State, me: Incarnation) -> bool {
 fn given(state: &State, me: Incarnation) -> BTreeMap<Unit, Given> {
     let instances = state.lrps.on_cell(me).filter_map(|record| {
         let (instance, wish) = match record.actual.phase {
+            // Only its record is left.
+            Phase::Running { stopping: None, .. } if record.actual.is_idle() => return None,
             Phase::Claimed { instance, stopping: None } => (instance, Wish::Run),
             Phase::Running { instance, stopping: None, .. } => (instance, Wish::Keep),
             Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => (instance, Wish::End),
@@ -200,11 +202,9 @@ mod tests {
             }));
         }
 
-        /// Raises the cluster version, so that guardians keep instances.
-        fn raise(&mut self) {
+        fn raise_to(&mut self, to: u32) {
             self.commit(Command::FoundCluster { cluster: ClusterId(1) });
-            let (to, plain_http) = (versions::UPDATES, PlainHttp::Loopback);
-            let raise = Raise { to, keys: vec![], authority: None, plain_http };
+            let raise = Raise { to, keys: vec![], authority: None, plain_http: PlainHttp::Loopback };
             let index = self.0.index() + 1;
             let entry = Entry::V2 { time: Timestamp(index), act: Act::Raise(Box::new(raise)) };
             apply(&mut self.0, index, &entry);
@@ -335,9 +335,21 @@ mod tests {
     fn an_instance_that_runs_is_never_started_again() {
         let mut world = World::with_work();
         let task = (world.task(), Held::Active);
-        let net = Arc::new(NetInfo { address: "a".into(), ports: vec![] });
+        let net = Arc::new(NetInfo { address: "a".into(), ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
         assert_eq!(world.plan([task.clone(), (instance(), Held::Active)]), []);
+        assert_eq!(world.plan([task]), [CellAction::Disown(instance())]);
+    }
+
+    #[test]
+    fn an_idle_instance_keeps_its_record_until_it_has_to_stop() {
+        let mut world = World::with_work();
+        let task = (world.task(), Held::Active);
+        world.raise_to(versions::BUDGETS);
+        let net = Arc::new(NetInfo { is_idle: true, ..NetInfo::default() });
+        world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
+        assert_eq!(world.plan([task.clone()]), []);
+        world.lrp(LrpCommand::Kill { key: key(), draw: 2 });
         assert_eq!(world.plan([task]), [CellAction::Disown(instance())]);
     }
 
@@ -360,7 +372,7 @@ mod tests {
         assert_eq!(world.plan(held), [], "both run here now");
 
         let task = (task, Held::Active);
-        let net = Arc::new(NetInfo { address: "a".into(), ports: vec![] });
+        let net = Arc::new(NetInfo { address: "a".into(), ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
         assert_eq!(world.plan_with(KEPT, [task.clone()]), [CellAction::Continue(instance())]);
 
@@ -373,7 +385,7 @@ mod tests {
     fn a_node_leaves_its_units_to_its_next_incarnation() {
         let mut world = World::with_work();
         let held = [(instance(), Held::Active), (world.task(), Held::Active)];
-        world.raise();
+        world.raise_to(versions::UPDATES);
         world.lrp(LrpCommand::CellAway { incarnation: ME });
         assert_eq!(world.plan(held), [], "it neither ends them nor announces itself again");
 

@@ -86,7 +86,7 @@ impl Reporter {
         task.is_some_and(|task| task.created_at == created_at && task.phase == Phase::Running { cell })
     }
 
-    async fn commit(&self, command: Command, is_current: impl Fn() -> bool) {
+    pub(super) async fn commit(&self, command: Command, is_current: impl Fn() -> bool) {
         while is_current() {
             match self.cluster.propose(command.clone(), ProposeOptions::progress()).await {
                 Ok(committed) => {
@@ -117,6 +117,11 @@ impl Subject {
         let (key, instance) = (self.key.clone(), self.instance);
         match seen {
             Observation::Running => LrpCommand::Running { key, instance, net: Arc::clone(&self.net) },
+            Observation::Idle => {
+                let net =
+                    NetInfo { address: Arc::clone(&self.net.address), is_idle: true, ..NetInfo::default() };
+                LrpCommand::Running { key, instance, net: Arc::new(net) }
+            }
             Observation::Crashed { reason } => {
                 LrpCommand::Crashed { key, instance, reason: reason.unwrap_or_default().into(), draw }
             }

@@ -250,6 +250,28 @@ pub struct CellSettings {
     /// Give each instance and task its own network, which needs root
     #[arg(id = "cell.netns", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub netns: bool,
+    /// Directory for volumes alone; the work user becomes its owner [default: node.data with -volumes appended]
+    #[arg(id = "cell.volumes", long, value_name = "DIR")]
+    pub volumes: Option<PathBuf>,
+    /// Paths of this machine that manifests may mount, with everything below them
+    #[arg(id = "cell.folders", long, value_name = "PATH", value_delimiter = ',')]
+    #[arg(default_value = "/etc/localtime,/etc/timezone,/usr/share/zoneinfo")]
+    pub folders: Vec<PathBuf>,
+    /// Run container images, which needs the package capstan-containers
+    #[arg(id = "cell.images", long, value_name = "BOOL", action = Set, default_value_t = false)]
+    pub images: bool,
+    /// Size of all images above which the cell deletes the least recently used layers
+    #[arg(id = "cell.images_max", long, value_name = "SIZE", default_value_t = ByteSize::gib(20))]
+    pub images_max: ByteSize,
+    /// Registries that use plain HTTP or have no valid certificate; those on loopback always may
+    #[arg(id = "cell.insecure_registries", long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub insecure_registries: Vec<String>,
+    /// Logins for registries, as skopeo login --authfile writes them; the work user must be able to read it
+    #[arg(id = "cell.auth_file", long, value_name = "FILE")]
+    pub auth_file: Option<PathBuf>,
+    /// Allow containers to call link-local addresses, such as the metadata service of a cloud
+    #[arg(id = "cell.link_local", long, value_name = "BOOL", action = Set, default_value_t = false)]
+    pub link_local: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]
@@ -351,7 +373,7 @@ pub(super) struct DialFlag {
 
 impl Settings {
     /// Name, value and lower bound of numbers. The value is `None` if the number is not set or has no effect.
-    pub(super) fn numbers(&self) -> [(&'static str, Option<u64>, u64); 5] {
+    pub(super) fn numbers(&self) -> [(&'static str, Option<u64>, u64); 6] {
         let backup = Some(&self.backup).filter(|backup| backup.directory.is_some());
         let cell = Some(&self.cell).filter(|cell| cell.enabled);
         [
@@ -360,6 +382,7 @@ impl Settings {
             ("backup.keep", backup.map(|backup| backup.keep.into()), 1),
             ("cell.memory_mb", cell.and_then(|cell| cell.memory_mb).map(u64::from), 1),
             ("cell.containers", cell.map(|cell| cell.containers.into()), 1),
+            ("cell.images_max", cell.filter(|cell| cell.images).map(|cell| cell.images_max.as_u64()), 1),
         ]
     }
 

@@ -63,6 +63,9 @@ pub struct DevArgs {
     /// Directory with the job plugins of all nodes
     #[arg(long, env = "CAPSTAN_JOBS_DIRECTORY", value_name = "DIR", value_parser = home::parser())]
     pub jobs: Option<PathBuf>,
+    /// Run container images; the volumes of a node are beside its data, in nK-volumes
+    #[arg(long)]
+    pub images: bool,
     /// File for addresses and process ids as JSON, written when all nodes are ready and after a restart
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     pub ready_file: Option<PathBuf>,

@@ -18,7 +18,7 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// Reads the file of `--config`, and replaces two settings by `--specs` and `--jobs`.
+    /// Reads the file of `--config`, and replaces settings by `--specs`, `--jobs` and `--images`.
     pub(super) fn read(args: &DevArgs) -> Result<Self, DevError> {
         let mut given = match &args.config {
             Some(path) => Self::of_file(path)?,
@@ -35,6 +35,9 @@ impl Given {
         }
         if let Some(jobs) = absolute(&args.jobs).transpose()? {
             put(&mut given.table, "jobs", "directory", text(&jobs));
+        }
+        if args.images {
+            put(&mut given.table, "cell", "images", Value::from(true));
         }
         Ok(given)
     }
@@ -81,6 +84,7 @@ impl Given {
         }
         remove(&mut table, "peer", "address");
         remove(&mut table, "endpoints", "dns");
+        remove(&mut table, "cell", "volumes");
         let voter = |place: &NodeLayout| {
             let addresses = [("peer", place.peer), ("http", place.http)];
             let addresses = addresses.map(|(name, address)| (name.to_owned(), address.to_string().into()));
@@ -148,7 +152,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let below = directory.path().canonicalize().unwrap();
         let layout = Layout::plan(directory.path(), 3, 8641).unwrap();
-        let args = DevArgs { specs: Some(below.clone()), jobs: Some(below.clone()), ..DevArgs::default() };
+        let (specs, jobs) = (Some(below.clone()), Some(below.clone()));
+        let args = DevArgs { specs, jobs, images: true, ..DevArgs::default() };
         layout.write_configs(&Given::read(&args).unwrap()).unwrap();
         let (mut port_max, mut secrets) = (0, BTreeSet::new());
         for place in &layout.nodes {
@@ -165,7 +170,7 @@ mod tests {
             assert_eq!(config.settings.work.isolate, Some(false), "work keeps the user of the caller");
             let cell = config.settings.cell;
             assert_eq!(config.cell_address, Some(place.http.ip().to_string()));
-            assert_eq!((cell.enabled, cell.allow_root), (true, geteuid().is_root()));
+            assert_eq!((cell.enabled, cell.images, cell.allow_root), (true, true, geteuid().is_root()));
             assert_eq!(cell.rootfs, ["host", "cflinuxfs2"]);
             assert!(port_max < *cell.ports.start() && cell.ports.len() > 500, "{:?}", cell.ports);
             port_max = *cell.ports.end();

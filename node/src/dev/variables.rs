@@ -7,7 +7,7 @@ use clap::{Args, Command};
 use crate::config::ServerArgs;
 
 /// Settings that `capstan dev` sets for each node.
-const DECIDED: [&str; 11] = [
+const DECIDED: [&str; 12] = [
     "CAPSTAN_NODE_ID",
     "CAPSTAN_NODE_DATA",
     "CAPSTAN_HTTP_LISTEN",
@@ -18,6 +18,7 @@ const DECIDED: [&str; 11] = [
     "CAPSTAN_PEER_SECRET",
     "CAPSTAN_VOTER",
     "CAPSTAN_CELL_PORTS",
+    "CAPSTAN_CELL_VOLUMES",
     "CAPSTAN_ENDPOINTS_DNS",
 ];
 

@@ -11,7 +11,7 @@ mod zone;
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -68,6 +68,15 @@ impl DnsServer {
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
         Ok(Self { udp, tcp })
+    }
+
+    /// The address at which programs of this machine reach it, and its zone.
+    pub fn local(&self) -> io::Result<(SocketAddr, String)> {
+        let mut address = self.udp.local_addr()?;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { DEFAULT.ip() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        Ok((address, zone::ZONE.to_owned()))
     }
 
     /// Starts to answer from the newest table. The tasks end with the runtime that calls this.

@@ -81,7 +81,11 @@ fn table_of(guid: &str, instances: &[Instance<'_>]) -> Table {
         };
         commit(&mut state, Command::Lrp(LrpCommand::Place(Box::new(place))));
         let port = |&(container_port, host_port): &(u16, u16)| PortMapping { container_port, host_port };
-        let net = NetInfo { address: (*address).into(), ports: ports.iter().map(port).collect() };
+        let net = NetInfo {
+            address: (*address).into(),
+            ports: ports.iter().map(port).collect(),
+            ..NetInfo::default()
+        };
         commit(&mut state, Command::Lrp(LrpCommand::Running { key, instance, net: Arc::new(net) }));
     }
     let mut endpoints = Endpoints::default();

@@ -19,7 +19,7 @@ use hickory_proto::{
     },
 };
 
-const ZONE: &str = "capstan";
+pub(super) const ZONE: &str = "capstan";
 /// The most records of an answer. If there are more, it has the first ones by guid and index.
 const RECORDS_MAX: usize = 1_000;
 /// The seconds for which resolvers may keep an answer, also a negative one.

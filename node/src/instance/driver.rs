@@ -7,8 +7,9 @@ use capstan_model::lrp::{
     action::{Download, EnvVar, Upload},
     version::Health,
 };
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt, ready};
 
+pub use super::secrets::Secrets;
 use super::steps::Scope;
 
 /// Runs the processes of one instance, moves its files and keeps its output.
@@ -17,8 +18,15 @@ use super::steps::Scope;
 /// the driver continues each process that has a [`StepId`]. So a caller that drops a future stops nothing,
 /// unless the scope of the step is cancelled.
 pub trait Driver: Send + Sync {
-    /// Prepares the instance: its folder, its limits, its network.
-    fn open(&self) -> BoxFuture<'_, Result<(), OpenError>>;
+    /// Creates the instance: its folder, its limits, its network. All its processes get these secrets.
+    fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>>;
+
+    /// Provides the image, the volumes and the files, as steps inside `scope`. A pull may take any time.
+    /// Returns the image's health check, if the instance runs the image's command. The error is a text for
+    /// the owner of the instance.
+    fn prepare<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        ready(Ok(None)).boxed()
+    }
 
     /// Ends everything of the instance, and returns when nothing is left.
     fn close(&self) -> BoxFuture<'_, ()>;
@@ -26,6 +34,11 @@ pub trait Driver: Send + Sync {
     /// Starts a process, or continues the one of this step. If that has ended, [`Running::end`] is ready at
     /// once. The error is a text for the owner of the instance.
     fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>>;
+
+    /// The same for a process that only prints the beginning of a file of the instance.
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+        self.start(reader.process())
+    }
 
     /// Signals a process and its group. Nothing happens if the process has ended.
     fn signal(&self, process: ProcessNo, signal: Signal);
@@ -73,7 +86,7 @@ pub enum OpenError {
 /// A process to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// A path, or a name to look up in `PATH`.
+    /// A path, or a name to look up in `PATH`; empty for the command of the image.
     pub path: Arc<str>,
     pub args: Vec<Arc<str>>,
     /// The working directory; empty is the folder of the instance.
@@ -86,6 +99,30 @@ pub struct Process {
     pub keep: Keep,
     /// The step that it belongs to. `None` for a health check, which ends with the node.
     pub step: Option<StepId>,
+}
+
+/// Reads a file with the rights of a user of the instance, into [`ProcessEnd::Exited`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileReader {
+    pub file: Arc<str>,
+    pub bytes_max: usize,
+    pub user: Arc<str>,
+    pub step: StepId,
+}
+
+impl Process {
+    /// A program whose output is held, and that ends with the node.
+    pub fn held(path: Arc<str>, args: Vec<Arc<str>>, user: Arc<str>) -> Self {
+        Self { path, args, dir: "".into(), env: vec![], user, open_files: None, keep: Keep::Held, step: None }
+    }
+}
+
+impl FileReader {
+    /// The reader as a host process.
+    pub fn process(self) -> Process {
+        let args = vec!["-c".into(), self.bytes_max.to_string().into(), "--".into(), self.file];
+        Process { step: Some(self.step), ..Process::held("head".into(), args, self.user) }
+    }
 }
 
 /// The destination of the output of a process.

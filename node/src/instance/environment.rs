@@ -1,11 +1,11 @@
 //! The variables of an instance's processes. If two variables have the same name, the later one counts.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use capstan_model::lrp::action::EnvVar;
 use serde_json::json;
 
-use super::{network, ports::PortMapping};
+use super::ports::PortMapping;
 
 /// The same for all processes of an instance or task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,9 +18,9 @@ pub struct Environment {
     pub address: IpAddr,
     /// In the order of the definition.
     pub ports: Vec<PortMapping>,
-    /// Whether the processes have their own network. There they listen on the ports of the definition,
-    /// otherwise on host ports.
-    pub own_network: bool,
+    /// The address of the processes in their own network, where they listen on the ports of the definition.
+    /// `None` if they use the network of the machine, and listen on host ports.
+    pub inside: Option<Ipv4Addr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,13 +32,23 @@ pub struct Identity {
 impl Environment {
     /// The variables of a process, including those of its own action in `own`. Those of the network come
     /// last, so that no definition can replace them. `CAPSTAN_PORT_<container port>`, which Diego does not
-    /// have, is the port to listen on: a host port, unless the instance has its own network.
+    /// have, is the port to listen on: a host port, unless the instance has its own network. `PORT` is the
+    /// first of these, unless the definition sets it.
     pub fn of_process(&self, own: &[EnvVar]) -> Vec<(String, String)> {
         let mut variables = self.identity.as_ref().map(Identity::variables).unwrap_or_default();
-        let given = self.env.iter().chain(own);
-        variables.extend(given.map(|variable| (variable.name.to_string(), variable.value.to_string())));
-        variables.extend(self.network());
+        variables.extend(self.ports.first().map(|first| ("PORT".to_owned(), self.listened_on(first))));
+        variables.extend(self.env.iter().map(pair));
+        variables.extend(self.in_container(own));
         variables
+    }
+
+    /// The same for a process that gets the others from its container.
+    pub fn in_container(&self, own: &[EnvVar]) -> Vec<(String, String)> {
+        own.iter().map(pair).chain(self.network()).collect()
+    }
+
+    fn listened_on(&self, port: &PortMapping) -> String {
+        if self.inside.is_some() { port.container } else { port.host }.to_string()
     }
 
     fn network(&self) -> Vec<(String, String)> {
@@ -49,7 +59,7 @@ impl Environment {
             (Some(first), IpAddr::V6(address)) => format!("[{address}]:{}", first.host),
         };
         let ports: Vec<String> = self.ports.iter().map(as_json).collect();
-        let internal = if self.own_network { network::ADDRESS.into() } else { self.address };
+        let internal = self.inside.map_or(self.address, IpAddr::from);
         let mut variables = vec![
             ("CF_INSTANCE_IP".to_owned(), self.address.to_string()),
             ("CF_INSTANCE_INTERNAL_IP".to_owned(), internal.to_string()),
@@ -57,10 +67,8 @@ impl Environment {
             ("CF_INSTANCE_ADDR".to_owned(), address),
             ("CF_INSTANCE_PORTS".to_owned(), format!("[{}]", ports.join(","))),
         ];
-        let single = |port: &PortMapping| {
-            let listened_on = if self.own_network { port.container } else { port.host };
-            (format!("CAPSTAN_PORT_{}", port.container), listened_on.to_string())
-        };
+        let single =
+            |port: &PortMapping| (format!("CAPSTAN_PORT_{}", port.container), self.listened_on(port));
         variables.extend(self.ports.iter().map(single));
         variables
     }
@@ -79,15 +87,20 @@ impl Identity {
     }
 }
 
+fn pair(variable: &EnvVar) -> (String, String) {
+    (variable.name.to_string(), variable.value.to_string())
+}
+
 fn as_json(port: &PortMapping) -> String {
     json!({ "external": port.host, "internal": port.container }).to_string()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, Ipv6Addr};
+    use std::net::Ipv6Addr;
 
     use super::*;
+    use crate::instance::network::ADDRESS;
 
     fn variable(name: &str, value: &str) -> EnvVar {
         EnvVar { name: name.into(), value: value.into() }
@@ -102,7 +115,7 @@ mod tests {
                 PortMapping { container: 8080, host: 60_413 },
                 PortMapping { container: 22, host: 60_414 },
             ],
-            own_network: false,
+            inside: None,
         }
     }
 
@@ -117,6 +130,7 @@ mod tests {
                 "INSTANCE_INDEX=2",
                 "CF_INSTANCE_GUID=some-guid",
                 "CF_INSTANCE_INDEX=2",
+                "PORT=60413",
                 "A=desired",
                 "INSTANCE_INDEX=mine",
                 "A=own",
@@ -134,10 +148,10 @@ mod tests {
 
     #[test]
     fn in_a_network_of_its_own_a_process_listens_on_its_own_ports() {
-        let variables = Environment { own_network: true, ..instance() }.of_process(&[]);
+        let variables = Environment { inside: Some(ADDRESS), ..instance() }.of_process(&[]);
         let value =
             |wanted: &str| variables.iter().find(|(name, _)| name == wanted).map(|(_, value)| &**value);
-        assert_eq!(value("CAPSTAN_PORT_8080"), Some("8080"));
+        assert_eq!([value("CAPSTAN_PORT_8080"), value("PORT")], [Some("8080"); 2]);
         assert_eq!(value("CF_INSTANCE_PORT"), Some("60413"), "for callers");
         assert_eq!(value("CF_INSTANCE_ADDR"), Some("10.0.0.7:60413"));
         assert_eq!(value("CF_INSTANCE_INTERNAL_IP"), Some("169.254.64.1"), "for the instance itself");
@@ -150,7 +164,7 @@ mod tests {
             env: vec![],
             address: Ipv6Addr::LOCALHOST.into(),
             ports: vec![],
-            own_network: false,
+            inside: None,
         };
         let listed = task.of_process(&[]);
         let texts: Vec<_> = listed.iter().map(|(name, value)| (&**name, &**value)).collect();

@@ -20,9 +20,10 @@ use tokio::{
 
 use super::{
     driver::{
-        Driver, Fetched, Keep, OpenError, Process, ProcessEnd, ProcessNo, Running, Signal, StepId, Stream,
-        UploadError,
+        Driver, Fetched, Keep, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
+        Stream, UploadError,
     },
+    run::Clearance,
     steps::Scope,
 };
 
@@ -51,6 +52,8 @@ pub(crate) struct Fake {
     pub(crate) upload: Option<Result<u64, UploadError>>,
     /// The results of the cell's own checks, in their order. The last one repeats.
     pub(crate) health: Vec<Result<(), String>>,
+    /// The time of a pull, and the image's health check or the error.
+    pub(crate) pull: Option<(Duration, Result<Option<Health>, String>)>,
     refusal: Mutex<Option<OpenError>>,
     happened: Mutex<Happened>,
 }
@@ -169,9 +172,14 @@ impl Fake {
 }
 
 impl Driver for Fake {
-    fn open(&self) -> BoxFuture<'_, Result<(), OpenError>> {
+    fn open(&self, _: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
         let opened = self.refusal.lock().unwrap().take().map_or(Ok(()), Err);
         async { opened }.boxed()
+    }
+
+    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        let Some((takes, pulled)) = self.pull.clone() else { return ready(Ok(None)).boxed() };
+        sleep(takes).map(|()| pulled).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -299,6 +307,10 @@ async fn run(
         }
         (None, failed) => failed,
     }
+}
+
+pub(crate) fn cleared() -> Clearance {
+    ready(Ok(Secrets::default())).boxed()
 }
 
 pub(crate) fn action(kind: Kind) -> Action {

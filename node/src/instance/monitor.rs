@@ -9,9 +9,9 @@ use tokio::{
 };
 
 use super::{
-    driver::{Driver, Stream},
+    driver::{Driver, Process, ProcessEnd, Running, Signal, Stream},
     go_duration,
-    steps::{Ended, Failure, Scope, perform, scope::Held},
+    steps::{Ended, Failure, Scope, perform, run::DEATH_WAIT, scope::Held},
 };
 
 /// The time from a result to the next check, until the instance is healthy.
@@ -47,8 +47,8 @@ pub struct Monitor<'a> {
 pub enum Check<'a> {
     /// An action in the instance, as in Diego.
     Action(&'a Action),
-    /// A call that the cell itself makes.
-    Call(&'a Health),
+    /// A check that the cell itself makes. A command runs as `user`.
+    Call { health: &'a Health, user: &'a Arc<str> },
 }
 
 impl Monitor<'_> {
@@ -79,7 +79,7 @@ impl Monitor<'_> {
                 }
                 (Err(failure), None) => {
                     failures += 1;
-                    if failures == self.check.failures_max() {
+                    if failures >= self.check.failures_max() {
                         show(driver, &scope, &held);
                         scope.say(driver, Stream::Stdout, "Container became unhealthy\n", "unhealthy");
                         return Err(failure);
@@ -126,7 +126,11 @@ impl Monitor<'_> {
         };
         match self.check {
             Check::Action(action) => perform(driver, action, scope).await,
-            Check::Call(health) => call(driver, health, &scope).await,
+            Check::Call { health: Health::Command { command, timeout_ms, .. }, user } => {
+                let process = Process::held(Arc::clone(&command[0]), command[1..].to_vec(), Arc::clone(user));
+                run(driver, process, Duration::from_millis(*timeout_ms), &scope).await
+            }
+            Check::Call { health, .. } => call(driver, health, &scope).await,
         }
     }
 }
@@ -136,7 +140,8 @@ impl Check<'_> {
     fn interval(self) -> Duration {
         match self {
             Self::Action(_) => ACTION_INTERVAL,
-            Self::Call(_) => CALL_INTERVAL,
+            Self::Call { health: Health::Command { every_ms, .. }, .. } => Duration::from_millis(*every_ms),
+            Self::Call { .. } => CALL_INTERVAL,
         }
     }
 
@@ -144,7 +149,8 @@ impl Check<'_> {
     fn failures_max(self) -> u32 {
         match self {
             Self::Action(_) => 1,
-            Self::Call(_) => FAILED_CALLS_MAX,
+            Self::Call { health: Health::Command { retries, .. }, .. } => *retries,
+            Self::Call { .. } => FAILED_CALLS_MAX,
         }
     }
 }
@@ -156,11 +162,39 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> Ended {
         answered = timeout(CALL_MAX, driver.check(health)) => answered,
     };
     let late = |_| Err(format!("no answer within {} s", CALL_MAX.as_secs()));
-    answered.unwrap_or_else(late).map_err(|reason| {
-        let text = format!("unhealthy: {reason}");
-        scope.hold(text.as_bytes());
-        Failure::quotable(text)
-    })
+    answered.unwrap_or_else(late).or_else(|reason| unhealthy(scope, &reason))
+}
+
+/// Runs a health command. After its time limit, it is killed with its process group.
+async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Scope) -> Ended {
+    let path = Arc::clone(&process.path);
+    let Running { process, mut end, .. } = driver.start(process).await.map_err(Failure::plain)?;
+    let ended = tokio::select! {
+        biased;
+        ended = timeout(limit, &mut end) => ended.ok(),
+        () = scope.cancelled() => None,
+    };
+    let failure = match ended {
+        Some(ProcessEnd::Exited { status: 0, .. }) => return Ok(()),
+        Some(ProcessEnd::Exited { status, held, .. }) => {
+            scope.hold(&held);
+            format!("{path} exited with status {status}")
+        }
+        Some(ProcessEnd::Failed(reason)) => reason,
+        None => {
+            driver.signal(process, Signal::Kill);
+            // The next check must not run beside this one.
+            let _ = timeout(DEATH_WAIT, end).await;
+            format!("{path} timed out after {}", humantime::format_duration(limit))
+        }
+    };
+    unhealthy(scope, &failure)
+}
+
+fn unhealthy(scope: &Scope, reason: &str) -> Ended {
+    let text = format!("unhealthy: {reason}");
+    scope.hold(text.as_bytes());
+    Err(Failure::quotable(text))
 }
 
 fn show(driver: &dyn Driver, scope: &Scope, held: &Held) {

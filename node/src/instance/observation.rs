@@ -6,6 +6,8 @@
 pub enum Observation {
     /// A program of its action was executed and, if it has a monitor, a check has succeeded.
     Running,
+    /// Its action has succeeded, and its policy wants no restart. Nothing of it is left.
+    Idle,
     /// It ended by itself, or could not start. Nothing of it is left.
     Crashed {
         /// `None` if it has no monitor and its action succeeded.

@@ -22,14 +22,9 @@ struct Awaited {
 }
 
 impl Readiness {
-    /// `is_watched`: whether the instance has a monitor.
-    pub(super) fn new(is_watched: bool, observations: mpsc::UnboundedSender<Observation>) -> Self {
-        Self { awaited: Mutex::new(Awaited { program: true, check: is_watched }), observations }
-    }
-
-    /// For an instance that was healthy when its node restarted. It sends nothing.
-    pub(super) fn reached(observations: mpsc::UnboundedSender<Observation>) -> Self {
-        Self { awaited: Mutex::new(Awaited { program: false, check: false }), observations }
+    /// It sends nothing for an instance that `was_healthy` when its node restarted.
+    pub(super) fn new(was_healthy: bool, observations: mpsc::UnboundedSender<Observation>) -> Self {
+        Self { awaited: Mutex::new(Awaited { program: !was_healthy, check: !was_healthy }), observations }
     }
 
     /// Whether the instance counts as running.
@@ -43,7 +38,7 @@ impl Readiness {
         self.happened(|awaited| &mut awaited.program);
     }
 
-    /// Notes that a check has succeeded.
+    /// Notes that a check has succeeded, or that the instance has none.
     pub(super) fn healthy(&self) {
         self.happened(|awaited| &mut awaited.check);
     }

@@ -2,16 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::lrp::{definition::Definition, version::Health};
+use capstan_model::lrp::{
+    definition::{Definition, RestartPolicy},
+    version::Health,
+};
+use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    driver::{Driver, OpenError, StepId, Stream},
+    driver::{Driver, OpenError, Secrets, StepId, Stream},
     monitor::{Check, Monitor},
     observation::Observation,
     readiness::Readiness,
-    steps::{Ended, Failure, Scope, perform},
+    steps::{Ended, Failure, Scope, perform, user_of},
     stop::{StopRules, pass_on},
 };
 
@@ -19,6 +23,9 @@ use super::{
 pub const REASON_BYTES_MAX: usize = 1024;
 /// The name of a source without a name.
 const LOG_SOURCE: &str = "LOG";
+
+/// Ready when the cluster allows an instance or a task to start, with its secrets.
+pub type Clearance = BoxFuture<'static, Result<Secrets, OpenError>>;
 
 pub struct InstanceRun {
     pub definition: Arc<Definition>,
@@ -44,12 +51,12 @@ impl InstanceRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the instance.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self) {
+    pub async fn finish(self, clearance: Clearance) {
         let scope = scope_of(&self.definition.log_source, self.continues).with_grace(self.stop_rules.within);
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
         }
-        let last = match self.driver.open().await {
+        let last = match open(&*self.driver, clearance).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
             Err(OpenError::Failed(reason)) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
@@ -69,15 +76,10 @@ impl InstanceRun {
     /// Runs all steps, and passes on the request to stop.
     async fn run(&self, scope: &Scope) -> Ended {
         scope.say(&*self.driver, Stream::Stdout, "Successfully created container\n", "created");
-        let observations = self.observations.clone();
-        let readiness = Arc::new(if self.was_healthy {
-            Readiness::reached(observations)
-        } else {
-            Readiness::new(self.check().is_some(), observations)
-        });
+        let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
         let after = || {
-            let is_listed = readiness.is_reached() && !self.definition.ports.is_empty();
-            if is_listed { self.stop_rules.after } else { Duration::ZERO }
+            let has_callers = !self.definition.ports.is_empty() || self.definition.sandbox.network.is_some();
+            if readiness.is_reached() && has_callers { self.stop_rules.after } else { Duration::ZERO }
         };
         tokio::select! {
             biased;
@@ -86,8 +88,9 @@ impl InstanceRun {
         }
     }
 
-    /// Runs the setup, and then the action and the monitor side by side. With a monitor this never succeeds.
+    /// Runs the setup, and then the action and the monitor side by side.
     async fn run_steps(&self, scope: &Scope, readiness: &Arc<Readiness>) -> Ended {
+        let of_image = prepare(&*self.driver, scope).await?;
         if let Some(setup) = &self.definition.setup {
             perform(&*self.driver, setup, scope.at(StepId::ROOT.named("setup"))).await?;
         }
@@ -95,8 +98,12 @@ impl InstanceRun {
             return Err(Failure::cancelled());
         }
         let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
-        match self.check() {
-            None => perform(&*self.driver, &self.definition.action, acting).await,
+        let user = user_of(&self.definition.action);
+        match self.check(of_image.as_ref(), &user) {
+            None => {
+                readiness.healthy();
+                perform(&*self.driver, &self.definition.action, acting).await
+            }
             Some(check) => {
                 let monitor = Monitor {
                     check,
@@ -110,7 +117,7 @@ impl InstanceRun {
         }
     }
 
-    /// An action that succeeds has become a daemon, which only the monitor can judge. If either fails, it
+    /// An action that succeeds may have become a daemon, which only the monitor can judge. If either fails, it
     /// ends the other.
     async fn run_watched(
         &self,
@@ -119,6 +126,7 @@ impl InstanceRun {
         acting: Scope,
         readiness: &Readiness,
     ) -> Ended {
+        let is_as_diego = matches!(monitor.check, Check::Action(_));
         let mut action = perform(&*self.driver, &self.definition.action, acting.clone());
         let mut monitor = Box::pin(monitor.watch(&*self.driver, watching.clone(), || readiness.healthy()));
         let mut failures = Vec::new();
@@ -126,7 +134,11 @@ impl InstanceRun {
             biased;
             ended = &mut action => {
                 match &ended {
-                    // It has become a daemon.
+                    // A container ends with its process 1, so that leaves no daemon.
+                    Ok(()) if self.idles_after_success() || self.definition.action.is_image_command() => {
+                        watching.cancel();
+                        return monitor.await.or(Ok(()));
+                    }
                     Ok(()) => {
                         readiness.executed();
                         acting.end_replay();
@@ -142,16 +154,22 @@ impl InstanceRun {
                 failures.extend(action.await.err());
             }
         }
-        if self.health.is_some() {
-            // The first failure is the cause. The other step was only cancelled, but Diego lists both.
-            return Err(failures.swap_remove(0));
-        }
-        Err(Failure::all(&failures))
+        // The first failure is the cause. The other step was only cancelled, but Diego lists both.
+        Err(if is_as_diego { Failure::all(&failures) } else { failures.swap_remove(0) })
     }
 
-    fn check(&self) -> Option<Check<'_>> {
-        let monitor = self.definition.monitor.as_ref().map(Check::Action);
-        self.health.as_ref().map(Check::Call).or(monitor)
+    fn idles_after_success(&self) -> bool {
+        self.definition.restart == RestartPolicy::OnFailure
+    }
+
+    /// The manifest's health check replaces its monitor, and either replaces the check of the image.
+    fn check<'a>(&'a self, of_image: Option<&'a Health>, user: &'a Arc<str>) -> Option<Check<'a>> {
+        let monitor = self.definition.monitor.as_ref();
+        match self.health.as_ref().or(of_image.filter(|_| monitor.is_none())) {
+            Some(Health::Command { command, .. }) if command.is_empty() => monitor.map(Check::Action),
+            Some(health) => Some(Check::Call { health, user }),
+            None => monitor.map(Check::Action),
+        }
     }
 
     /// After a stop the end is never a crash, even if a step has failed.
@@ -159,7 +177,23 @@ impl InstanceRun {
         if self.stop.is_cancelled() {
             return Observation::Stopped;
         }
+        if ended.is_ok() && self.idles_after_success() {
+            return Observation::Idle;
+        }
         Observation::Crashed { reason: ended.err().map(|failure| bounded(failure.text())) }
+    }
+}
+
+pub(super) async fn open(driver: &dyn Driver, clearance: Clearance) -> Result<(), OpenError> {
+    driver.open(clearance.await?).await
+}
+
+/// Waits for [`Driver::prepare`], unless the scope is cancelled. No time limit counts meanwhile.
+pub(super) async fn prepare(driver: &dyn Driver, scope: &Scope) -> Result<Option<Health>, Failure> {
+    tokio::select! {
+        biased;
+        prepared = driver.prepare(scope) => prepared.map_err(Failure::plain),
+        () = scope.cancelled() => Err(Failure::cancelled()),
     }
 }
 
@@ -188,6 +222,8 @@ pub(super) fn bounded(text: &str) -> String {
     text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
 }
 
+#[cfg(test)]
+mod container_tests;
 #[cfg(test)]
 mod replay_tests;
 #[cfg(test)]

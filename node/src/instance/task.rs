@@ -2,16 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{
-    lrp::action::{Action, Kind},
-    task::{Outcome, RESULT_BYTES_MAX, definition::TaskDefinition},
-};
+use capstan_model::task::{Outcome, RESULT_BYTES_MAX, definition::TaskDefinition};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    driver::{Driver, Keep, OpenError, Process, ProcessEnd, StepId, Stream},
-    run::{bounded, say_creating, scope_of},
-    steps::{Failure, Scope, VALIDATED, perform},
+    driver::{Driver, FileReader, OpenError, ProcessEnd, StepId, Stream},
+    run::{Clearance, bounded, open, prepare, say_creating, scope_of},
+    steps::{Failure, Scope, perform, user_of},
     stop::pass_on,
 };
 
@@ -32,12 +29,12 @@ impl TaskRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the task.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self) -> Option<Outcome> {
+    pub async fn finish(self, clearance: Clearance) -> Option<Outcome> {
         let scope = scope_of(&self.definition.log_source, self.continues);
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
         }
-        let ended = match self.driver.open().await {
+        let ended = match open(&*self.driver, clearance).await {
             Err(OpenError::Refused(reason) | OpenError::Failed(reason)) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 Err(Failure::plain(format!("failed to initialize container: {reason}")))
@@ -67,6 +64,7 @@ impl TaskRun {
     }
 
     async fn run_steps(&self, scope: &Scope) -> Result<String, Failure> {
+        prepare(&*self.driver, scope).await?;
         let acting = scope.at(StepId::ROOT.named("action"));
         perform(&*self.driver, &self.definition.action, acting).await?;
         match &*self.definition.result_file {
@@ -80,17 +78,10 @@ impl TaskRun {
     async fn read(&self, file: &str) -> Option<String> {
         // Masking shortens the text. A file that was cut here must still be too large then.
         let bytes = if self.definition.secret_refs().is_empty() { RESULT_BYTES_MAX + 1 } else { 16 << 20 };
-        let reader = Process {
-            path: "head".into(),
-            args: vec!["-c".into(), bytes.to_string().into(), "--".into(), file.into()],
-            dir: "".into(),
-            env: vec![],
-            user: user_of(&self.definition.action),
-            open_files: None,
-            keep: Keep::Held,
-            step: Some(StepId::ROOT.named("result")),
-        };
-        let ProcessEnd::Exited { status: 0, held, .. } = self.driver.start(reader).await.ok()?.end.await
+        let (user, step) = (user_of(&self.definition.action), StepId::ROOT.named("result"));
+        let reader = FileReader { file: file.into(), bytes_max: bytes, user, step };
+        let ProcessEnd::Exited { status: 0, held, .. } =
+            self.driver.start_reader(reader).await.ok()?.end.await
         else {
             return None;
         };
@@ -99,30 +90,14 @@ impl TaskRun {
     }
 }
 
-/// The user of the first process of an action.
-fn user_of(action: &Action) -> Arc<str> {
-    let inner = |action: &Option<Box<Action>>| user_of(action.as_ref().expect(VALIDATED));
-    match action.kind().expect(VALIDATED) {
-        Kind::Download(download) => download.user.clone(),
-        Kind::Upload(upload) => upload.user.clone(),
-        Kind::Run(run) => run.user.clone(),
-        Kind::Timeout(timeout) => inner(&timeout.action),
-        Kind::EmitProgress(progress) => inner(&progress.action),
-        Kind::Try(attempt) => inner(&attempt.action),
-        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
-            user_of(list.actions.first().and_then(Option::as_ref).expect(VALIDATED))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use capstan_model::lrp::action::{Kind, Try};
+    use capstan_model::lrp::action::{Action, Kind, Try};
 
     use super::*;
-    use crate::instance::fake::{Fake, Program, action, boxed, list, machine, runs};
+    use crate::instance::fake::{Fake, Program, action, boxed, cleared, list, machine, runs};
 
     fn task(fake: &Arc<Fake>, action: Action, result_file: &str) -> TaskRun {
         let definition = TaskDefinition { action, result_file: result_file.into(), ..Default::default() };
@@ -160,7 +135,7 @@ mod tests {
         ];
         for (head, outcome) in cases {
             let fake = machine([("work", exits(0)), ("head", head)]);
-            assert_eq!(task(&fake, runs("work"), "/tmp/result").finish().await, outcome);
+            assert_eq!(task(&fake, runs("work"), "/tmp/result").finish(cleared()).await, outcome);
             let (reader, _) = fake.started().pop().unwrap();
             assert_eq!(reader.args.last().map(|file| &**file), Some("/tmp/result"));
             assert_eq!(&*reader.user, "vcap", "the user of the task reads the file");
@@ -173,7 +148,7 @@ mod tests {
         let fake = machine([("work", exits(0))]);
         let inner = list([runs("work"), runs("work")]);
         let action = action(Kind::Try(Try { action: boxed(action(Kind::Serial(inner))), ..Try::default() }));
-        let outcome = task(&fake, action, "").finish().await;
+        let outcome = task(&fake, action, "").finish(cleared()).await;
         assert_eq!(outcome, Some(Outcome::default()));
         assert_eq!(fake.started().len(), 2);
     }
@@ -181,11 +156,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_task_fails_with_the_words_of_its_action_or_of_its_cell() {
         let fake = machine([("work", exits(3))]);
-        assert_eq!(task(&fake, runs("work"), "/tmp/result").finish().await, failed("Exited with status 3"));
+        assert_eq!(
+            task(&fake, runs("work"), "/tmp/result").finish(cleared()).await,
+            failed("Exited with status 3")
+        );
         assert_eq!(fake.started().len(), 1, "the result is not read");
         for error in [OpenError::Failed("no room".to_owned()), OpenError::Refused("no room".to_owned())] {
             fake.refuse(error);
-            let outcome = task(&fake, runs("work"), "").finish().await;
+            let outcome = task(&fake, runs("work"), "").finish(cleared()).await;
             assert_eq!(outcome, failed("failed to initialize container: no room"));
         }
     }
@@ -193,12 +171,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_task_continues_after_a_restart_of_its_node() {
         let fake = machine([("work", exits(0)), ("head", writes(b"42".to_vec(), 0))]);
-        let first = tokio::spawn(task(&fake, runs("work"), "/tmp/result").finish());
+        let first = tokio::spawn(task(&fake, runs("work"), "/tmp/result").finish(cleared()));
         tokio::time::sleep(Duration::from_millis(500)).await;
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
         let next = TaskRun { continues: true, ..task(&fake, runs("work"), "/tmp/result") };
-        assert_eq!(next.finish().await.map(|outcome| outcome.result), Some("42".into()));
+        assert_eq!(next.finish(cleared()).await.map(|outcome| outcome.result), Some("42".into()));
         assert_eq!((fake.started().len(), fake.signals().len()), (2, 0));
         let creating = fake.output().into_iter().filter(|line| line.ends_with("Creating container")).count();
         assert_eq!(creating, 1);
@@ -209,7 +187,7 @@ mod tests {
         let fake = machine([("work", Program::serves())]);
         let run = task(&fake, runs("work"), "");
         let stop = run.stop.clone();
-        let ended = tokio::spawn(run.finish());
+        let ended = tokio::spawn(run.finish(cleared()));
         tokio::time::sleep(Duration::from_secs(1)).await;
         stop.cancel();
         assert_eq!(ended.await.unwrap(), None);

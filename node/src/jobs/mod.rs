@@ -5,6 +5,7 @@
 //! has its timers. So both can be stopped, logged and simulated in one place.
 
 pub mod approval;
+pub mod container;
 mod create;
 mod ending;
 pub mod http_request;
@@ -31,6 +32,7 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use serde_json::Value;
 use tokio::sync::watch;
 
+use self::container::Containers;
 use crate::executor::{Outcome, StartSpec, TryKey};
 
 pub trait JobType: Send + Sync {
@@ -49,6 +51,11 @@ pub trait JobType: Send + Sync {
     /// Whether a try can start now. If not, its node asks again shortly.
     fn is_ready(&self, _: &State) -> bool {
         true
+    }
+
+    /// Whether only nodes that run images offer it.
+    fn needs_images(&self) -> bool {
+        false
     }
 
     /// Describes the run of one try.
@@ -95,6 +102,8 @@ pub struct JobTypes {
     types: BTreeMap<Cow<'static, str>, Arc<dyn JobType>>,
     /// Files in the jobs directory that are not executable, with the reason as a text.
     unusable: BTreeMap<Arc<str>, String>,
+    /// Set if this node runs images.
+    containers: Option<Arc<dyn Containers>>,
 }
 
 impl JobTypes {
@@ -102,11 +111,12 @@ impl JobTypes {
     pub fn built_in() -> Self {
         let mut types = Self::default();
         types.add(Arc::new(approval::Approval));
+        types.add(Arc::new(container::Container));
         types.add(Arc::new(noop::Noop));
         types.add(Arc::new(sleep::Sleep));
         types.add(Arc::new(shell_command::ShellCommand));
         types.add(Arc::new(http_request::HttpRequest));
-        for name in [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST] {
+        for name in [steps::RUN, steps::CONTAINER, steps::GROUP, steps::EACH, steps::REQUEST] {
             types.add(Arc::new(step::StepType(name)));
         }
         types.reach_lrps(watch::channel(lrp::Surface::default()).1);
@@ -119,6 +129,15 @@ impl JobTypes {
         for job_type in lrp::Kind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
             self.add(Arc::new(job_type));
         }
+    }
+
+    /// Offers the types that need images. Before, such jobs can be created, but only other nodes run them.
+    pub fn run_images(&mut self, containers: Arc<dyn Containers>) {
+        self.containers = Some(containers);
+    }
+
+    pub(crate) fn containers(&self) -> Option<&dyn Containers> {
+        self.containers.as_deref()
     }
 
     /// Adds a type. It replaces one of the same name.
@@ -140,9 +159,11 @@ impl JobTypes {
         self.unusable.get(name).map(String::as_str)
     }
 
-    /// Sorted.
+    /// The types that this node runs, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.types.keys().map(AsRef::as_ref)
+        let offered =
+            self.types.iter().filter(|(_, job_type)| self.containers.is_some() || !job_type.needs_images());
+        offered.map(|(name, _)| name.as_ref())
     }
 
     /// The signature of each type. The caller of plugins bounds the number that run at the same time.

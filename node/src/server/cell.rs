@@ -1,54 +1,96 @@
 //! Makes the node a cell, which hosts instances and tasks.
 
-use std::{io, path::Path};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use capstan_guardian::protocol::instance::KeptInstance;
 use capstan_model::lrp::{cell::Capacity, isolation::Unlimited};
 use nix::unistd::geteuid;
 use tracing::{info, warn};
 
-use super::error::ServerError;
+use super::{error::ServerError, open_node::OpenNode};
 use crate::{
-    cell::{self, CellTools},
-    config::{CellSettings, Config},
+    cell::{self, CellTools, host::CellMachine},
+    config::{CellSettings, Config, directory},
+    dns::DnsServer,
     executor::host::HostExecutor,
+    images::Images,
+    instance::host::Volumes,
+    work_user::WorkUser,
 };
+
+/// The settings of containers, if this node runs images. Call it after the work is isolated.
+pub(super) fn images(
+    config: &Config,
+    executor: &HostExecutor,
+    dns: Option<&DnsServer>,
+) -> Result<Option<Arc<Images>>, ServerError> {
+    let settings = &config.settings.cell;
+    if !settings.enabled || !settings.images {
+        return Ok(None);
+    }
+    let make = || {
+        let in_data = config.data.canonicalize()?.join("cell");
+        let directory = executor.work_directory().unwrap_or(&in_data);
+        Images::new(settings, directory, work_user(config, executor)?, dns.map(DnsServer::local).transpose()?)
+    };
+    Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
+}
+
+fn work_user(config: &Config, executor: &HostExecutor) -> io::Result<WorkUser> {
+    // The note stays when isolation is turned off.
+    let name = directory::work_user(&config.data)?.filter(|_| executor.work_directory().is_some());
+    Ok(WorkUser { guardian: executor.instances(), name })
+}
+
+fn volumes(config: &Config, executor: &HostExecutor) -> io::Result<Volumes> {
+    let settings = &config.settings.cell;
+    let mut beside = config.data.canonicalize()?.into_os_string();
+    beside.push("-volumes");
+    Ok(Volumes {
+        directory: settings.volumes.clone().unwrap_or(PathBuf::from(beside)),
+        allowed: settings.folders.clone(),
+        user: work_user(config, executor)?,
+    })
+}
 
 /// Offers this machine as a cell, whose instances others reach at `address`. Only the `kept` instances of
 /// earlier incarnations still run.
 pub(super) async fn make_cell(
-    config: &Config,
+    node: &OpenNode,
     address: &str,
-    executor: &HostExecutor,
     kept: Vec<KeptInstance>,
 ) -> Result<CellTools, ServerError> {
+    let OpenNode { config, executor, images, cluster, .. } = node;
+    let failed = ServerError::system("make this node a cell");
+    if let Some(images) = images {
+        images.try_out().await.map_err(|failed| ServerError::Containers(failed.message))?;
+        let (images, cluster) = (Arc::clone(images), cluster.clone());
+        tokio::spawn(async move { images.networks.follow(cluster).await });
+    }
     let (host, kept_count) = (executor.instances(), kept.len());
     let unlimited = host.unlimited().await?;
     for Unlimited { limit, reason } in &unlimited {
         warn!(%limit, %reason, "this machine does not support a limit of instances and tasks");
     }
-    let (settings, data, reached_at) =
-        (config.settings.cell.clone(), config.data.clone(), address.to_owned());
-    let work = executor.work_directory().map(Path::to_owned);
-    let made = tokio::task::spawn_blocking(move || {
-        cell::host::tools(
-            &settings,
-            &reached_at,
-            &data.canonicalize()?,
-            work.as_deref(),
-            host,
-            unlimited,
-            kept,
-        )
-    });
-    let cell = made
-        .await
-        .map_err(io::Error::other)
-        .flatten()
-        .map_err(|source| ServerError::System { attempt: "make this node a cell", source })?;
+    let settings = config.settings.cell.clone();
+    let machine = CellMachine {
+        address: address.to_owned(),
+        data: config.data.canonicalize().map_err(&failed)?,
+        work: executor.work_directory().map(Path::to_owned),
+        guardian: host,
+        unlimited,
+        volumes: volumes(config, executor).map_err(&failed)?,
+        images: images.clone(),
+    };
+    let made = tokio::task::spawn_blocking(move || cell::host::tools(&settings, machine, kept));
+    let cell = made.await.map_err(io::Error::other).flatten().map_err(failed)?;
     let Capacity { memory_mb, disk_mb, containers } = cell.capacity;
-    let CellSettings { zone, netns, .. } = &config.settings.cell;
-    info!(zone, address, memory_mb, disk_mb, containers, netns, kept = kept_count, "offering a cell");
+    let CellSettings { zone, netns, images, .. } = &config.settings.cell;
+    info!(zone, address, memory_mb, disk_mb, containers, netns, images, kept = kept_count, "offering a cell");
     if !geteuid().is_root() {
         info!("not started as root: all instances and tasks run as one user, whichever their manifests name");
     }

@@ -88,6 +88,9 @@ pub enum ServerError {
     Actors,
     #[error("cell.netns = true, but this node cannot make networks: {0}; run it as root, or set it to false")]
     Networks(#[source] io::Error),
+    /// The trial container has failed. Its message names the remedy.
+    #[error("cell.images = true, but this node cannot run containers: {0}")]
+    Containers(String),
     #[error(
         "cannot run work as another user: {0}\nnext: to let work read the keys of this node instead, set work.isolate = false"
     )]
@@ -116,6 +119,7 @@ impl ServerError {
             | Self::Specs(_)
             | Self::Jobs(_)
             | Self::Work(_)
+            | Self::Containers(_)
             | Self::Networks(_) => EXIT_CONFIG,
             Self::Store {
                 source:

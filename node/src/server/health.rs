@@ -13,7 +13,7 @@ use capstan_client::{
 use capstan_raft_store::handle::ClusterHandle;
 
 use super::{backups::Backups, machine::Machine, specs::OwnSpecs};
-use crate::tls::http::OwnCertificate;
+use crate::{images::Images, tls::http::OwnCertificate};
 
 #[derive(Debug)]
 pub(super) struct Health {
@@ -26,6 +26,7 @@ pub(super) struct Health {
     /// The scheduled backups, if this node makes any.
     backups: Option<Backups>,
     machine: Arc<Machine>,
+    images: Option<Arc<Images>>,
 }
 
 impl Health {
@@ -35,8 +36,17 @@ impl Health {
         must_require_auth: Option<ClusterHandle>,
         backups: Option<Backups>,
         machine: Arc<Machine>,
+        images: Option<Arc<Images>>,
     ) -> Self {
-        Self { draining: AtomicBool::new(false), specs, certificate, must_require_auth, backups, machine }
+        Self {
+            draining: AtomicBool::new(false),
+            specs,
+            certificate,
+            must_require_auth,
+            backups,
+            machine,
+            images,
+        }
     }
 
     /// Makes the node report that it takes no new requests.
@@ -80,6 +90,7 @@ impl NodeHealth for Health {
             certificate: self.certificate.as_ref().and_then(OwnCertificate::status),
             backups: self.backups.as_ref().map(Backups::status),
             alarms: self.known_alarms(),
+            pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
             ..self.machine.facts()
         }
     }

@@ -36,6 +36,9 @@ impl Listeners {
             peer: listen(peer).map_err(failed("peer.listen", peer))?,
             dns: match config.settings.endpoints.dns {
                 Some(address) => Some(DnsServer::bind(address).map_err(failed("endpoints.dns", address))?),
+                // Containers need a server, at any address.
+                None if config.settings.cell.images => DnsServer::bind_default()
+                    .or_else(|| DnsServer::bind((Ipv4Addr::LOCALHOST, 0).into()).ok()),
                 None => DnsServer::bind_default(),
             },
         })

@@ -15,6 +15,7 @@ use crate::{
     cell::CellTools,
     config::{Config, Start},
     executor::host::HostExecutor,
+    images::Images,
     jobs::JobTypes,
     peer_net::PeerNet,
     tls::NodeKey,
@@ -27,6 +28,8 @@ pub(super) struct OpenNode {
     pub(super) key: Arc<NodeKey>,
     pub(super) job_types: JobTypes,
     pub(super) executor: Arc<HostExecutor>,
+    /// `None` without `cell.images`.
+    pub(super) images: Option<Arc<Images>>,
     pub(super) net: PeerNet,
     pub(super) cluster: ClusterHandle,
 }
@@ -80,7 +83,7 @@ impl OpenNode {
         }
         let kept = if keeps { executor.instances().kept().await? } else { Vec::new() };
         let address = config.cell_address.as_ref().unwrap_or(&member.host);
-        make_cell(config, address, executor, kept).await.map(Some)
+        make_cell(self, address, kept).await.map(Some)
     }
 
     /// Whether the next incarnation of this node takes over the instances and tasks of this one.

@@ -16,7 +16,7 @@ use tracing::info;
 use super::{
     Supervision,
     callers::Doors,
-    data,
+    cell, data,
     descriptors::Shares,
     error::ServerError,
     joining::{self, Member},
@@ -115,7 +115,11 @@ impl Preparation {
         // This must receive every event, because the guardian may die while the node starts.
         let guardian_end = guardian_end(executor.events());
         work::isolate(&config, &executor).await?;
-        let (job_types, surface) = job_types(&config, &doors, &executor)?;
+        let images = cell::images(&config, &executor, doors.dns.as_ref())?;
+        let (mut job_types, surface) = job_types(&config, &doors, &executor)?;
+        if let Some(images) = &images {
+            job_types.run_images(Arc::clone(images) as _);
+        }
 
         let Some(member) = member(&config, shares, &key, stop).await? else {
             end_kept(&executor, stop).await;
@@ -145,7 +149,7 @@ impl Preparation {
             return Ok(None);
         };
 
-        let node = OpenNode { config, member, key, job_types, executor, net, cluster };
+        let node = OpenNode { config, member, key, job_types, executor, images, net, cluster };
         node.may_start()?;
         node.raise_version_if_founding()?;
         node.log_opened();

@@ -39,7 +39,9 @@ use crate::{
     clock::SystemClock,
     config::{Config, Start},
     entropy::SystemEntropy,
+    exec::{AllSessions, Sessions},
     executor::lease,
+    image_tags::TagResolver,
     instance::host::Folders,
     instance_output::Outputs,
     instance_usage::Usages,
@@ -82,6 +84,8 @@ struct Answers {
     outputs: Outputs,
     job_outputs: JobOutputs,
     usages: Usages,
+    image_tags: TagResolver,
+    sessions: Sessions,
     keyring: Keyring,
     /// Gets the API once this node serves callers.
     api: Arc<OnceLock<Api>>,
@@ -105,7 +109,7 @@ impl Prepared {
             Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
         let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
         tokio::spawn(keyring.clone().follow());
-        let answers = answer_peers(&node, peer_listener, store_service, keyring.clone());
+        let answers = answer_peers(&node, cell.as_ref(), peer_listener, store_service, keyring.clone());
         // This must begin before the first job starts.
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
@@ -124,6 +128,7 @@ impl Prepared {
             config.http_needs_auth.then(|| cluster.clone()),
             backups.clone(),
             Arc::clone(&machine),
+            node.images.clone(),
         ));
         let api = api(&node, answers, &shown, &health);
         let tls = Some(certificates(&node, certificate));
@@ -138,6 +143,7 @@ impl Prepared {
 /// Begins to answer the other nodes.
 fn answer_peers(
     node: &OpenNode,
+    cell: Option<&CellTools>,
     listener: TcpListener,
     store: Arc<dyn PeerService>,
     keyring: Keyring,
@@ -163,6 +169,15 @@ fn answer_peers(
         me: node.member.node,
         transport: handlers_transport(node),
     };
+    let drivers = cell.map(|cell| Arc::clone(&cell.drivers));
+    let image_tags = TagResolver {
+        cluster: node.cluster.clone(),
+        drivers: drivers.clone(),
+        transport: handlers_transport(node),
+    };
+    let in_data = Folders::of(&node.config.data);
+    let folders = node.executor.work_directory().map_or(in_data.clone(), |work| in_data.with_work_in(work));
+    let sessions = Sessions::new(drivers, folders.downloads);
     let api = Arc::new(OnceLock::new());
     let answers = PeersAnswered {
         store,
@@ -170,11 +185,13 @@ fn answer_peers(
         outputs: outputs.clone(),
         job_outputs: job_outputs.clone(),
         usages: usages.clone(),
+        image_tags: image_tags.clone(),
+        sessions: sessions.clone(),
         keyring: keyring.clone(),
         api: Arc::clone(&api),
     };
     node.net.serve(listener, Arc::new(answers));
-    Answers { statuses, outputs, job_outputs, usages, keyring, api }
+    Answers { statuses, outputs, job_outputs, usages, image_tags, sessions, keyring, api }
 }
 
 fn handlers_transport(node: &OpenNode) -> Arc<dyn Transport> {
@@ -219,6 +236,12 @@ fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -
         output: Arc::new(answers.outputs),
         job_output: Arc::new(answers.job_outputs),
         instance_usage: Arc::new(answers.usages),
+        exec: Arc::new(AllSessions {
+            own: answers.sessions,
+            me: node.member.node,
+            transport: handlers_transport(node),
+        }),
+        image_tags: Arc::new(answers.image_tags),
         other_nodes: Arc::new(AskedNodes { transport: handlers_transport(node) }),
         health: Arc::clone(health) as _,
         metrics: Arc::new(metrics),

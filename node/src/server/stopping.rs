@@ -15,6 +15,7 @@ use crate::{
     cell::CellTools,
     config::EXIT_CONFIG,
     executor::{ExecEvent, Executor, Standing},
+    instance::stop::StopRules,
     leave, lost,
 };
 
@@ -53,11 +54,22 @@ async fn refused_as_removed(cluster: &ClusterHandle) -> String {
 }
 
 /// Stops the instances and tasks that are still here, also those that another cell has replaced just now.
-async fn stop_instances(cell: Option<&CellTools>) {
+async fn stop_instances(cell: Option<&CellTools>, cluster: &ClusterHandle) {
     let Some(cell) = cell else { return };
-    if timeout(INSTANCES_PATIENCE, cell.shutdown.stop_all()).await.is_err() {
-        warn!("instances or tasks did not stop within {} s: killing them", INSTANCES_PATIENCE.as_secs());
+    let patience = INSTANCES_PATIENCE.max(longest_pinned_stop(cluster));
+    if timeout(patience, cell.shutdown.stop_all()).await.is_err() {
+        warn!("instances or tasks did not stop within {} s: killing them", patience.as_secs());
     }
+}
+
+/// No other cell replaces a pinned instance, and it may have data to write. So it gets all its time.
+fn longest_pinned_stop(cluster: &ClusterHandle) -> Duration {
+    let view = cluster.view();
+    let lrps = &view.state().lrps;
+    let rollouts =
+        lrps.pinned_to(cluster.node_id()).filter_map(|record| lrps.rollout(record.key.guid.as_str()));
+    let stops = rollouts.map(|rollout| StopRules::from(&rollout.rules));
+    stops.map(|rules| rules.after + rules.within).max().unwrap_or_default()
 }
 
 impl Serving {
@@ -99,7 +111,9 @@ impl Serving {
             // Other nodes run its work by now.
             Ok(End::Lost) if self.node.keeps_instances() => self.node.executor.let_go(),
             // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
-            Ok(End::Removed) if !self.runs_jobs().await => stop_instances(self.cell.as_ref()).await,
+            Ok(End::Removed) if !self.runs_jobs().await => {
+                stop_instances(self.cell.as_ref(), &self.node.cluster).await
+            }
             Ok(End::Lost | End::Removed) => drop(self.node.executor.shut_down().await),
             Err(_) => {}
         }
@@ -124,7 +138,7 @@ impl Serving {
                 leave::for_restart(cluster).await;
             } else {
                 leave::hand_everything_over(cluster).await;
-                stop_instances(cell).await;
+                stop_instances(cell, cluster).await;
             }
         };
         tokio::select! {

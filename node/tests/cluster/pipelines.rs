@@ -14,7 +14,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::harness::{Cluster, LOOK_EVERY, cli::User, until, wire::Wire};
+use crate::harness::{Cluster, LOOK_EVERY, Plan, cli::User, until, wire::Wire};
 
 const PASSWORD: &str = "postgres://shop:planted-password@db";
 const HOSTILE: &str = "\"; touch x; $(id)\n${{ 1 }}";
@@ -135,9 +135,9 @@ async fn a_secret_is_in_no_file_and_no_response() {
     let of_request = ["", "/tries", "/outline"].map(|part| format!("/cluster/v1/requests/{id}{part}"));
     let others = ["/cluster/v1/secrets".to_owned(), format!("/ui/requests/{id}"), "/ui/secrets".to_owned()];
     for path in of_request.iter().chain(&others) {
-        let answer = Wire::to(world.cluster.running().http).call("GET", path, &[], b"").await.unwrap();
-        assert_eq!(answer.status, 200, "{path}");
-        seen += &answer.text();
+        let response = Wire::to(world.cluster.running().http).call("GET", path, &[], b"").await.unwrap();
+        assert_eq!(response.status, 200, "{path}");
+        seen += &response.text();
     }
     assert!(!seen.contains("planted-value"), "{seen}");
     let files = files_below(world.cluster.directory.path());
@@ -155,7 +155,7 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
     world.cluster.node(1).client().put_secret("hook", "a-shared-secret").await.unwrap();
     world.write(
         "build.yaml",
-        "args: {tag: }\ntriggers: {push: {webhook: hook, args: {tag: '${{ body.tag }}'}}}\nsteps: {build: exit 3}",
+        "args: {tag: }\ntriggers: {push: {webhook: hook, if: body.tag != 'skip', args: {tag: '${{ body.tag }}'}}}\nsteps: {build: exit 3}",
     );
     let notify = json!({
         "args": { "text": null },
@@ -167,15 +167,16 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
     world.write("notify.yaml", &notify.to_string());
     world.push().await;
     let address = world.cluster.node(2).http;
-    let deliver = async |proof: &str| {
-        let headers = [("X-Gitlab-Token", proof), ("X-Gitlab-Event-UUID", "one")];
-        Wire::to(address)
-            .call("POST", "/cluster/v1/hooks/build/push", &headers, br#"{"tag":"v7"}"#)
-            .await
-            .unwrap()
+    let deliver = async |proof: &str, tag: &str| {
+        let (headers, body) =
+            ([("X-Gitlab-Token", proof), ("X-Gitlab-Event-UUID", tag)], json!({ "tag": tag }));
+        let path = "/cluster/v1/hooks/build/push";
+        Wire::to(address).call("POST", path, &headers, body.to_string().as_bytes()).await.unwrap()
     };
-    assert_eq!(deliver("a-guess").await.status, 401);
-    let (first, repeat) = (deliver("a-shared-secret").await, deliver("a-shared-secret").await);
+    assert_eq!(deliver("a-guess", "v7").await.status, 401);
+    let filtered = deliver("a-shared-secret", "skip").await;
+    assert_eq!((filtered.status, filtered.text().trim_end()), (200, r#"{"id":null}"#));
+    let (first, repeat) = (deliver("a-shared-secret", "v7").await, deliver("a-shared-secret", "v7").await);
     assert_eq!((first.status, first.text()), (201, repeat.text()));
     world.began("chat").await;
     assert_eq!(world.server.body_of("/chat"), json!(["v7"]));
@@ -203,6 +204,58 @@ async fn a_file_runs_without_a_cluster_and_its_failure_is_the_exit_code() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn steps_and_jobs_run_in_images_and_end_with_their_request() {
+    if !capstan_testing::allow_containers() {
+        return;
+    }
+    let registry = capstan_testing::Registry::start();
+    let image = registry.image("busybox");
+    let mut world = World::start_as(Plan { cell: ", images = true", ..Plan::default() }).await;
+    world.cluster.node(1).client().put_secret("db", PASSWORD).await.unwrap();
+    let inside = r#"test "$(cat host.txt)" = made; test -f /www/index.html; test "$URL" = "$(cat /run/secrets/url)"
+echo "$URL"; echo there >image.txt; echo "echoed<<END
+$text
+END" >>"$CAPSTAN_OUTPUT""#;
+    let file = format!(
+        "workspace: true\nargs: {{text: }}\nsteps:\n  host: echo made >host.txt\n  inside: {}\n  after: {}\n",
+        json!({ "image": image, "run": inside, "secrets": { "URL": "db" }, "secret_files": { "url": "db" } }),
+        json!({
+            "run": r#"echo more >>image.txt; test "$echoed" = "$text"; cat image.txt"#,
+            "env": { "echoed": "${{ steps.inside.echoed }}" },
+        }),
+    );
+    let shown = world.user.run(&["run", &world.write("mixed.yaml", &file), &format!("text={HOSTILE}")]).await;
+    assert!(shown.code == 0 && shown.out.contains("after | there\nafter | more\n"), "{shown:?}");
+    assert!(shown.out.contains("inside | ***") && !shown.out.contains("planted-password"), "{shown:?}");
+
+    let slow = json!({ "steps": { "slow": { "image": image, "run": "sleep 4711; true", "timeout": "2s" } } });
+    let shown = world.user.run(&["run", &world.write("slow.yaml", &slow.to_string())]).await;
+    assert!(shown.code == 1 && shown.out.contains("slow FAIL"), "{shown:?}");
+    let commands =
+        fs::read_dir("/proc").unwrap().filter_map(|entry| fs::read(entry.ok()?.path().join("cmdline")).ok());
+    assert_eq!(commands.filter(|command| command == b"sleep\x004711\x00").count(), 0);
+
+    let job = json!({ "sequences": { "old": {
+        "request": true,
+        "args": { "static": [
+            { "name": "image", "default": image },
+            { "name": "cmd", "default": "test" },
+            { "name": "args", "default": "-f /www/index.html" },
+        ]},
+        "nodes": { "check": {
+            "category": "job", "type": "container", "deps": [],
+            "args": [{ "expected": "image" }, { "expected": "cmd" }, { "expected": "args" }],
+        }},
+    }}});
+    world.write("old.yaml", &job.to_string());
+    world.push().await;
+    let create = CreateRequest { kind: "old".to_owned(), args: None };
+    let id = world.cluster.node(1).client().create_request(&create).await.unwrap().id;
+    assert_eq!(world.ended(&id).await.state, "COMPLETE");
+    world.cluster.end().await;
+}
+
 /// A cluster, a directory of specs, and a server for `http` steps.
 struct World {
     cluster: Cluster,
@@ -215,7 +268,11 @@ struct World {
 
 impl World {
     async fn start() -> Self {
-        let cluster = Cluster::start().await;
+        Self::start_as(Plan::default()).await
+    }
+
+    async fn start_as(plan: Plan) -> Self {
+        let cluster = Cluster::start_as(plan).await;
         let [specs, gates] = ["pipelines", "gates"].map(|name| cluster.directory.path().join(name));
         fs::create_dir(&specs).and_then(|()| fs::create_dir(&gates)).unwrap();
         let server = Server::start(gates.clone()).await;
@@ -285,13 +342,13 @@ impl World {
     }
 
     async fn lrp(&mut self) -> Value {
-        let answer =
+        let response =
             Wire::to(self.cluster.running().http).call("GET", "/v1/desired_lrps/web", &[], b"").await;
-        serde_json::from_slice(&answer.unwrap().body).unwrap()
+        serde_json::from_slice(&response.unwrap().body).unwrap()
     }
 }
 
-/// Treats each path as a step with gates, and answers 500 while `NAME.fails.held` exists.
+/// Treats each path as a step with gates, and responds with 500 while `NAME.fails.held` exists.
 struct Server {
     address: SocketAddr,
     calls: Calls,
@@ -307,14 +364,14 @@ impl Server {
         let calls = Arc::clone(&server.calls);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(Self::answer(BufReader::new(stream), gates.clone(), Arc::clone(&calls)));
+                tokio::spawn(Self::respond(BufReader::new(stream), gates.clone(), Arc::clone(&calls)));
             }
         });
         server
     }
 
     /// Fails if the caller's node is killed.
-    async fn answer(mut stream: BufReader<TcpStream>, gates: PathBuf, calls: Calls) -> std::io::Result<()> {
+    async fn respond(mut stream: BufReader<TcpStream>, gates: PathBuf, calls: Calls) -> std::io::Result<()> {
         let mut head = String::new();
         while stream.read_line(&mut head).await? > 2 {}
         let target = head.split(' ').nth(1).unwrap_or_default().to_owned();

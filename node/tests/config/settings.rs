@@ -94,6 +94,8 @@ fn a_node_is_a_cell_by_default() {
         (r#"zone = " ""#, "cell.zone is empty"),
         (r#"address = "0.0.0.0""#, "cell.address = \"0.0.0.0\": callers cannot reach"),
         ("memory_mb = 0", "cell.memory_mb = 0: it must be at least 1"),
+        (r#"folders = ["srv"]"#, "cell.folders: \"srv\" is not an absolute path"),
+        (r#"volumes = "/""#, "cell.volumes = /: it overlaps the data directory"),
         ("containers = 0", "cell.containers = 0: it must be at least 1"),
         (r#"rootfs = ["preloaded:host"]"#, "cell.rootfs: \"preloaded:host\" is not a name"),
     ];

@@ -78,7 +78,7 @@ impl User {
         Following { lines: BufReader::new(out).lines(), _child: child }
     }
 
-    fn command(&self, line: &[&str]) -> Command {
+    pub(crate) fn command(&self, line: &[&str]) -> Command {
         let mut command = Command::from(node::capstan());
         command.args(line).env("CAPSTAN_ADDR", &self.nodes).stdin(Stdio::null());
         if let Some((name, password)) = self.credentials {

@@ -10,7 +10,12 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use super::{Cluster, until, wire::Wire};
+use super::{
+    Cluster,
+    cli::{Ran, User},
+    until,
+    wire::Wire,
+};
 
 /// The guid of the LRP in these functions.
 pub(crate) const GUID: &str = "some-app";
@@ -54,6 +59,21 @@ pub(crate) async fn call(
 /// Desires an LRP.
 pub(crate) async fn desire(cluster: &mut Cluster, body: &Value) {
     call(cluster, "POST", "/v1/desired_lrps", body, 201).await;
+}
+
+/// Runs `capstan lrp apply` with a manifest, through node 1.
+pub(crate) async fn apply(cluster: &Cluster, manifest: &Value) -> Ran {
+    let file = cluster.directory.path().join("manifest.json");
+    std::fs::write(&file, manifest.to_string()).unwrap();
+    let ran = User::of(&cluster.addresses(&[1])).run(&["lrp", "apply", file.to_str().unwrap()]).await;
+    // A failed test shows it.
+    eprintln!("{}{}", ran.out, ran.err);
+    ran
+}
+
+/// The output of the LRP, through node 1.
+pub(crate) async fn logs(cluster: &Cluster) -> String {
+    User::of(&cluster.addresses(&[1])).done(&["lrp", "logs", GUID]).await
 }
 
 /// The actual instances of the LRP, by index.

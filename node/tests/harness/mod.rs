@@ -19,6 +19,7 @@ use std::{
 };
 
 use capstan_client::cluster::{ClusterStatus, Role};
+use capstan_model::versions;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -108,6 +109,19 @@ impl Cluster {
             node.start();
         }
         cluster.all_ready().await;
+        cluster
+    }
+
+    /// As [`Cluster::start_as`], and raises the cluster to the newest version. Waits for all its cells.
+    pub(crate) async fn start_newest(plan: Plan) -> Self {
+        let cluster = Self::start_as(plan).await;
+        let user = cli::User::of(&cluster.addresses(&[1]));
+        let is_newest = |status: &ClusterStatus| status.version >= Some(versions::NEWEST);
+        cluster.every_status("the offer of a version", |it| is_newest(it) || it.next_version.is_some()).await;
+        user.done(&["cluster", "finalize"]).await;
+        cluster.every_status("the newest version", is_newest).await;
+        let client = cluster.nodes[0].client();
+        until("three cells", async || (client.cell_statuses().await.ok()?.len() == 3).then_some(())).await;
         cluster
     }
 

@@ -15,16 +15,19 @@ use capstan_model::lrp::{
     definition::Definition,
     version::Health,
 };
-use capstan_node::instance::{
-    driver::Driver,
-    environment::{Environment, Identity},
-    host::{Folders, HostCell, HostDriver, Instance, output_name},
-    monitor::check_permits,
-    network::Networks,
-    observation::Observation,
-    ports::{HostPorts, PortLease, PortMapping},
-    run::InstanceRun,
-    stop::StopRules,
+use capstan_node::{
+    instance::{
+        driver::{Driver, Secrets},
+        environment::{Environment, Identity},
+        host::{Contents, Folders, HostCell, HostDriver, Instance, Volumes, output_name},
+        monitor::check_permits,
+        network::{ADDRESS, Networks},
+        observation::Observation,
+        ports::{HostPorts, PortLease, PortMapping},
+        run::InstanceRun,
+        stop::StopRules,
+    },
+    work_user::WorkUser,
 };
 use nix::unistd::geteuid;
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
@@ -128,7 +131,7 @@ impl Machine {
             stop_rules: StopRules::default(),
             observations: sender,
         };
-        let run = tokio::spawn(run.finish());
+        let run = tokio::spawn(run.finish(Box::pin(async { Ok(Secrets::default()) })));
         Self { world, cell, stop, observations, run, given, ports: mappings }
     }
 
@@ -173,7 +176,9 @@ fn cell(world: &World, given: &Given) -> Arc<HostCell> {
         outputs: world.file("outputs"),
         downloads: world.file("downloads"),
     };
-    Arc::new(HostCell::new(world.executor.instances(), folders, true, given.networks))
+    let user = WorkUser { guardian: world.executor.instances(), name: None };
+    let volumes = Volumes { directory: world.file("volumes"), allowed: vec![], user };
+    Arc::new(HostCell::new(world.executor.instances(), folders, true, given.networks, volumes, None))
 }
 
 /// The real driver for the instance.
@@ -188,12 +193,14 @@ fn driver(cell: Arc<HostCell>, given: &Given, ports: PortLease, last_number: Opt
         env: definition.env.clone(),
         address,
         ports: ports.ports().to_vec(),
-        own_network: *networks != Networks::Machine,
+        inside: (*networks != Networks::Machine).then_some(ADDRESS),
     };
     let resources = Resources {
         memory_bytes: u64::from(definition.memory_mb) * 1024 * 1024,
         cpu_weight: definition.cpu_weight,
     };
     let output = output_name("some-app", 3);
-    Arc::new(HostDriver::new(cell, Instance { id: ID, output, environment, resources, ports, last_number }))
+    let contents = Contents { user: "root".into(), ..Contents::default() };
+    let instance = Instance { id: ID, output, environment, resources, contents, ports, last_number };
+    Arc::new(HostDriver::new(cell, instance))
 }

@@ -6,4 +6,4 @@ mod fencing;
 mod machine;
 mod networks;
 mod processes;
-mod transfers;
+pub(crate) mod transfers;

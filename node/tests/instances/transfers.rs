@@ -24,7 +24,7 @@ type Asked = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
 
 /// Answers `GET /archive` with the archive and an `ETag`, or with 304 if the caller has it. Accepts every
 /// POST, and answers 404 to other calls.
-async fn serve(archive: Vec<u8>) -> (String, Asked) {
+pub(crate) async fn serve(archive: Vec<u8>) -> (String, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let asked = Asked::default();
@@ -65,7 +65,7 @@ async fn serve(archive: Vec<u8>) -> (String, Asked) {
 }
 
 /// An archive with one file.
-fn archive(folder: &Path) -> Vec<u8> {
+pub(crate) fn archive(folder: &Path) -> Vec<u8> {
     fs::write(folder.join("hello"), "hello from the archive\n").unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-czf").arg(folder.join("a.tgz")).arg("-C").arg(folder).arg("hello");
@@ -127,6 +127,25 @@ async fn a_missing_or_invalid_archive_is_a_failure() {
         let left = fs::read_dir(machine.world.file("downloads")).unwrap().count();
         assert_eq!(left, 0, "a download without a cache key is deleted with its instance");
     }
+}
+
+#[tokio::test]
+async fn an_archive_with_another_checksum_is_neither_unpacked_nor_cached() {
+    let folder = tempfile::tempdir().unwrap();
+    let (url, asked) = serve(archive(folder.path())).await;
+    let sum = Command::new("sha256sum").arg(folder.path().join("a.tgz")).output().unwrap().stdout;
+    let right = format!("sha256:{}", String::from_utf8_lossy(&sum[..64]));
+    let wrong = format!("sha256:{}", "0".repeat(64));
+    let mut world = World::new().await;
+    for (checksum, reason) in [(&right, ""), (&wrong, "Downloading failed"), (&wrong, "Downloading failed")] {
+        let mut step = download(format!("{url}/archive"), "key");
+        let Kind::Download(download) = &mut step.kinds[0] else { unreachable!() };
+        download.checksum = checksum.as_str().into();
+        let mut machine = Machine::on(world, unwatched(step));
+        assert_eq!(machine.crashed().await, reason);
+        world = machine.world;
+    }
+    assert!(asked.lock().unwrap().iter().all(|(head, _)| !head.contains("if-none-match")));
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ use crate::{
 type Named = (&'static str, String);
 
 /// The pages that differ in a cluster without data.
-const EMPTY: [(&str, &str); 9] = [
+const EMPTY: [(&str, &str); 10] = [
     ("now", ""),
     ("requests", "requests"),
     ("processes", "processes"),
@@ -36,6 +36,7 @@ const EMPTY: [(&str, &str); 9] = [
     ("triggers", "triggers"),
     ("variables", "variables"),
     ("secrets", "secrets"),
+    ("volumes", "volumes"),
     ("access", "access"),
 ];
 

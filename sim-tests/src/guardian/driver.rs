@@ -138,7 +138,11 @@ impl Drivers for SimDrivers {
             .ports()
             .iter()
             .map(|it| PortMapping { container_port: it.container, host_port: it.host });
-        let net = NetInfo { address: self.address().to_string().into(), ports: shown.collect() };
+        let net = NetInfo {
+            address: self.address().to_string().into(),
+            ports: shown.collect(),
+            ..NetInfo::default()
+        };
         Ok(Driven { driver, net: Arc::new(net) })
     }
 

@@ -171,6 +171,7 @@ impl Callers {
                 Ok(CommandOutput::Done)
             }
             AuthCommand::ChangePolicy(change) => self.change(change),
+            AuthCommand::RecordExec(_) => Ok(CommandOutput::Done),
             AuthCommand::DropExpired => {
                 self.tokens.retain(|_, bearer| !bearer.is_over(at));
                 Ok(CommandOutput::Done)
@@ -328,6 +329,7 @@ fn right(command: &Command) -> Option<&'static str> {
         ) => "auth:admin",
         Command::Members(command) if !matches!(command, MembersCommand::Admit(_)) => "auth:admin",
         Command::Release => "auth:admin",
+        Command::Auth(AuthCommand::RecordExec(_)) => "lrps:exec",
         _ => return None,
     })
 }

@@ -138,6 +138,7 @@ fn since(command: &Command) -> u32 {
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
             BUDGETS
         }
+        Command::Auth(AuthCommand::RecordExec(_)) => BUDGETS,
         _ => FIRST,
     }
 }

@@ -55,7 +55,8 @@ pub(super) async fn remove_lost(world: &World, node: Place) -> bool {
     if !is_removed()
         && let Some(leader) = world.machines.leader()
     {
-        let remove = MembersCommand::Remove { node, seen: None, by: Arc::from("operator") };
+        let remove =
+            MembersCommand::Remove { node, seen: None, by: Arc::from("operator"), lose_volumes: false };
         console::propose(world, leader, Command::Members(remove)).await;
     }
     is_removed()

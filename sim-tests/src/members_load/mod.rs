@@ -119,7 +119,7 @@ pub(crate) fn staying(world: &World, state: &State) -> Vec<Place> {
 
 /// Makes a node leave, if the members are still those of this revision.
 fn leave(node: Place, seen: u64) -> MembersCommand {
-    MembersCommand::SetRole { node: NodeId(node), role: Role::Leaving, seen: Some(seen) }
+    MembersCommand::SetRole { node: NodeId(node), role: Role::Leaving, seen: Some(seen), lose_volumes: false }
 }
 
 impl Operator {
@@ -297,7 +297,7 @@ impl Operator {
         if is_learner || voting > STAYING_MIN && !self.is_one_lost.get() {
             let role = if is_learner { Role::Any } else { Role::Learner };
             let seen = Some(state.members.revision());
-            self.propose(MembersCommand::SetRole { node, role, seen }).await;
+            self.propose(MembersCommand::SetRole { node, role, seen, lose_volumes: false }).await;
         }
     }
 

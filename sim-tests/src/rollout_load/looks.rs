@@ -113,7 +113,7 @@ mod tests {
     fn an_endpoint_belongs_to_a_healthy_copy_that_need_not_stop() {
         let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
         let ports = vec![PortMapping { container_port: 8_080, host_port: 61_000 }];
-        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports });
+        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() });
         let record = |stopping| Actual {
             domain: "apps".into(),
             needs: Needs::default(),

@@ -192,7 +192,7 @@ async fn run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
             .try_for_each_concurrent(IN_FLIGHT, |(at, (key, instance))| async move {
                 let ports =
                     vec![PortMapping { container_port: 8_080, host_port: 61_000 + u16::try_from(at)? }];
-                let net = NetInfo { address: "10.0.0.1".into(), ports }.into();
+                let net = NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() }.into();
                 propose(cluster, Command::Lrp(LrpCommand::Running { key, instance, net })).await
             })
             .await?;

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Instant};
 
 use capstan_model::{
-    auction::{Auction, Bidder, Item, Standing, Work, plan},
+    auction::{Auction, Bidder, Constraints, Item, Standing, Work, plan},
     ids::{Incarnation, NodeId},
     lrp::{
         actual::{ActualKey, Needs},
@@ -99,6 +99,7 @@ fn bidder(node: u64, cells: u64, instances: u32) -> Bidder {
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,
         standing: Standing::Open,
+        ports: vec![],
     }
 }
 
@@ -108,5 +109,6 @@ fn waiting(lrp: u32, index: u32) -> Work {
         item: Item::Instance { key: ActualKey { guid, index }, tag: ModificationTag { epoch: 1, index: 0 } },
         needs: Needs { memory_mb: 128, disk_mb: 128 },
         rootfs: "preloaded:host".into(),
+        constraints: Constraints::default(),
     }
 }

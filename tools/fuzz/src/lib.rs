@@ -51,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     targets::result_file::TARGET,
     targets::snapshot::TARGET,
     targets::spec_yaml::TARGET,
+    targets::step_outputs::TARGET,
     targets::steps_yaml::TARGET,
     targets::stored_rows::TARGET,
     targets::texts::TARGET,

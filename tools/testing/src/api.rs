@@ -12,12 +12,15 @@ use bytes::Bytes;
 use capstan_api::{
     HEARTBEAT_AFTER, Parts,
     ports::{
-        Authorities, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, LiveStatus, LogLines,
+        Authorities, ExecAccepted, ExecError, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart,
+        ImageTags, InstanceOutput, InstanceUsage, JobOutput, JobOutputRead, JobTypes, LiveStatus, LogLines,
         MeasuredInstance, MetricsPage, NodeHealth, OtherNodes, OutputError, OutputPage, OutputPlace,
-        ReadJobOutput, ReadOutput, SecretKeys, StatusOrReason, TryStatus, Workflows,
+        ReadJobOutput, ReadOutput, ResolveError, SecretKeys, SessionKey, StatusOrReason, TryStatus,
+        Workflows,
     },
 };
 use capstan_model::{
+    auth::Author,
     ids::{NodeId, RequestId},
     members::{Authority, KeyHash},
     secrets::{Key, KeyId},
@@ -43,6 +46,8 @@ pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn En
         output: Arc::clone(&idle) as _,
         job_output: Arc::clone(&idle) as _,
         instance_usage: Arc::clone(&idle) as _,
+        exec: Arc::clone(&idle) as _,
+        image_tags: Arc::clone(&idle) as _,
         other_nodes: Arc::clone(&idle) as _,
         health: Arc::clone(&idle) as _,
         metrics: Arc::clone(&idle) as _,
@@ -123,6 +128,27 @@ impl JobOutput for Idle {
 impl InstanceUsage for Idle {
     fn measure(&self, _: NodeId, _: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
         Box::pin(future::ready(Vec::new()))
+    }
+}
+
+/// Creates sessions that are gone at once.
+impl ExecSessions for Idle {
+    fn create(&self, _: NodeId, _: Author, _: u128, _: ExecStart) -> ExecResult<u128> {
+        Box::pin(future::ready(Ok(1)))
+    }
+
+    fn write(&self, _: NodeId, _: SessionKey, _: ExecInput) -> ExecResult<ExecAccepted> {
+        Box::pin(future::ready(Err(ExecError::NoSession)))
+    }
+
+    fn read(&self, _: NodeId, _: SessionKey, _: u64) -> ExecResult<ExecOutput> {
+        Box::pin(future::ready(Err(ExecError::NoSession)))
+    }
+}
+
+impl ImageTags for Idle {
+    fn resolve(&self, _: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        Box::pin(future::ready(Err(ResolveError::NoCell)))
     }
 }
 

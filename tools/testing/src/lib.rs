@@ -7,13 +7,14 @@
 //! * [`three_nodes`]: a cluster of three nodes, whose links can be cut, and which more nodes can join.
 //! * [`raise()`]: raises either to the newest cluster version.
 //! * [`skip()`]: for a test that cannot run on this machine.
+//! * [`Registry`] and [`allow_containers`]: for tests with containers.
 
 pub mod alone;
 pub mod api;
 pub mod three_nodes;
 
 mod raise;
-mod skip;
 
-pub use self::{raise::raise, skip::skip};
+pub use self::raise::raise;
+pub use capstan_fixtures::{Registry, allow_containers, skip};
 pub use capstan_raft_store::engine::volatile::VolatileDisk;

@@ -11,9 +11,9 @@ use capstan_model::{
         guid::ProcessGuid,
         version,
     },
-    reply::CommandOutput,
+    reply::{CommandOutput, Reply},
 };
-use capstan_raft_store::handle::Committed;
+use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{LrpApplied, LrpRevert};
 use http::{StatusCode, header::ETAG};
 
@@ -30,6 +30,7 @@ use crate::{
     ops::lrps::{
         apply, draw,
         enforcement::{Requirements, name_unenforced},
+        images,
     },
 };
 
@@ -44,12 +45,17 @@ pub(crate) async fn apply(
     let is_plan = query::bare_flag(head.query, "plan")?;
     let if_version = headers::expected_version(head.headers)?;
     let manifest = manifest::read(&decode_segment(guid)?, body)?;
-    let apply = apply::command(api, head, &manifest, if_version)?;
+    let mut apply = apply::command(api, head, &manifest, if_version)?;
+    let resolved = images::add_digest(api, &mut apply).await;
     if is_plan {
+        resolved?;
         return plan::plan(api, head, apply).await;
     }
     let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
-    let response = propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?;
+    let response = match resolved {
+        Ok(()) => propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?,
+        Err(error) => first_response(api, head, &guid, body).await?.ok_or(error)?,
+    };
     if !response.status().is_success() {
         return Ok(response);
     }
@@ -109,9 +115,26 @@ async fn propose(
 ) -> Result<Response, ApiError> {
     let options = auth::options(head, body)?;
     let Committed { reply, index } = api.parts.cluster.propose(Command::Lrp(command), options).await?;
+    Ok(respond(guid, reply, index))
+}
+
+/// The response to an earlier call with the same idempotency key. A repeat gets it even if the registry has
+/// failed since.
+async fn first_response(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &ProcessGuid,
+    body: &[u8],
+) -> Result<Option<Response>, ApiError> {
+    let Some(call) = headers::idempotency(head, body)? else { return Ok(None) };
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    Ok(view.state().idempotency.earlier_reply(&call).map(|reply| respond(guid, reply, view.index())))
+}
+
+fn respond(guid: &ProcessGuid, reply: Reply, index: u64) -> Response {
     let reply = match reply {
         Ok(reply) => reply,
-        Err(rejection) => return Ok(refused(rejection, index)),
+        Err(rejection) => return refused(rejection, index),
     };
     let (version, created) = match reply {
         CommandOutput::LrpVersion { version, created } => (version, created),
@@ -121,5 +144,5 @@ async fn propose(
     let applied = LrpApplied { process_guid: guid.to_string(), version, created };
     let mut response = response::json(StatusCode::ACCEPTED, &applied);
     response.headers_mut().insert(ETAG, headers::etag(version.into()));
-    Ok(at_index(response, index))
+    at_index(response, index)
 }

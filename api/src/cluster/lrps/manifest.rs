@@ -1,11 +1,12 @@
 //! Reads the manifest of an LRP with versions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::spec::did_you_mean;
 use capstan_types::{
     cluster::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names},
     receptor::DesiredLrpCreate,
+    short::{ShortForms, without_env_map},
 };
 use serde_json::value::RawValue;
 
@@ -27,22 +28,27 @@ const GROUPS: [(&str, Names); 3] = [
     ("update", member_names::<UpdateRules>),
 ];
 
-/// Reads the manifest of the LRP that the path names. It may leave out its `process_guid`.
+/// Reads the manifest of the LRP that the path names, and expands its short forms. It may leave out its
+/// `process_guid`.
 ///
 /// Unlike the API of Diego, this refuses unknown members of the manifest and of its `health`, `stop` and
-/// `update`: a misspelled one would have no effect. It does not look inside other members, such as `action`.
+/// `update`: a misspelled one would have no effect. It does not look inside Diego's fields, such as `action`.
 ///
 /// # Errors
 /// [`InputError::Body`], which names the member.
 pub(super) fn read(guid: &str, body: &[u8]) -> Result<LrpManifest, InputError> {
-    let mut manifest: LrpManifest = json_body::read(body)?;
+    let short: ShortForms = json_body::read(body)?;
+    let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;
     let members: Members = json_body::read(body)?;
-    let known = [member_names::<DesiredLrpCreate>(), member_names::<OwnMembers>()].concat();
+    let known =
+        [member_names::<DesiredLrpCreate>(), member_names::<OwnMembers>(), member_names::<ShortForms>()];
+    let known: Vec<&str> = BTreeSet::from_iter(known.concat()).into_iter().collect();
     check("the manifest", &members, &known)?;
     for (name, known) in GROUPS {
         let inner = members.get(name).and_then(|inner| serde_json::from_str::<Members>(inner.get()).ok());
         check(name, &inner.unwrap_or_default(), known())?;
     }
+    short.expand_lrp(&mut manifest.lrp).map_err(|error| InputError::Body { reason: error.to_string() })?;
     let named = &mut manifest.lrp.process_guid;
     if named.is_empty() {
         guid.clone_into(named);
@@ -83,7 +89,12 @@ mod tests {
         let cases = [
             (r#"{"instance":2}"#, "the manifest has no field \"instance\"; did you mean instances?"),
             (r#"{"update":{"canary":1}}"#, "update has no field \"canary\"; did you mean canaries?"),
-            (r#"{"health":{"xyzzy":1}}"#, "health has no field \"xyzzy\"; it can have http, port, tcp"),
+            (
+                r#"{"health":{"xyzzy":1}}"#,
+                "health has no field \"xyzzy\"; it can have http, port, tcp, command, every, timeout, retries",
+            ),
+            (r#"{"imge":"a"}"#, "the manifest has no field \"imge\"; did you mean image?"),
+            (r#"{"name":"api"}"#, "the manifest has the process_guid \"api\", but the path names \"web\""),
             (
                 r#"{"process_guid":"api"}"#,
                 "the manifest has the process_guid \"api\", but the path names \"web\"",

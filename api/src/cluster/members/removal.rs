@@ -9,6 +9,7 @@ use capstan_model::{
     members::{Member, MembersCommand, Role},
     rejection::Rejection,
     state::State,
+    versions::BUDGETS,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::NodeRemoval;
@@ -29,6 +30,7 @@ use crate::{
 
 pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
     let (node, lost) = (node_id(id)?, query::flag(head.query, "lost")?);
+    let lose_volumes = query::flag(head.query, "lose_volumes")?;
     let seen = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
@@ -45,10 +47,12 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
         let voters: Vec<NodeId> = cluster.raft_members().voters.pop().into_iter().flatten().collect();
         check(state, &voters, node, lost)?;
     }
+    // An older cluster has no volumes, and would refuse a command with this field.
+    let lose_volumes = lose_volumes && state.allows(BUDGETS);
     let command = if lost {
-        MembersCommand::Remove { node, seen, by: head.caller().name }
+        MembersCommand::Remove { node, seen, by: head.caller().name, lose_volumes }
     } else {
-        MembersCommand::SetRole { node, role: Role::Leaving, seen }
+        MembersCommand::SetRole { node, role: Role::Leaving, seen, lose_volumes }
     };
     let options = auth::options(head, b"")?;
     let Committed { reply, index } = cluster.propose(Command::Members(command), options).await?;

@@ -6,6 +6,7 @@ use capstan_model::{
     auth::{Denied, NotAuthenticated, token::TokenId},
     history::EventId,
     ids::InvalidId,
+    volumes::InvalidVolumeName,
     workflow::graph::BuildError,
 };
 use http::HeaderValue;
@@ -32,6 +33,8 @@ pub(crate) enum InputError {
     },
     #[error(transparent)]
     Name(#[from] InvalidId),
+    #[error(transparent)]
+    VolumeName(#[from] InvalidVolumeName),
     /// Under `/api` the text is that of Spin Cycle.
     #[error("{reason}")]
     Query { reason: String },
@@ -93,6 +96,11 @@ pub(crate) enum InputError {
         /// As sent.
         guid: String,
     },
+    /// Registries do not tell a missing image from a missing login.
+    #[error("cannot find the image {image}: {reason}; check its name, its tag and the login of the cells")]
+    NoSuchImage { image: String, reason: String },
+    #[error("cannot read the digest of the image {image}: {reason}; try again, or name it as IMAGE@sha256:…")]
+    RegistryUnreachable { image: String, reason: String },
     #[error("no LRP has the name {name}: GET /cluster/v1/endpoints lists the names")]
     NoSuchName {
         /// As sent.

@@ -51,6 +51,8 @@ pub(crate) enum ApiError {
     Backup(#[from] BackupFailure),
     #[error(transparent)]
     Secret(#[from] SecretError),
+    #[error(transparent)]
+    Exec(#[from] ExecError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -175,6 +177,21 @@ pub enum SecretError {
     NoKey(String),
     #[error("secret {0} cannot be decrypted: set it again with capstan secret put {0}")]
     Damaged(SecretName),
+}
+
+/// Why a call about a command in an instance failed. Nodes exchange it, so new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+pub enum ExecError {
+    #[error("there is no such session: it was closed or idle, its node restarted, or another token owns it")]
+    NoSession,
+    #[error("the cell already has {count_max} exec sessions: end one of them")]
+    TooMany { count_max: u32 },
+    #[error("the session is at offset {expected}, not at {given}")]
+    Offset { given: u64, expected: u64 },
+    #[error("the instance is on node {node}, which does not respond: {reason}")]
+    Unreachable { node: NodeId, reason: String },
+    #[error("no instance of {0} runs now")]
+    NotRunning(String),
 }
 
 /// Why output could not be read.

@@ -17,7 +17,9 @@ use capstan_raft_store::{
 };
 use http::StatusCode;
 
-use super::{ApiError, ArchiveError, CreateError, InputError, SecretError, lrps, members, requests};
+use super::{
+    ApiError, ArchiveError, CreateError, ExecError, InputError, SecretError, lrps, members, requests,
+};
 use crate::http::{
     browsers,
     error::{OutputError, closed::Closed},
@@ -39,6 +41,7 @@ const INVALID_QUERY: Row = (StatusCode::BAD_REQUEST, "invalid_query");
 const INVALID_REQUEST: Row = (StatusCode::BAD_REQUEST, "invalid_request");
 const NODE_ACTIVE: Row = (StatusCode::CONFLICT, "node_active");
 const NO_LEADER: Row = (StatusCode::SERVICE_UNAVAILABLE, "no_leader");
+const NO_SUCH_CELL: Row = (StatusCode::NOT_FOUND, "no_such_cell");
 const NO_SUCH_INDEX: Row = (StatusCode::NOT_FOUND, "no_such_index");
 const NO_SUCH_INVITATION: Row = (StatusCode::NOT_FOUND, "no_such_invitation");
 const NO_SUCH_JOB: Row = (StatusCode::NOT_FOUND, "no_such_job");
@@ -70,7 +73,7 @@ impl ApiError {
                 InputError::MethodNotAllowed { .. } => (S::METHOD_NOT_ALLOWED, "method_not_allowed"),
                 InputError::UriTooLong { .. } => (S::URI_TOO_LONG, "uri_too_long"),
                 InputError::Path { .. } => (S::BAD_REQUEST, "invalid_path"),
-                InputError::Name(_) => (S::BAD_REQUEST, "invalid_name"),
+                InputError::Name(_) | InputError::VolumeName(_) => (S::BAD_REQUEST, "invalid_name"),
                 InputError::Query { .. } => INVALID_QUERY,
                 InputError::Header { .. } => (S::BAD_REQUEST, "invalid_header"),
                 InputError::BodyTooLarge { .. } => (S::PAYLOAD_TOO_LARGE, "body_too_large"),
@@ -91,8 +94,10 @@ impl ApiError {
                 InputError::NoSuchSpecs { .. } => NO_SUCH_SPECS,
                 InputError::SpecsUnusable { .. } => (S::SERVICE_UNAVAILABLE, "specs_unusable"),
                 InputError::NoSuchNode { .. } => NO_SUCH_NODE,
-                InputError::NoSuchCell { .. } => (S::NOT_FOUND, "no_such_cell"),
+                InputError::NoSuchCell { .. } => NO_SUCH_CELL,
                 InputError::NoLrpVersions { .. } => (S::NOT_FOUND, "no_versions"),
+                InputError::NoSuchImage { .. } => (S::UNPROCESSABLE_ENTITY, "no_such_image"),
+                InputError::RegistryUnreachable { .. } => (S::SERVICE_UNAVAILABLE, "registry_unreachable"),
                 InputError::NoSuchName { .. } => (S::NOT_FOUND, "no_such_name"),
                 InputError::TooStale { .. } => (S::SERVICE_UNAVAILABLE, "too_stale"),
                 InputError::NoSuchRequest { .. } => NO_SUCH_REQUEST,
@@ -230,6 +235,17 @@ impl ApiError {
                 Rejection::TriggerPaused { .. } => (S::CONFLICT, "trigger_paused"),
                 Rejection::WebhookTooFast { .. } => (S::TOO_MANY_REQUESTS, "too_many_calls"),
                 Rejection::NothingToPromote { .. } => (S::CONFLICT, "nothing_to_promote"),
+                Rejection::NoSuchVolume { .. } => (S::NOT_FOUND, "no_such_volume"),
+                Rejection::VolumeExists { .. } => (S::CONFLICT, "volume_exists"),
+                Rejection::VolumeRemoving { .. } => (S::CONFLICT, "volume_removing"),
+                Rejection::VolumeInUse { .. } | Rejection::VolumeMounted { .. } => {
+                    (S::CONFLICT, "volume_in_use")
+                }
+                Rejection::VolumeUnreachable { .. } => (S::CONFLICT, "volume_unreachable"),
+                Rejection::VolumeElsewhere { .. } => (S::CONFLICT, "volume_elsewhere"),
+                Rejection::NoSuchCell { .. } => NO_SUCH_CELL,
+                Rejection::OneInstanceOnly { .. } => (S::CONFLICT, "one_instance_only"),
+                Rejection::NodeHasVolumes { .. } => (S::CONFLICT, "node_has_volumes"),
             },
             Self::Propose(e) | Self::Create(CreateError { source: e, .. }) => match e {
                 ProposeError::NoLeader { .. } => NO_LEADER,
@@ -256,6 +272,13 @@ impl ApiError {
                 SecretError::Missing(_) => NO_SUCH_SECRET,
                 SecretError::NoKey(_) => (S::SERVICE_UNAVAILABLE, "no_secret_key"),
                 SecretError::Damaged(_) => (S::CONFLICT, "secret_damaged"),
+            },
+            Self::Exec(e) => match e {
+                ExecError::NoSession => (S::NOT_FOUND, "no_such_session"),
+                ExecError::TooMany { .. } => (S::TOO_MANY_REQUESTS, "too_many_sessions"),
+                ExecError::Offset { .. } => (S::CONFLICT, "wrong_offset"),
+                ExecError::Unreachable { .. } => (S::SERVICE_UNAVAILABLE, "cell_unreachable"),
+                ExecError::NotRunning(_) => (S::CONFLICT, "not_running"),
             },
             Self::Output(e) => match e {
                 OutputError::Unreachable { .. } => (S::SERVICE_UNAVAILABLE, "cell_unreachable"),

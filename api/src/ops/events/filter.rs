@@ -215,6 +215,7 @@ mod tests {
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
+            bindings: None,
         })
     }
 
@@ -233,6 +234,7 @@ mod tests {
         let placed =
             TaskNews::Changed { task, state: TaskState::Running, cell: Some(NodeId(3)), failed: false };
         let update = UpdateNews {
+            label: "".into(),
             guid: "web".parse().unwrap(),
             domain: "d".into(),
             version: 8,

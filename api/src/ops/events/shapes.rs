@@ -24,7 +24,10 @@ use serde::Serialize;
 use super::lrps;
 use crate::{
     http::times::utc,
-    ops::{events::Frame, lrps::shapes::cell_id},
+    ops::{
+        events::Frame,
+        lrps::{shapes::cell_id, versions},
+    },
 };
 
 /// An event as streams and lists show it.
@@ -173,6 +176,7 @@ fn of_update(at: UtcTime, news: &UpdateNews) -> Frame {
         process_guid: news.guid.to_string(),
         domain: news.domain.to_string(),
         version: news.version,
+        label: versions::label(&news.label),
         step,
         by: by.map(ToString::to_string),
         reason: reason.map(ToString::to_string),

@@ -30,9 +30,19 @@ pub(crate) fn command(
     if_version: Option<u32>,
 ) -> Result<Apply, InputError> {
     let valid = validate::manifest(manifest).map_err(Refusal::Lrp)?;
-    let ValidManifest { process_guid: guid, definition, health, changeable, rules } = valid;
+    let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
     let (by, draw) = (author(api, head)?, draw(&*api.parts.entropy));
-    Ok(Apply { guid, definition: Arc::new(definition), health, changeable, rules, if_version, by, draw })
+    Ok(Apply {
+        guid,
+        definition: Arc::new(definition),
+        health,
+        changeable,
+        rules,
+        if_version,
+        by,
+        draw,
+        label,
+    })
 }
 
 /// The author of a version. A job names its request. The caller stays in the string, because any caller can

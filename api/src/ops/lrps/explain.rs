@@ -1,9 +1,9 @@
 //! Explains the placement of instances. Plans an auction, and does not propose it.
 
 use capstan_model::{
-    auction::{self, Auction, Item, Reason, Work},
+    auction::{self, Auction, Constraints, Item, Reason, Work},
     lrp::{
-        actual::{Actual, ActualKey, Needs, Presence},
+        actual::{Actual, ActualKey, Presence},
         crash,
         desired::Desired,
         endpoints,
@@ -11,28 +11,36 @@ use capstan_model::{
         tag::ModificationTag,
     },
     state::State,
+    volumes,
 };
-use capstan_types::cluster::{
-    CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict,
+use capstan_types::{
+    DesiredLrpCreate,
+    cluster::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict},
+    receptor::ActualLrpState,
 };
 
-use super::versions;
+use futures::future::join;
+
+use super::{pulls, usage, versions};
 use crate::{
     context::Context,
     http::times::unix_nanos,
     ops::{
-        self,
         cells::isolation,
         lrps::shapes::{self, cell_id, placement_error},
     },
 };
 
-/// Adds the resources that the instances use now.
-pub(crate) async fn add_usage(api: &Context, explanation: &mut LrpExplanation) {
-    let mut uses = ops::lrps::usage::uses(api, &explanation.process_guid).await;
+/// Adds what only the cells know: the resources that the instances use now, and the pulls that they wait for.
+pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation) {
+    let guid = &explanation.process_guid;
+    let (mut uses, mut pulls) = join(usage::uses(api, guid), pulls::awaited(api, guid)).await;
     // If an index has two records, the running instance is the last one.
     for record in explanation.records.iter_mut().rev() {
         record.usage = uses.remove(&record.index);
+        if record.state == ActualLrpState::Claimed {
+            record.pull = pulls.remove(&record.index);
+        }
     }
 }
 
@@ -50,17 +58,28 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
     }
     Some(LrpExplanation {
         process_guid: guid.to_string(),
-        desired: desired.map(|desired| ExplainedDesire {
-            instances: desired.instances(),
-            rootfs: desired.definition.rootfs.to_string(),
-            memory_mb: desired.definition.memory_mb,
-            disk_mb: desired.definition.disk_mb,
-        }),
+        desired: desired.map(|desired| desire(state, desired)),
         records,
         one_more: desired.map(|desired| one_more(state, desired)),
         update: desired.and_then(|desired| versions::update(state, desired)),
         only_http: desired.map(|desired| only_http(desired)).unwrap_or_default(),
     })
+}
+
+fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
+    let definition = &desired.definition;
+    let DesiredLrpCreate { rootfs, volumes: mounts, publish, network, .. } = desired.manifest();
+    let pin = definition.bindings().and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
+    ExplainedDesire {
+        instances: desired.instances(),
+        rootfs,
+        memory_mb: definition.memory_mb,
+        disk_mb: definition.disk_mb,
+        pinned_to: pin.map(cell_id),
+        volumes: mounts,
+        publish,
+        network,
+    }
 }
 
 /// The names that DNS cannot express. An LRP without ports has no endpoints.
@@ -88,7 +107,9 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -
         restart_at: crash::restart_at(actual).map(unix_nanos),
         evacuating: presence == Presence::Evacuating,
         stopping: actual.stopping().is_some(),
+        idle: actual.is_idle(),
         usage: None,
+        pull: None,
     }
 }
 
@@ -96,13 +117,13 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -
 fn one_more(state: &State, desired: &Desired) -> OneMore {
     let definition = &desired.definition;
     let key = ActualKey::new(&desired.guid, desired.instances());
-    let work = Work {
-        item: Item::Instance { key, tag: ModificationTag { epoch: 0, index: 0 } },
-        needs: Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
-        rootfs: definition.rootfs.clone(),
-    };
+    let work =
+        Work::of(state, Item::Instance { key, tag: ModificationTag { epoch: 0, index: 0 } }, definition);
     let mut auction = Auction::about(state, std::slice::from_ref(&work));
-    let cells = auction::explain(&auction, &work).into_iter().map(|of| verdict(state, of)).collect();
+    // No cell takes a second instance with a volume. The verdicts still show which one could run the first.
+    let judged =
+        Work { constraints: Constraints::of(state, definition.bindings().as_deref()), ..work.clone() };
+    let cells = auction::explain(&auction, &judged).into_iter().map(|of| verdict(state, of)).collect();
     let outcome = auction::plan(&mut auction, vec![work]).pop().expect("one piece of work, one outcome");
     let (winner, error) = match outcome.result {
         Ok(cell) => (Some(cell_id(cell.node)), String::new()),
@@ -117,6 +138,8 @@ fn verdict(state: &State, of: auction::Verdict) -> CellVerdict {
         Reason::Silent => (Verdict::Silent, None, Vec::new()),
         Reason::Evacuating => (Verdict::Evacuating, None, Vec::new()),
         Reason::Rootfs => (Verdict::Rootfs, None, Vec::new()),
+        Reason::Pinned => (Verdict::Pinned, None, Vec::new()),
+        Reason::Port(port) => (Verdict::Port, None, vec![format!("port {}", port.host_side())]),
         Reason::Lacks(lacks) => {
             let names = lacks.into_iter().map(|resource| resource.name().to_owned());
             (Verdict::Full, None, names.collect())

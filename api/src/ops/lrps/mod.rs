@@ -3,6 +3,8 @@
 pub(crate) mod apply;
 pub(crate) mod enforcement;
 pub(crate) mod explain;
+pub(crate) mod images;
+mod pulls;
 pub(crate) mod shapes;
 pub(crate) mod summary;
 pub(crate) mod tag;

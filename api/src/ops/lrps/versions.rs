@@ -36,8 +36,10 @@ pub(crate) fn versions(state: &State, guid: &ProcessGuid, limit: usize) -> Optio
 pub(crate) fn update(state: &State, desired: &Arc<Desired>) -> Option<LrpUpdate> {
     let rollout = state.lrps.rollout(desired.guid.as_str())?;
     let status = rollout::status(state, desired, state.log_time())?;
+    let label_of = |version| label(&state.lrps.label(&desired.guid, version));
     Some(LrpUpdate {
         version: rollout.wanted,
+        label: label_of(rollout.wanted),
         good: rollout.good,
         stage: stage(rollout.stage, status.waits_for_promotion, rollout.failed.is_some()),
         instances: desired.instances(),
@@ -47,10 +49,16 @@ pub(crate) fn update(state: &State, desired: &Arc<Desired>) -> Option<LrpUpdate>
         promoted_at: status.promoted_at.map(utc),
         failed: rollout.failed.as_ref().map(|failed| FailedVersion {
             version: failed.version,
+            label: label_of(failed.version),
             reason: failed.reason.to_string(),
             at: utc(failed.at),
         }),
     })
+}
+
+/// The model stores a missing label as an empty one.
+pub(crate) fn label(stored: &str) -> Option<String> {
+    (!stored.is_empty()).then(|| stored.to_owned())
 }
 
 fn stage(of: Stage, waits_for_promotion: bool, has_failed: bool) -> UpdateStage {

@@ -3,36 +3,58 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    lrp::actual::Phase,
+    lrp::{cell::cell_id, guid::ProcessGuid},
     nodes::Nodes,
     settings::Settings,
     state::State,
     time::Timestamp,
     workflow::request::{LiveRequest, RequestState},
 };
-use capstan_types::cluster::{Diagnosis, StateBudget, Waiting};
+use capstan_types::{
+    Image,
+    cluster::{Diagnosis, StateBudget, Waiting},
+};
 
-use crate::context::Context;
+use crate::{
+    context::Context,
+    ops::{lrps::shapes::placement_error, volumes},
+};
 
 /// A request that has waited for less time may just be moving to another node.
 const WAITS_MIN: Duration = Duration::from_secs(60);
 /// With fewer voters, the loss of one stops the cluster. If the setting `voters` is lower, it has one voter.
 const VOTERS_MIN: usize = 3;
-/// The most requests, instances or schedules that are counted.
+/// The most requests, instances, LRPs, volumes or schedules that are counted.
 const COUNTED_MAX: usize = 1_000;
 
 pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     let cluster = &api.parts.cluster;
     let readiness = cluster.readiness();
     let fsync_ms = cluster.fsync_time().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    // Each instance counts for one problem only.
+    let unplaced = state.lrps.unplaced().take(COUNTED_MAX);
+    let unplaced = unplaced.filter(|record| volumes::why_stranded(state, record.actual).is_none());
+    let has_images = state.lrps.cells().any(|(_, cell)| cell.rootfs.runs_images());
+    let (imageless, unplaced): (Vec<_>, Vec<_>) = unplaced
+        .partition(|record| !has_images && needs_image(state, &record.key.guid, record.actual.version));
     Diagnosis {
         led: readiness.has_leader,
         auth_required: state.auth.policy().required,
         held: state.is_held(),
         one_voter_is_enough: is_one_voter_enough(&state.nodes, &state.settings),
         waiting_requests: waiting_requests(state, api.parts.clock.wall()),
-        unplaced_instances: unplaced_instances(state),
-        missed_schedules: missed_schedules(state),
+        unplaced_instances: counted(
+            unplaced.iter().map(|record| (&record.key.guid, placement_error(&record.actual.phase))),
+        ),
+        imageless_instances: counted(
+            imageless.iter().map(|record| (&record.key.guid, "no cell runs images")),
+        ),
+        stranded_lrps: counted(volumes::stranded_lrps(state).into_iter()),
+        lost_volumes: counted(
+            volumes::lost_volumes(state)
+                .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
+        ),
+        missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
         fsync_ms,
         state_budget: state_budget(state),
         unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
@@ -87,24 +109,16 @@ fn why_unowned(nodes: &Nodes, job_types: &[Arc<str>]) -> String {
     format!("no node that takes work has the job type {}", missing.join(", "))
 }
 
-fn unplaced_instances(state: &State) -> Option<Waiting> {
-    let mut unplaced = state.lrps.unplaced().take(COUNTED_MAX);
-    let example = unplaced.next()?;
-    let reason = match &example.actual.phase {
-        Phase::Unclaimed { placement_error } => placement_error.to_string(),
-        Phase::Claimed { .. } | Phase::Running { .. } | Phase::Crashed => String::new(),
-    };
-    Some(Waiting { count: 1 + unplaced.count() as u64, example: example.key.guid.to_string(), reason })
+fn needs_image(state: &State, guid: &ProcessGuid, version: u32) -> bool {
+    let program = state.lrps.program(guid, version);
+    program.is_some_and(|program| Image::from_rootfs(&program.definition.rootfs).is_some())
 }
 
-fn missed_schedules(state: &State) -> Option<Waiting> {
-    let mut missing = state.triggers.missing().take(COUNTED_MAX);
-    let (name, missed) = missing.next()?;
-    Some(Waiting {
-        count: 1 + missing.count() as u64,
-        example: name.to_string(),
-        reason: missed.reason.to_string(),
-    })
+/// Counts objects with their reasons. The first one is the example.
+fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<Waiting> {
+    let mut all = all.take(COUNTED_MAX);
+    let (example, reason) = all.next()?;
+    Some(Waiting { count: 1 + all.count() as u64, example: example.to_string(), reason: reason.to_string() })
 }
 
 #[cfg(test)]

@@ -22,6 +22,10 @@ use serde::{
     forward_to_deserialize_any,
 };
 
+/// The types that Diego does not have. They reject unknown fields, so that a misspelled `read_only` is not
+/// silently ignored.
+const STRICT: [&str; 4] = ["Container", "Network", "Mount", "File"];
+
 /// Reads the first value of a text.
 ///
 /// If an object has a member twice, the last one counts, but serde accepts only one. So the first reading
@@ -111,11 +115,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<'_, D> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.json.deserialize_any(Object { fields, visitor, notes: self.notes })
+        self.json.deserialize_any(Object {
+            fields,
+            is_strict: STRICT.contains(&name),
+            visitor,
+            notes: self.notes,
+        })
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -199,6 +208,7 @@ impl<'de, S: SeqAccess<'de>> SeqAccess<'de> for Items<'_, S> {
 
 struct Object<'a, V> {
     fields: &'static [&'static str],
+    is_strict: bool,
     visitor: V,
     notes: &'a Notes,
 }
@@ -216,11 +226,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
     }
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<V::Value, M::Error> {
-        let Self { fields, visitor, notes } = self;
+        let Self { fields, is_strict, visitor, notes } = self;
         // The member that contains an inner object was counted before its content.
         let is_inner = notes.members.get() > 0;
         let (earlier, field, number) = (BTreeMap::new(), 0, 0);
-        visitor.visit_map(Members { map, is_inner, fields, notes, earlier, field, number })
+        visitor.visit_map(Members { map, is_inner, is_strict, fields, notes, earlier, field, number })
     }
 }
 
@@ -229,6 +239,8 @@ struct Members<'a, 'de, M: MapAccess<'de>> {
     map: M,
     /// Whether another object contains this one.
     is_inner: bool,
+    /// Whether an unknown name is an error.
+    is_strict: bool,
     fields: &'static [&'static str],
     notes: &'a Notes,
     /// The last member read of each field, by the field's index.
@@ -268,6 +280,9 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, M::Error> {
         while let Some(name) = self.map.next_key::<String>()? {
             let Some(field) = self.fields.iter().position(|field| field.eq_ignore_ascii_case(&name)) else {
+                if self.is_strict {
+                    return Err(M::Error::unknown_field(&name, self.fields));
+                }
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             };

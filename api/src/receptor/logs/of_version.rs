@@ -175,6 +175,7 @@ mod tests {
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version,
+            bindings: None,
         })
     }
 

@@ -233,6 +233,7 @@ mod tests {
             since: Timestamp(0),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
+            bindings: None,
         })
     }
 
@@ -245,7 +246,7 @@ mod tests {
     }
 
     fn runs() -> Phase {
-        let net = Arc::new(NetInfo { address: "10.0.0.2".into(), ports: vec![] });
+        let net = Arc::new(NetInfo { address: "10.0.0.2".into(), ..NetInfo::default() });
         Phase::Running { instance: InstanceKey { instance_guid: 1, cell: CELL }, net, stopping: None }
     }
 

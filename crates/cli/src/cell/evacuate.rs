@@ -5,7 +5,10 @@ use std::time::Duration;
 use capstan_client::Client;
 use serde_json::json;
 
-use super::{about_cell, evacuation::Evacuation};
+use super::{
+    about_cell,
+    evacuation::{Evacuation, note_pinned},
+};
 use crate::{
     console::Console,
     failure::Failure,
@@ -33,13 +36,16 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (client, id) = (options.client()?, &evacuate.id);
     let node = client.cell(id).await.map_err(about_cell)?.status.node;
-    client.drain_node(node, true).await?;
+    let pinned = client.drain_node(node, true).await?.pinned;
+    note_pinned(&pinned, console)?;
     if evacuate.wait {
         wait_until_empty(&client, node, evacuate, console).await?;
     }
+    let is_empty = evacuate.wait && pinned.is_empty();
     match options.output {
-        Output::Json => console.json(&json!({ "cell_id": id, "node": node, "empty": evacuate.wait }))?,
-        Output::Table if evacuate.wait => console.line(format!("{id} is empty"))?,
+        Output::Json => console.json(&json!({ "cell_id": id, "node": node, "empty": is_empty }))?,
+        Output::Table if is_empty => console.line(format!("{id} is empty"))?,
+        Output::Table if evacuate.wait => console.line(format!("{id} has only pinned instances left"))?,
         Output::Table => console.line(format!("evacuating {id}"))?,
     }
     if options.output == Output::Table {

@@ -35,10 +35,11 @@ impl Evacuation {
         Self { node, cell_id, left: None, without_cell: Vec::new(), reported: BTreeSet::new() }
     }
 
-    /// Looks at the cell, reports changes since the last look, and returns whether the cell is empty.
+    /// Looks at the cell, reports changes since the last look, and returns whether all has left that can.
     pub(crate) async fn look(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
         let CellDetail { status, hosted, .. } = client.cell(&self.cell_id).await.map_err(about_cell)?;
-        let left = (status.instances, status.tasks);
+        let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
+        let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);
         let is_empty = left == (0, 0);
         if self.left.replace(left) != Some(left) && !is_empty {
             console.note(&format!("{} has {} left", self.cell_id, counted(left)))?;
@@ -78,6 +79,15 @@ impl Evacuation {
         );
         Failure::new(Exit::Unknown, message, next)
     }
+}
+
+/// Names the LRPs that a drain does not move.
+pub(crate) fn note_pinned(guids: &[String], console: &mut Console) -> Result<(), Failure> {
+    for guid in guids {
+        let line = format!("{guid} stays, because it is pinned to the cell; it stops if the machine does");
+        console.note(&escape::line(&line))?;
+    }
+    Ok(())
 }
 
 fn counted((instances, tasks): (u64, u64)) -> String {

@@ -26,12 +26,15 @@ pub(super) async fn run(_: &Ls, options: &CallOptions, console: &mut Console) ->
 }
 
 fn table(cells: &[CellStatus], now: UtcTime) -> Table {
-    let header =
-        ["CELL", "NODE", "ZONE", "STATE", "MEMORY", "DISK", "CONTAINERS", "INSTANCES", "TASKS", "RESTART"];
+    let has_images = cells.iter().any(CellStatus::runs_images);
+    let mut header =
+        vec!["CELL", "NODE", "ZONE", "STATE", "MEMORY", "DISK", "CONTAINERS", "INSTANCES", "TASKS"];
+    header.extend(has_images.then_some("IMAGES"));
+    header.push("RESTART");
     let mut table = Table::new(&header);
     for cell in cells {
         let [memory, disk, containers] = used(cell);
-        table.row([
+        let mut row = vec![
             Cell::text(&cell.cell_id),
             Cell::number(cell.node),
             Cell::text(&cell.zone),
@@ -41,8 +44,10 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
             Cell::number(containers),
             Cell::number(cell.instances),
             Cell::number(cell.tasks),
-            Cell::text(restart(cell, now)),
-        ]);
+        ];
+        row.extend(has_images.then(|| Cell::text(if cell.runs_images() { "yes" } else { "no" })));
+        row.push(Cell::text(restart(cell, now)));
+        table.row(row);
     }
     table
 }

@@ -103,9 +103,10 @@ fn instances(hosted: &[HostedInstance], now: UtcTime) -> Table {
     table
 }
 
-/// The reason why an evacuating instance is still here.
+/// The reason why an instance does not leave.
 fn why(instance: &HostedInstance) -> String {
     match &*instance.replacement_error {
+        _ if instance.pinned => "pinned to this cell".to_owned(),
         "" => String::new(),
         error => format!("no other cell: {error}"),
     }

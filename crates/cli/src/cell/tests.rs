@@ -51,8 +51,8 @@ async fn cells_are_listed_with_the_resources_in_use() {
     let node = node(vec![ok("GET /cluster/v1/cells ", list)]).await;
     let ran = run(&node, &["cell", "ls"]).await;
     let expected = "\
-CELL    NODE  ZONE  STATE  MEMORY           DISK           CONTAINERS  INSTANCES  TASKS  RESTART
-cell-2     2  z1    open   100 of 1024 MiB  0 of 2048 MiB    2 of 256          1      1
+CELL    NODE  ZONE  STATE  MEMORY           DISK           CONTAINERS  INSTANCES  TASKS  IMAGES  RESTART
+cell-2     2  z1    open   100 of 1024 MiB  0 of 2048 MiB    2 of 256          1      1  yes
 ";
     assert_eq!((&*ran.out, ran.exit), (expected, Exit::Done));
     let ran = run(&node, &["cell", "ls", "-o", "json"]).await;
@@ -168,4 +168,15 @@ async fn an_evacuation_continues_after_the_time_limit() {
         "{}",
         ran.err
     );
+}
+
+#[tokio::test]
+async fn an_evacuation_names_pinned_instances_and_does_not_wait_for_them() {
+    let mut left: Value = serde_json::from_str(&detail("evacuating", 1)).unwrap();
+    left["hosted"][0]["pinned"] = true.into();
+    let body = json!({"id": 2, "draining": true, "pinned": ["web"]}).to_string();
+    let node = node(vec![ok(CELL, left.to_string()), Reply { body, ..drained() }]).await;
+    let ran = run(&node, &["cell", "evacuate", "cell-2", "--wait", "--wait-max", "5s"]).await;
+    assert_eq!((&*ran.out, ran.exit), ("cell-2 has only pinned instances left\n", Exit::Done), "{}", ran.err);
+    assert!(ran.err.starts_with("web stays, because it is pinned"), "{}", ran.err);
 }

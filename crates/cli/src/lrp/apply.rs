@@ -1,13 +1,10 @@
-//! `capstan lrp apply FILE` and `capstan lrp plan FILE`.
+//! `capstan lrp apply FILE…` and `capstan lrp plan FILE…`.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::time::Duration;
 
 use capstan_client::{
-    CallError,
-    cluster::{LrpManifest, LrpPlan},
+    Client,
+    cluster::LrpPlan,
     words::differences::{self, Difference},
 };
 use capstan_model::lrp::{
@@ -17,13 +14,14 @@ use capstan_model::lrp::{
 
 use super::{
     desire::note_not_enforced,
-    settle::{MORE_ROOM, ROOM, about_update, wait_and_show},
+    given::{Given, GivenLrp},
+    settle::{MORE_ROOM, ROOM, wait_and_show},
     wait::Wait,
+    words,
 };
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    manifest::Manifest,
     options::{CallOptions, Output},
     text::{escape, time::duration},
 };
@@ -42,73 +40,106 @@ pub struct Plan {
     given: Given,
 }
 
-#[derive(Debug, clap::Args)]
-struct Given {
-    /// File with the LRP in JSON or YAML; `-` reads standard input
-    file: PathBuf,
-    /// Change nothing unless this is the target version of the LRP
-    #[arg(long, value_name = "VERSION")]
-    if_version: Option<u32>,
-}
-
 /// The most indexes in one line.
 const INDEXES_MAX: usize = 12;
 
+/// Applies the manifests in their order, each after the previous one runs.
 pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (manifest, lrp) = read(&args.given.file, console)?;
-    let applied = options.client()?.apply_lrp(&lrp, args.given.if_version).await;
-    let (applied, not_enforced) = applied.map_err(|error| about_manifest(error, &manifest, &lrp))?;
-    note_not_enforced(&not_enforced, console)?;
-    wait_and_show(&applied, args.wait, options, console).await
+    let (lrps, client) = (args.given.read(console)?, options.client()?);
+    // One manifest is applied wholly or not at all. With several, a refusal must come before the first change.
+    if lrps.len() > 1 {
+        plan_all(&lrps, None, &client).await?;
+    }
+    for (at, lrp) in lrps.iter().enumerate() {
+        let applied = async {
+            let applied = client.apply_lrp(&lrp.manifest, args.given.if_version).await;
+            let (applied, not_enforced) = applied.map_err(|error| lrp.refused(error))?;
+            note_not_enforced(&not_enforced, console)?;
+            wait_and_show(&applied, args.wait, options, console).await
+        };
+        applied.await.map_err(|failure| interrupted(failure, &lrps[..at], &lrps[at + 1..]))?;
+        console.flush()?;
+    }
+    Ok(())
 }
 
 pub(super) async fn plan(args: &Plan, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let (manifest, lrp) = read(&args.given.file, console)?;
-    let plan = options.client()?.plan_lrp(&lrp, args.given.if_version).await;
-    let plan = plan.map_err(|error| about_manifest(error, &manifest, &lrp))?;
-    // The answer has every member that the manifest leaves out.
-    let rules = validate::manifest(&plan.after).map(|valid| valid.rules).unwrap_or_default();
-    match options.output {
-        Output::Json => console.json(&plan)?,
-        Output::Table => show(&plan, &rules, console)?,
+    let plans = plan_all(&args.given.read(console)?, args.given.if_version, &options.client()?).await?;
+    for plan in &plans {
+        match options.output {
+            Output::Json => console.json(plan)?,
+            Output::Table => show_plan(plan, console)?,
+        }
     }
+    plans.iter().try_for_each(check_room)
+}
+
+async fn plan_all(
+    lrps: &[GivenLrp],
+    if_version: Option<u32>,
+    client: &Client,
+) -> Result<Vec<LrpPlan>, Failure> {
+    let mut plans = Vec::new();
+    for lrp in lrps {
+        plans.push(client.plan_lrp(&lrp.manifest, if_version).await.map_err(|error| lrp.refused(error))?);
+    }
+    Ok(plans)
+}
+
+/// Adds the LRPs before and after the one that failed to its message.
+fn interrupted(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) -> Failure {
+    if let Failure::Message(message) = &mut failure {
+        for (state, lrps) in [("applied", before), ("not applied", after)] {
+            if !lrps.is_empty() {
+                let guids: Vec<_> = lrps.iter().map(GivenLrp::guid).collect();
+                message.text = format!("{}\n  {state}: {}", message.text, guids.join(", "));
+            }
+        }
+        // This exit code promises that nothing has changed.
+        if message.exit == Exit::Unavailable && !before.is_empty() {
+            message.exit = Exit::Unknown;
+        }
+    }
+    failure
+}
+
+/// The response has every field that the manifest leaves out.
+fn rules(plan: &LrpPlan) -> Rules {
+    validate::manifest(&plan.after).map(|valid| valid.rules).unwrap_or_default()
+}
+
+/// Fails if an instance of the plan finds no cell.
+pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let had = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
-    let has_old_copy = i64::from(index) < had && rules.order == Order::StartFirst;
+    let has_old_copy = i64::from(index) < had && rules(plan).order == Order::StartFirst;
     let (place, next) = if has_old_copy { (" beside its old copy", MORE_ROOM) } else { ("", ROOM) };
     let (guid, error) = (&plan.process_guid, &plan.placement_error);
     Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no cell{place}: {error}"), next))
 }
 
-fn read(file: &Path, console: &mut Console) -> Result<(Manifest, LrpManifest), Failure> {
-    let manifest = Manifest::open(file, console)?;
-    let lrp = manifest.read_versioned()?;
-    if lrp.lrp.process_guid.is_empty() {
-        let message = format!("{}: process_guid is missing", manifest.name());
-        return Err(Failure::new(Exit::Usage, message, "add process_guid, the name of the LRP"));
-    }
-    Ok((manifest, lrp))
-}
-
-/// Adds the places in the file to a refusal that names members of the manifest.
-fn about_manifest(error: CallError, manifest: &Manifest, lrp: &LrpManifest) -> Failure {
-    let is_invalid = error.status() == Some(400);
-    let failure = about_update(error, &lrp.lrp.process_guid);
-    if is_invalid { manifest.locate(failure).suggesting("correct the manifest") } else { failure }
-}
-
-fn show(plan: &LrpPlan, rules: &Rules, console: &mut Console) -> Result<(), Failure> {
+pub(crate) fn show_plan(plan: &LrpPlan, console: &mut Console) -> Result<(), Failure> {
     let LrpPlan { process_guid: guid, version, before, after, .. } = plan;
     let changes = before.as_ref().map(|before| differences::of(before, after)).unwrap_or_default();
+    let new = words::version(*version, after.own.label.as_deref());
     console.line(match plan.replaces {
-        None => format!("{guid}: version {version} of a new LRP"),
-        Some(old) if old != *version => format!("{guid}: version {version} would replace version {old}"),
+        None => format!("{guid}: {new} of a new LRP"),
+        Some(old) if old != *version => {
+            let label = before.as_ref().and_then(|before| before.own.label.as_deref());
+            format!("{guid}: {new} would replace {}", words::version(old, label))
+        }
         Some(old) if changes.is_empty() => format!("{guid}: no change; version {old} stays"),
         Some(old) => format!("{guid}: version {old} stays; these fields would change at once"),
     })?;
     let mut rows: Vec<(String, String)> = changes.iter().map(row).collect();
+    if before.is_none() {
+        rows.extend(words::image(&after.lrp.rootfs).map(|image| ("image".to_owned(), image)));
+    }
+    if !after.lrp.publish.is_empty() {
+        rows.push(("open ports".to_owned(), after.lrp.publish.join(", ")));
+    }
     if !plan.replaced.is_empty() {
-        rows.push(("instances".to_owned(), order(plan, rules)));
+        rows.push(("instances".to_owned(), order(plan, &rules(plan))));
         if plan.unplaced.is_none() {
             rows.push(("room".to_owned(), room(plan)));
         }
@@ -118,12 +149,12 @@ fn show(plan: &LrpPlan, rules: &Rules, console: &mut Console) -> Result<(), Fail
     show_rows(&rows, console)
 }
 
-pub(super) fn row(difference: &Difference) -> (String, String) {
+pub(crate) fn row(difference: &Difference) -> (String, String) {
     (difference.member.clone(), difference.to_string())
 }
 
 /// Aligns the second column.
-pub(super) fn show_rows(rows: &[(String, String)], console: &mut Console) -> Result<(), Failure> {
+pub(crate) fn show_rows(rows: &[(String, String)], console: &mut Console) -> Result<(), Failure> {
     let width = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
     for (name, value) in rows {
         console.line(escape::line(&format!("  {name:<width$}  {value}")))?;

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use capstan_client::{input::search::quoted, receptor::DesiredLrpCreate};
+use capstan_client::input::search::quoted;
 
 use super::wait::{self, Goal, Wait};
 use crate::{
     console::Console,
     failure::Failure,
-    manifest,
+    manifest::Manifest,
     options::{CallOptions, Output},
 };
 
@@ -25,7 +25,7 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let create: DesiredLrpCreate = manifest::read(&args.file, console)?;
+    let create = Manifest::open(&args.file, console)?.read_lrp()?;
     let (client, guid) = (options.client()?, &create.process_guid);
     let not_enforced = client.desire_lrp(&create).await.map_err(|error| {
         let exists = error.status() == Some(409);

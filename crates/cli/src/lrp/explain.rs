@@ -41,6 +41,9 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
     let now = (console.now)();
     let (guid, update) = (&explanation.process_guid, explanation.update.as_ref());
     console.line(escape::line(&words::desire(explanation)))?;
+    for line in explanation.desired.iter().flat_map(words::constraints) {
+        console.line(escape::line(&line))?;
+    }
     if let Some(update) = update {
         console.line(escape::line(&format!("update: {}", words::update(update, now))))?;
     }

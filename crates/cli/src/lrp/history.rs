@@ -41,16 +41,21 @@ pub(super) async fn run(
 }
 
 fn table(found: &LrpVersions, now: UtcTime) -> Table {
-    let mut table = Table::new(&["VERSION", "CREATED", "BY", "INSTANCES", "STATE"]);
+    let has_labels = found.versions.iter().any(|version| version.manifest.own.label.is_some());
+    let mut header = vec!["VERSION", "CREATED", "BY", "INSTANCES", "STATE"];
+    header.extend(has_labels.then_some("LABEL"));
+    let mut table = Table::new(&header);
     for version in &found.versions {
         let (state, shade) = state(version, &found.update);
-        table.row([
+        let cells = [
             Cell::number(version.version),
             Cell::text(when(version.created_at, now)),
             Cell::maybe((!version.by.is_empty()).then_some(&version.by)),
             Cell::number(version.running),
             Cell::text(state).shaded(shade),
-        ]);
+        ];
+        let label = has_labels.then(|| Cell::maybe(version.manifest.own.label.as_ref()));
+        table.row(cells.into_iter().chain(label));
     }
     table
 }

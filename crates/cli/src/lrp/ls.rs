@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_client::{
+    Image,
     cluster::LrpSummary,
     receptor::{ActualLrp, DesiredLrp, Rollout},
 };
@@ -14,6 +15,7 @@ use crate::{
     options::{CallOptions, Output},
     text::{
         escape,
+        facts::or_dash,
         table::{Cell, Table},
     },
 };
@@ -51,20 +53,29 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
     for instance in actual {
         by_guid.entry(instance.process_guid.clone()).or_default().push(instance);
     }
-    let mut table = Table::new(&["GUID", "DOMAIN", "RUNNING", "TROUBLE", "MEMORY", "ROOTFS"]);
+    let has_more =
+        desired.iter().any(|lrp| !lrp.manifest.volumes.is_empty() || !lrp.manifest.publish.is_empty());
+    let more: &[&str] = if has_more { &["VOLUMES", "PUBLISH"] } else { &[] };
+    let mut table =
+        Table::new(&[&["GUID", "DOMAIN", "RUNNING", "TROUBLE", "MEMORY", "ROOTFS"], more].concat());
     for desired in desired {
         let lrp = &desired.manifest;
         let instances = by_guid.get(&lrp.process_guid).map_or(&[][..], Vec::as_slice);
         let rollout = Rollout::of(desired.instances(), instances);
         let shade = if rollout.is_done() { Shade::Good } else { Shade::Busy };
-        table.row([
+        let image = Image::from_rootfs(&lrp.rootfs).and_then(Result::ok);
+        let volumes: Vec<_> =
+            lrp.volumes.iter().map(|mount| format!("{}{}", mount.name, mount.host)).collect();
+        let lists = [volumes.join(","), lrp.publish.join(",")].map(|list| Cell::text(or_dash(&list)));
+        let cells = [
             Cell::text(&lrp.process_guid),
             Cell::text(&lrp.domain),
             Cell::text(format!("{} of {}", rollout.running, rollout.wanted)).shaded(shade),
             Cell::maybe(trouble(rollout.crashed, rollout.unplaced)).shaded(Shade::Bad),
             Cell::number(if lrp.memory_mb == 0 { "-".to_owned() } else { format!("{} MiB", lrp.memory_mb) }),
-            Cell::text(&lrp.rootfs),
-        ]);
+            Cell::text(image.map_or_else(|| lrp.rootfs.clone(), |image| image.without_digest().to_string())),
+        ];
+        table.row(cells.into_iter().chain(lists.into_iter().filter(|_| has_more)));
     }
     table
 }

@@ -1,25 +1,26 @@
 //! `capstan lrp`: create, change and show long-running processes.
 
-mod apply;
+pub(crate) mod apply;
 mod desire;
 mod diff;
 mod events;
 mod explain;
+mod given;
 mod history;
 mod instances;
 mod kill;
 pub(crate) mod logs;
 mod ls;
-mod progress;
+pub(crate) mod progress;
 mod rm;
-mod settle;
+pub(crate) mod settle;
 mod show;
 mod steer;
 #[cfg(test)]
 mod tests;
 mod update;
-mod wait;
-mod words;
+pub(crate) mod wait;
+pub(crate) mod words;
 
 use capstan_client::CallError;
 
@@ -30,7 +31,7 @@ pub enum LrpCommand {
     /// Create an LRP, and wait until all its instances run
     #[command(after_help = crate::EXIT_CODES)]
     Desire(desire::DesireArgs),
-    /// Create an LRP, or update it to a new version, and wait until all its instances have it
+    /// Create LRPs, or update them to new versions, and wait until all their instances have them
     #[command(after_help = crate::EXIT_CODES)]
     Apply(apply::Apply),
     /// Show the effect that `apply` would have, and change nothing

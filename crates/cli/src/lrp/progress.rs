@@ -15,7 +15,7 @@ use crate::{
 const LOOK_AGAIN_MIN: Duration = Duration::from_millis(50);
 const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,
     /// The newest state in words; `None` before the first answer.
@@ -26,15 +26,15 @@ pub(super) struct Progress {
 }
 
 /// The part of the work that is done, for the bar.
-pub(super) struct Done {
-    pub(super) count: u32,
-    pub(super) of: u32,
+pub(crate) struct Done {
+    pub(crate) count: u32,
+    pub(crate) of: u32,
     /// The present activity, such as `starting`.
-    pub(super) doing: &'static str,
+    pub(crate) doing: &'static str,
 }
 
 impl Progress {
-    pub(super) fn new(console: &Console) -> Self {
+    pub(crate) fn new(console: &Console) -> Self {
         Self {
             bar: bar(console, "instances"),
             started: Instant::now(),
@@ -45,16 +45,16 @@ impl Progress {
         }
     }
 
-    pub(super) fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.shown.is_some()
     }
 
     /// The newest state in words.
-    pub(super) fn reached(&self) -> &str {
+    pub(crate) fn reached(&self) -> &str {
         self.shown.as_deref().unwrap_or("no response")
     }
 
-    pub(super) fn show(&mut self, state: String, done: &Done, console: &mut Console) -> Result<(), Failure> {
+    pub(crate) fn show(&mut self, state: String, done: &Done, console: &mut Console) -> Result<(), Failure> {
         self.silent = false;
         if let Some(bar) = &self.bar {
             bar.set_length(done.of.into());
@@ -67,7 +67,7 @@ impl Progress {
         Ok(())
     }
 
-    pub(super) fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
+    pub(crate) fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
             bar.set_message("no response");
         } else if !self.silent {
@@ -78,7 +78,7 @@ impl Progress {
     }
 
     /// Writes a line beside the progress, but no line twice.
-    pub(super) fn say_once(&mut self, line: String, console: &mut Console) -> Result<(), Failure> {
+    pub(crate) fn say_once(&mut self, line: String, console: &mut Console) -> Result<(), Failure> {
         if self.said.contains(&line) {
             return Ok(());
         }
@@ -92,12 +92,12 @@ impl Progress {
     }
 
     /// Waits until the next look.
-    pub(super) async fn pause(&mut self) {
+    pub(crate) async fn pause(&mut self) {
         sleep(self.pause).await;
         self.pause = (self.pause * 2).min(LOOK_AGAIN_MAX);
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }

@@ -1,16 +1,20 @@
 //! Waits until an update is complete or waits for a promotion, and shows the result.
 
+use std::time::Duration;
+
 use capstan_client::{
     CallError, Client,
     cluster::{Course, ExplainedRecord, LrpApplied, LrpUpdate, UpdateStage},
     receptor::ActualLrpState,
 };
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{
     instances::moment,
     progress::{Done, Progress},
     wait::{Wait, check_crashes},
+    words,
 };
 use crate::{
     console::Console,
@@ -27,6 +31,9 @@ pub(super) const MORE_ROOM: &str =
     "set order: stop-first under update, which needs no extra room, or add a cell";
 /// The same for an instance without an old copy.
 pub(super) const ROOM: &str = "capstan cell ls shows the room of the cells";
+
+/// Asking for pulls involves every cell of the LRP, so a wait does it less often than it polls the update.
+const PULLS_EVERY: Duration = Duration::from_secs(3);
 
 /// Waits for the end of an update that a call has begun, unless `--no-wait` was given, and shows it.
 pub(super) async fn wait_and_show(
@@ -69,7 +76,7 @@ pub(super) async fn wait_and_show(
 }
 
 /// Suggests the next step after a refused change of an update.
-pub(super) fn about_update(error: CallError, guid: &str) -> Failure {
+pub(crate) fn about_update(error: CallError, guid: &str) -> Failure {
     let next = match error.code() {
         Some("no_such_lrp") => "capstan lrp ls lists the LRPs".to_owned(),
         Some("no_versions") => "capstan lrp apply FILE".to_owned(),
@@ -81,7 +88,8 @@ pub(super) fn about_update(error: CallError, guid: &str) -> Failure {
     Failure::from(error).suggesting(next)
 }
 
-async fn until_settled(
+/// Shows the progress until the update is complete or waits for a promotion.
+pub(crate) async fn until_settled(
     client: &Client,
     applied: &LrpApplied,
     wait: Wait,
@@ -110,6 +118,7 @@ async fn follow(
     console: &mut Console,
 ) -> Result<LrpUpdate, Failure> {
     let (guid, version) = (&applied.process_guid, applied.version);
+    let mut pulls_asked = Instant::now();
     loop {
         match look(client, guid, version).await {
             Ok(update) if is_settled(&update, version) => return Ok(update),
@@ -118,6 +127,12 @@ async fn follow(
                 progress.show(update.to_string(), &done, console)?;
                 if !update.waits_for.is_empty() {
                     progress.say_once(update.waits_for, console)?;
+                }
+                if pulls_asked.elapsed() >= PULLS_EVERY {
+                    for line in pulls(client, guid).await {
+                        progress.say_once(line, console)?;
+                    }
+                    pulls_asked = Instant::now();
                 }
             }
             Err(failure) if progress.has_begun() && failure.is_unavailable() => {
@@ -129,16 +144,25 @@ async fn follow(
     }
 }
 
+/// The pulls that instances wait for. They only explain the wait, so an error does not end it.
+pub(crate) async fn pulls(client: &Client, guid: &str) -> Vec<String> {
+    let records = client.explain_lrp(guid).await.map(|explained| explained.records).unwrap_or_default();
+    let line = |record: &ExplainedRecord| {
+        Some(format!("{guid}/{} {}", record.index, words::pull(record.pull.as_ref()?)))
+    };
+    records.iter().filter_map(line).collect()
+}
+
 /// Reads the update. Fails if the version has failed or was replaced, or if an instance has crashed too
 /// often.
-async fn look(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Failure> {
+pub(crate) async fn look(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Failure> {
     let found = client.lrp_versions(guid, Some(1)).await;
     let update = found.map_err(|error| about_update(error, guid))?.update;
     if is_settled(&update, version) {
         return Ok(update);
     }
     match update.course_of(version) {
-        Course::Failed { reason } => return Err(failed(guid, version, update.version, reason)),
+        Course::Failed { reason } => return Err(failed(guid, version, &update, reason)),
         Course::Replaced => {
             let message = format!("{guid}: version {} has replaced version {version}", update.version);
             return Err(Failure::new(Exit::Refused, message, format!("capstan lrp history {guid}")));
@@ -154,7 +178,7 @@ async fn look(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Fa
 
 /// A complete update stays complete when an instance crashes later, or when a caller adds one. This wait
 /// includes such instances.
-fn is_settled(update: &LrpUpdate, version: u32) -> bool {
+pub(crate) fn is_settled(update: &LrpUpdate, version: u32) -> bool {
     match update.course_of(version) {
         Course::Waits => true,
         Course::Complete => update.updated >= update.instances,
@@ -162,11 +186,12 @@ fn is_settled(update: &LrpUpdate, version: u32) -> bool {
     }
 }
 
-fn failed(guid: &str, version: u32, now: u32, reason: &str) -> Failure {
-    let message = if now == version {
-        format!("{guid}: version {version} has failed, and its instances stay: {reason}")
+fn failed(guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure {
+    let now = words::version(update.version, update.label.as_deref());
+    let message = if update.version == version {
+        format!("{guid}: {now} has failed, and its instances stay: {reason}")
     } else {
-        format!("{guid} is back at version {now}: {reason}")
+        format!("{guid} is back at {now}: {reason}")
     };
     let next = match Course::index_in(reason, guid) {
         _ if reason.contains(" beside its old copy") => MORE_ROOM.to_owned(),
@@ -187,14 +212,14 @@ fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<Str
 }
 
 fn show_complete(guid: &str, update: &LrpUpdate, console: &mut Console) -> Result<(), Failure> {
-    let version = update.version;
+    let version = words::version(update.version, update.label.as_deref());
     match update.instances {
         0 => {
-            console.line(format!("{guid}: version {version}, with 0 instances"))?;
+            console.line(format!("{guid}: {version}, with 0 instances"))?;
             console.note(&format!("next: capstan lrp scale {guid} 1"))?;
         }
-        1 => console.line(format!("{guid}: version {version} runs on its only instance"))?,
-        count => console.line(format!("{guid}: version {version} runs on all {count} instances"))?,
+        1 => console.line(format!("{guid}: {version} runs on its only instance"))?,
+        count => console.line(format!("{guid}: {version} runs on all {count} instances"))?,
     }
     Ok(())
 }

@@ -1,15 +1,21 @@
 //! `capstan lrp show GUID`.
 
 use capstan_client::{
-    cluster::{Health, LrpExplanation},
-    receptor::{ActualLrp, DesiredLrp, Rollout},
+    Client, Network,
+    cluster::{Health, LrpExplanation, LrpManifest, LrpVersions, OwnMembers},
+    receptor::{ActualLrp, DesiredLrp, DesiredLrpCreate, Rollout},
+};
+use clap::{
+    Arg, ArgMatches, Command,
+    builder::{PossibleValuesParser, TypedValueParser},
 };
 use serde_json::{Value, json};
 
 use super::{about_lrp, instances, words};
 use crate::{
     console::Console,
-    failure::Failure,
+    failure::{Exit, Failure},
+    manifest,
     options::{CallOptions, Output},
     text::{
         escape,
@@ -21,15 +27,54 @@ use crate::{
 pub struct Show {
     /// Guid of the LRP
     guid: String,
+    #[command(flatten)]
+    format: Format,
+}
+
+/// Replaces the `--output` of all commands by one that also takes `yaml`.
+#[derive(Debug)]
+struct Format {
+    is_yaml: bool,
+}
+
+impl clap::Args for Format {
+    fn augment_args(command: Command) -> Command {
+        // The options of all commands read this value too, so it keeps their type.
+        let formats = PossibleValuesParser::new(["table", "json", "yaml"]);
+        let parser = formats.map(|format| if format == "json" { Output::Json } else { Output::Table });
+        let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").value_parser(parser);
+        command.arg(output.help("Format of the output; yaml prints the manifest, which `apply` reads"))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for Format {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self {
+            is_yaml: matches.get_raw("output").is_some_and(|mut given| given.any(|format| format == "yaml")),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|format| *self = format)
+    }
 }
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
+    if show.format.is_yaml {
+        let yaml = manifest::yaml::of_lrp(&target_manifest(&client, &show.guid).await?);
+        return Ok(console.line(yaml.trim_end_matches('\n'))?);
+    }
     let desired = client.desired_lrp(&show.guid).await.map_err(about_lrp)?;
     let actual = client.instances_of(&show.guid).await?;
     // A name and a password are enough for the calls above, but not for this one.
     let explained = client.explain_lrp(&show.guid).await.ok();
     let is_explained = explained.is_some();
+    let pinned_to = explained.as_ref().and_then(|explained| explained.desired.as_ref()?.pinned_to.clone());
     let explained = explained.filter(|explained| explained.update.is_some());
     let version = |lrp: &ActualLrp| version(explained.as_ref()?, lrp);
     let update = explained.as_ref().and_then(|explained| explained.update.as_ref());
@@ -58,11 +103,33 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let now = (console.now)();
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
-    console.line(described(&desired, Rollout::of(desired.instances(), &actual), monitored, update))?;
+    let described = described(&desired, Rollout::of(desired.instances(), &actual), monitored, update);
+    console.line(facts(described.into_iter().chain(attachments(&desired.manifest, pinned_to))))?;
     if !actual.is_empty() {
         console.line(format!("\n{}", instances::table(&actual, &version, now).draw(console)))?;
     }
     Ok(())
+}
+
+/// The manifest of the target version, or that of an LRP without versions.
+async fn target_manifest(client: &Client, guid: &str) -> Result<LrpManifest, Failure> {
+    match client.lrp_versions(guid, None).await {
+        Ok(LrpVersions { update, versions, .. }) => {
+            let target = versions.into_iter().find(|of| of.version == update.version).ok_or_else(|| {
+                let message = format!("the node does not list version {} of {guid}", update.version);
+                Failure::new(Exit::NotFound, message, format!("capstan lrp history {guid}"))
+            });
+            Ok(target?.manifest)
+        }
+        Err(error) if error.is_not_found() => {
+            let lrp = client.desired_lrp(guid).await.map_err(about_lrp)?.manifest;
+            Ok(LrpManifest {
+                own: OwnMembers { instances: Some(lrp.instances), ..OwnMembers::default() },
+                lrp,
+            })
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The version of an instance. While an index has two instances, `evacuating` tells them apart.
@@ -80,7 +147,14 @@ fn monitored(desired: &DesiredLrp, health: Option<Option<&Health>>) -> String {
             format!(", by GET {} at port {port}", escape::line(path))
         }
         Some(Some(Health { tcp: Some(port), .. })) => format!(", by connecting to port {port}"),
+        Some(Some(Health { command: Some(command), .. })) if command.is_empty() => return "no".to_owned(),
+        Some(Some(Health { command: Some(command), .. })) => {
+            format!(", by running {}", escape::line(&command.join(" ")))
+        }
         Some(Some(_)) => String::new(),
+        Some(None) if words::image(&desired.manifest.rootfs).is_some() => {
+            return "by the HEALTHCHECK of the image, if it has one".to_owned();
+        }
         Some(None) => return "no".to_owned(),
         None => return "unknown: it has no monitor, and its health check cannot be read".to_owned(),
     };
@@ -90,15 +164,20 @@ fn monitored(desired: &DesiredLrp, health: Option<Option<&Health>>) -> String {
     }
 }
 
-fn described(desired: &DesiredLrp, rollout: Rollout, monitored: String, update: String) -> String {
+fn described(
+    desired: &DesiredLrp,
+    rollout: Rollout,
+    monitored: String,
+    update: String,
+) -> [(&'static str, String); 12] {
     let list = |items: Vec<String>| or_dash(&items.join(", "));
     let size = |mib: i64| if mib == 0 { "unlimited".to_owned() } else { format!("{mib} MiB") };
     let DesiredLrp { manifest, modification_tag: tag } = desired;
-    facts([
+    [
         ("guid", escape::line(&manifest.process_guid)),
         ("domain", escape::line(&manifest.domain)),
         ("instances", rollout.to_string()),
-        ("rootfs", escape::line(&manifest.rootfs)),
+        words::root(&manifest.rootfs),
         ("memory", size(manifest.memory_mb)),
         ("disk", size(manifest.disk_mb)),
         ("ports", list(manifest.ports.iter().map(ToString::to_string).collect())),
@@ -110,7 +189,28 @@ fn described(desired: &DesiredLrp, rollout: Rollout, monitored: String, update: 
         ("annotation", or_dash(&manifest.annotation)),
         ("update", update),
         ("tag", format!("{}/{}", escape::line(&tag.epoch), tag.index)),
-    ])
+    ]
+}
+
+/// The pin, volumes, files, fixed ports and network, as far as the LRP has them.
+fn attachments(
+    lrp: &DesiredLrpCreate,
+    pinned_to: Option<String>,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let network = |network: &Network| {
+        let names: Vec<&str> =
+            [&lrp.process_guid].into_iter().chain(&network.names).map(String::as_str).collect();
+        format!("{}, as {}", network.name, names.join(", "))
+    };
+    let lists = [
+        ("pinned to", Vec::from_iter(pinned_to)),
+        ("volumes", lrp.volumes.iter().map(words::mount).collect()),
+        ("files", lrp.files.iter().map(|file| file.path.clone()).collect()),
+        ("publish", lrp.publish.clone()),
+        ("network", lrp.network.iter().map(network).collect()),
+    ];
+    let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
+    given.map(|(name, list)| (name, escape::line(&list.join(", "))))
 }
 
 #[cfg(test)]
@@ -121,7 +221,7 @@ mod tests {
     fn a_health_check_counts_as_monitoring() {
         let desired = json!({"process_guid": "web", "modification_tag": {"epoch": "e", "index": 0}});
         let desired: DesiredLrp = serde_json::from_str(&desired.to_string()).unwrap();
-        let http = Health { http: Some("/ready".to_owned()), port: Some(8080), tcp: None };
+        let http = Health { http: Some("/ready".to_owned()), port: Some(8080), ..Health::default() };
         let tcp = Health { tcp: Some(5432), ..Health::default() };
         let cases = [
             (Some(Some(&http)), "yes, by GET /ready at port 8080, "),

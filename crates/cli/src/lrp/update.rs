@@ -8,7 +8,7 @@ use std::{
 use capstan_client::{
     Client,
     input::search::quoted,
-    receptor::{DesiredLrpCreate, DesiredLrpUpdate, Routes},
+    receptor::{DesiredLrpUpdate, Routes},
 };
 use serde::Serialize;
 use serde_json::{Value, value::RawValue};
@@ -97,9 +97,17 @@ async fn read(
     let mut manifest = Manifest::open(file, console)?;
     let can_change = |member: &str| DesiredLrpUpdate::MEMBERS.contains(&member);
     if !manifest.members().all(can_change) {
-        let wanted = to_json(&manifest.read::<DesiredLrpCreate>()?)?;
+        let wanted = to_json(&manifest.read_lrp()?)?;
         let desired = to_json(&client.desired_lrp(guid).await.map_err(about_lrp)?)?;
-        let differs = |member: &&str| !can_change(member) && wanted.get(*member) != desired.get(*member);
+        let differs = |member: &&str| {
+            let long: &[&str] = match *member {
+                "name" => &["process_guid"],
+                "image" => &["rootfs"],
+                "run" | "user" => &["setup", "action", "monitor", "container"],
+                _ => std::slice::from_ref(member),
+            };
+            !can_change(member) && long.iter().any(|field| wanted.get(*field) != desired.get(*field))
+        };
         let differing: Vec<_> = manifest.members().filter(differs).collect();
         if !differing.is_empty() {
             let message = format!(

@@ -17,17 +17,17 @@ use crate::{
 };
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     /// Do not wait for the instances
     #[arg(long)]
-    pub(super) no_wait: bool,
+    pub(crate) no_wait: bool,
     /// Time limit of the wait
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = humantime::parse_duration)]
-    pub(super) wait_max: Duration,
+    pub(crate) wait_max: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(crate) enum Goal {
     /// All desired instances run, and no others.
     Running,
     /// No instance is left.
@@ -36,7 +36,7 @@ pub(super) enum Goal {
 
 /// Shows the progress until the goal is reached. A crashed instance ends the wait, because its restart takes
 /// half a minute at least.
-pub(super) async fn until(
+pub(crate) async fn until(
     goal: Goal,
     client: &Client,
     guid: &str,
@@ -100,7 +100,7 @@ async fn look(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<A
 }
 
 /// Fails if the restart of an instance waits, because it has crashed too often.
-pub(super) fn check_crashes(instances: &[ActualLrp]) -> Result<(), Failure> {
+pub(crate) fn check_crashes(instances: &[ActualLrp]) -> Result<(), Failure> {
     let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
     let Some(crashed) = crashed else { return Ok(()) };
     let (guid, index) = (&crashed.process_guid, crashed.index);

@@ -3,19 +3,25 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_client::{
+    Image, Mount,
     cluster::{
-        CellVerdict, ExplainedRecord, InstanceUse, LrpExplanation, LrpUpdate, OneMore, Unlimited,
-        UpdateStage, Verdict,
+        CellVerdict, ExplainedDesire, ExplainedRecord, ImagePull, InstanceUse, LrpExplanation, LrpUpdate,
+        OneMore, Unlimited, UpdateStage, Verdict,
     },
     receptor::ActualLrpState,
     spin_cycle::UtcTime,
 };
 
 use super::instances::moment;
-use crate::text::time::{ago, duration, size};
+use crate::text::{
+    escape,
+    time::{ago, duration, size},
+};
 
 /// The score of a cell whose one resource is fully used.
 const FULL: u64 = 1 << 20;
+/// `sha256:` and twelve digits.
+const DIGEST_CHARS: usize = 19;
 
 pub(super) fn desire(explanation: &LrpExplanation) -> String {
     let guid = &explanation.process_guid;
@@ -32,7 +38,52 @@ pub(super) fn desire(explanation: &LrpExplanation) -> String {
         1 => "1 desired instance".to_owned(),
         count => format!("{count} desired instances, each"),
     };
-    format!("{guid} has {count} with {room}, from {}", desired.rootfs)
+    format!(
+        "{guid} has {count} with {room}, from {}",
+        image(&desired.rootfs).as_ref().unwrap_or(&desired.rootfs)
+    )
+}
+
+/// The pin, the volumes and the fixed ports, which limit the choice of a cell.
+pub(super) fn constraints(desired: &ExplainedDesire) -> Vec<String> {
+    let pin =
+        desired.pinned_to.iter().map(|cell| format!("it is pinned to {cell}, and no other cell may run it"));
+    let volumes = desired.volumes.iter().map(|volume| format!("it mounts {}", mount(volume)));
+    let ports = desired.publish.iter().map(|port| format!("it publishes the fixed port {port}"));
+    pin.chain(volumes).chain(ports).collect()
+}
+
+/// As in `version 8 (1.8.2)`.
+pub(super) fn version(number: u32, label: Option<&str>) -> String {
+    let label = label.map(|label| format!(" ({})", escape::line(label))).unwrap_or_default();
+    format!("version {number}{label}")
+}
+
+/// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is no image.
+pub(crate) fn image(rootfs: &str) -> Option<String> {
+    let image = Image::from_rootfs(rootfs)?.ok()?;
+    let digest = image.digest.as_ref().map(|digest| format!(" ({digest:.DIGEST_CHARS$})"));
+    Some(format!("{}{}", image.without_digest(), digest.unwrap_or_default()))
+}
+
+/// The line of `show` that names the image or the root file system.
+pub(crate) fn root(rootfs: &str) -> (&'static str, String) {
+    image(rootfs).map_or_else(|| ("rootfs", escape::line(rootfs)), |image| ("image", image))
+}
+
+pub(super) fn mount(mount: &Mount) -> String {
+    let read_only = if mount.read_only { " (read-only)" } else { "" };
+    format!("{}{} at {}{read_only}", mount.name, mount.host, mount.path)
+}
+
+/// The pull that an instance waits for, with the reason if it fails.
+pub(super) fn pull(pull: &ImagePull) -> String {
+    let image = pull
+        .image
+        .parse()
+        .map_or_else(|_| pull.image.clone(), |image: Image| image.without_digest().to_string());
+    let error = pull.error.as_ref().map(|error| format!("; the cell retries after an error: {error}"));
+    format!("waits for the pull of {image}{}", error.unwrap_or_default())
 }
 
 /// `names` are those that DNS cannot express.
@@ -55,8 +106,8 @@ pub(super) fn update(update: &LrpUpdate, now: UtcTime) -> String {
         text = format!("{text}; it continues by itself {}", ago(at, now));
     }
     if let Some(failed) = &update.failed {
-        text =
-            format!("{text}; version {} failed {}: {}", failed.version, ago(failed.at, now), failed.reason);
+        let version = version(failed.version, failed.label.as_deref());
+        text = format!("{text}; {version} failed {}: {}", ago(failed.at, now), failed.reason);
     }
     text
 }
@@ -71,12 +122,22 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
         ActualLrpState::Running if record.evacuating => {
             format!("index {index} still runs {place}, until another cell runs it")
         }
+        ActualLrpState::Running if record.idle => {
+            format!("index {index} {place} has exited with 0; it stays idle, because of restart: on-failure")
+        }
         ActualLrpState::Running => format!("index {index} runs {place}; it became healthy {since}"),
         ActualLrpState::Claimed if record.stopping => format!("index {index} {place} gets no traffic"),
-        ActualLrpState::Claimed => format!(
-            "index {index} was placed {place} and is not healthy yet; capstan lrp logs {guid} --index {} shows why",
-            record.index
-        ),
+        ActualLrpState::Claimed => match &record.pull {
+            Some(running) => {
+                let colon = if running.progress.is_empty() { "" } else { ": " };
+                let (began, progress) = (ago(running.since, now), &running.progress);
+                format!("index {index} {place} {}; the pull began {began}{colon}{progress}", pull(running))
+            }
+            None => format!(
+                "index {index} was placed {place} and is not healthy yet; capstan lrp logs {guid} --index {} shows why",
+                record.index
+            ),
+        },
         ActualLrpState::Crashed => return crashed(guid, &index, record, now),
         ActualLrpState::Unclaimed if record.placement_error.is_empty() => {
             format!("index {index} began to wait for a cell {since}; no auction has tried to place it yet")
@@ -133,6 +194,8 @@ pub(super) fn verdict(cell: &CellVerdict) -> String {
         },
         Verdict::Full => format!("has too little {}", cell.lacks.join(", ")),
         Verdict::Rootfs => "does not provide the rootfs".to_owned(),
+        Verdict::Pinned => "is not the cell that the LRP is pinned to".to_owned(),
+        Verdict::Port => format!("has other work on {}", cell.lacks.join(", ")),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "takes nothing, because its node is drained".to_owned(),
         Verdict::Unknown => "gives a response that this version of capstan does not know".to_owned(),

@@ -20,20 +20,11 @@ use serde::{
 
 use super::json;
 
-/// `text` is the manifest that `tree` was read from.
+/// `text` is the manifest that `tree` was read from. `others` are its fields that other types read.
 ///
 /// # Errors
 /// Names the first member that is unknown or has the wrong type.
-pub(super) fn read<T: DeserializeOwned>(tree: &Tree, text: &str) -> Result<T, Malformed> {
-    read_among(tree, text, &[])
-}
-
-/// As [`read`], from a manifest that also has members of another type.
-pub(super) fn read_among<T: DeserializeOwned>(
-    tree: &Tree,
-    text: &str,
-    others: &[&str],
-) -> Result<T, Malformed> {
+pub(super) fn read<T: DeserializeOwned>(tree: &Tree, text: &str, others: &[&str]) -> Result<T, Malformed> {
     T::deserialize(Node { tree, text, path: &Path::Whole, others }).map_err(|wrong| wrong.0)
 }
 
@@ -51,6 +42,13 @@ enum Path<'a> {
     Whole,
     Member(&'a Self, &'a str),
     Item(&'a Self, usize),
+}
+
+impl Path<'_> {
+    /// Whether it is the one field that may be a list or a map.
+    fn is_env(&self) -> bool {
+        matches!(self, Self::Member(Self::Whole, "env"))
+    }
 }
 
 impl fmt::Display for Path<'_> {
@@ -97,6 +95,10 @@ impl<'a> Node<'a> {
         Wrong::at(tree.at.line, tree.at.column, reason)
     }
 
+    fn string(self) -> Result<&'a str, Wrong> {
+        self.tree.literal(self.text).ok_or_else(|| self.wrong("a string; an empty one is \"\""))
+    }
+
     fn whole_number(self, least: i128, most: i128) -> Result<i128, Wrong> {
         let number = match self.tree.value {
             Value::Count(number) => Some(i128::from(number)),
@@ -128,7 +130,9 @@ impl<'a> Node<'a> {
             known.is_none_or(|known| known.iter().chain(self.others).any(|known| *known == name.value))
         };
         if let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) {
-            let known = [self.others, known.unwrap_or_default()].concat();
+            let own = known.unwrap_or_default();
+            let known: Vec<_> =
+                own.iter().chain(self.others.iter().filter(|name| !own.contains(name))).copied().collect();
             let near = did_you_mean(&name.value, known.iter().copied());
             let near = if near.is_empty() { format!("; it can have {}", known.join(", ")) } else { near };
             let reason = format!("{} has no field {}{near}", self.path, name.value);
@@ -169,8 +173,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let text = self.tree.literal(self.text);
-        visitor.visit_str(text.ok_or_else(|| self.wrong("a string; an empty one is \"\""))?)
+        visitor.visit_str(self.string()?)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
@@ -187,6 +190,10 @@ impl<'de> Deserializer<'de> for Node<'_> {
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
         match &self.tree.value {
             Value::List(items) => visitor.visit_seq(Items { parent: self, rest: items.iter().enumerate() }),
+            // The short forms read it.
+            Value::Mapping(_) if self.path.is_env() => {
+                visitor.visit_seq(Items { parent: self, rest: [].iter().enumerate() })
+            }
             _ => Err(self.wrong("a list")),
         }
     }
@@ -204,24 +211,38 @@ impl<'de> Deserializer<'de> for Node<'_> {
         visitor.visit_map(self.members(Some(known))?)
     }
 
-    /// Only routes use this: any JSON, kept as text.
+    /// Any JSON, kept as text: a route, or a variable in a map.
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Wrong> {
-        let text = json::of(self.tree, self.text);
+        let text = match self.path {
+            Path::Member(parent, _) if parent.is_env() => serde_json::Value::from(self.string()?).to_string(),
+            _ => json::of(self.tree, self.text),
+        };
         let mut reader = serde_json::Deserializer::from_reader(text.as_bytes());
         reader.deserialize_newtype_struct(name, visitor).map_err(Wrong::custom)
     }
 
-    /// The wire types name the type of every value that they read, so this value is to be skipped.
+    /// Only the short fields with two types use this.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        let read = match self.tree.value {
+            Value::Null => visitor.visit_unit(),
+            Value::List(_) => self.deserialize_seq(visitor),
+            Value::Mapping(_) => self.deserialize_map(visitor),
+            _ if self.path.is_env() => Err(self.wrong("a mapping such as {NAME: value}")),
+            _ => self.deserialize_str(visitor),
+        };
+        read.map_err(|Wrong(wrong)| Wrong(Malformed { at: wrong.at.or(Some(self.tree.at)), ..wrong }))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
         visitor.visit_unit()
     }
 
     forward_to_deserialize_any! {
-        i128 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier ignored_any
+        i128 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::about_node;
 use crate::{
-    cell::evacuation::Evacuation,
+    cell::evacuation::{Evacuation, note_pinned},
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
@@ -20,7 +20,7 @@ pub struct Drain {
     /// Id of the node
     #[arg(value_name = "ID")]
     node: u64,
-    /// Wait until the node has no requests, instances and tasks
+    /// Wait until the node has no requests, tasks and instances, except pinned ones
     #[arg(short, long)]
     wait: bool,
     /// Time limit of --wait
@@ -42,6 +42,7 @@ pub(super) async fn drain(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let answer = client.drain_node(drain.node, true).await.map_err(about_node)?;
+    note_pinned(&answer.pinned, console)?;
     if drain.wait {
         wait_until_empty(&client, drain, console).await?;
     }

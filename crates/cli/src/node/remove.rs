@@ -26,6 +26,9 @@ pub struct Remove {
     /// Remove the node at once, because it will never return
     #[arg(long)]
     lost: bool,
+    /// Remove the node although it has volumes; their LRPs stop, and wait for `capstan volume move`
+    #[arg(long)]
+    lose_volumes: bool,
     /// Wait until the node has handed over its work and its vote
     #[arg(short, long)]
     wait: bool,
@@ -45,8 +48,12 @@ pub(super) async fn run(
     let (node, status) = (remove.node, view::of_leader(options).await?);
     confirm(&status, remove, console)?;
     let client = options.client()?;
-    let removing = client.remove_node(node, remove.lost, status.members_revision);
-    let NodeRemoval { mut removed, .. } = removing.await.map_err(|error| refused(error, &status, node))?;
+    let removal = if remove.lose_volumes {
+        client.remove_node_losing_volumes(node, remove.lost, status.members_revision).await
+    } else {
+        client.remove_node(node, remove.lost, status.members_revision).await
+    };
+    let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     if remove.wait && !removed {
         wait_until_removed(remove, options, console).await?;
         removed = true;
@@ -67,6 +74,10 @@ pub(super) async fn run(
 
 /// The failure of a removal. If the others need the vote of the node, the next step names the silent ones.
 fn refused(error: CallError, status: &ClusterStatus, node: u64) -> Failure {
+    if error.code() == Some("node_has_volumes") {
+        let next = "move or delete them (capstan volume ls lists them), or add --lose-volumes";
+        return Failure::from(error).suggesting(next);
+    }
     let needs_vote = error.code() == Some("too_few_voters");
     let failure = about_node(error);
     let is_silent = |id: u64| status.nodes.iter().any(|known| known.id == id && known.lost);
@@ -95,7 +106,8 @@ fn confirm(status: &ClusterStatus, remove: &Remove, console: &mut Console) -> Re
     if remove.yes || !(console.terminal.input && console.terminal.err) {
         return Ok(());
     }
-    write!(console.err, "remove node {node} for ever? [y/N] ")?;
+    let volumes = if remove.lose_volumes { ", and lose its volumes" } else { "" };
+    write!(console.err, "remove node {node} for ever{volumes}? [y/N] ")?;
     console.err.flush()?;
     if matches!(line(&mut console.input)?.trim(), "y" | "Y" | "yes") {
         return Ok(());

@@ -246,3 +246,18 @@ async fn lead_waits_until_the_node_leads() {
     let ran = run(&node(vec![refused(call, "409 Conflict", "not_fit")]).await, &["node", "lead", "2"]).await;
     assert!(ran.exit == Exit::Refused && ran.err.contains("next: capstan node ls"), "{}", ran.err);
 }
+
+#[tokio::test]
+async fn a_node_with_volumes_is_removed_only_if_they_may_be_lost() {
+    let body = json!({ "id": 2, "removed": true }).to_string();
+    let node = node(vec![
+        refused("DELETE /cluster/v1/nodes/2 ", "409 Conflict", "node_has_volumes"),
+        Reply { call: "DELETE /cluster/v1/nodes/2?lose_volumes=true ", status: "202 Accepted", body },
+        with_members(&[member(1, true), member(2, true)]),
+    ])
+    .await;
+    let ran = run(&node, &["node", "remove", "2"]).await;
+    assert!(ran.exit == Exit::Refused && ran.err.ends_with("or add --lose-volumes\n"), "{}", ran.err);
+    let ran = run(&node, &["node", "remove", "2", "--lose-volumes"]).await;
+    assert_eq!((&*ran.out, ran.exit), ("removed node 2\n", Exit::Done), "{}", ran.err);
+}

@@ -1,9 +1,6 @@
-//! The specs of the cluster: reads versions, shows differences, and asks for confirmation before a change.
+//! The specs of the cluster: reads versions, and shows their differences.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::{BufRead, BufReader, Write},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     CallError, Client, ReadOptions,
@@ -14,7 +11,7 @@ use similar::TextDiff;
 
 use crate::{
     console::{Console, Shade},
-    failure::{Exit, Failure},
+    failure::Failure,
     options::Output,
     text::{escape, version::short},
 };
@@ -26,13 +23,6 @@ const CONTEXT_LINES: usize = 3;
 
 /// Files by path.
 pub(super) type Files = BTreeMap<String, String>;
-
-#[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Consent {
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    pub(super) yes: bool,
-}
 
 /// The current version; `None` before the first push.
 pub(super) async fn current(client: &Client) -> Result<Option<SpecsContent>, Failure> {
@@ -114,26 +104,6 @@ pub(super) fn show_changes(
         }
     }
     Ok(())
-}
-
-/// Asks for confirmation at a terminal. Without a terminal, `--yes` is needed.
-pub(super) fn ask(question: &str, consent: Consent, console: &mut Console) -> Result<(), Failure> {
-    if consent.yes {
-        return Ok(());
-    }
-    if !(console.terminal.input && console.terminal.err) {
-        let message = "cannot ask for confirmation without a terminal";
-        return Err(Failure::new(Exit::Usage, message, "add --yes"));
-    }
-    console.flush()?;
-    write!(console.err, "{question} [y/N] ")?;
-    console.err.flush()?;
-    let mut answer = String::new();
-    BufReader::new(&mut console.input).read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") {
-        return Ok(());
-    }
-    Err(Failure::new(Exit::Refused, "nothing was changed", "answer y, or add --yes"))
 }
 
 /// Prints the result of a push or a revert.

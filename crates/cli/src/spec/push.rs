@@ -6,11 +6,12 @@ use capstan_client::cluster::{SpecText, SpecsPush, SpecsPushed};
 use capstan_model::spec::lint;
 
 use super::{
-    cluster::{self, Consent, Files},
+    cluster::{self, Files},
     lint::{job_types, show},
     note_passed_over, unreadable,
 };
 use crate::{
+    confirm::{self, Consent},
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
@@ -69,7 +70,7 @@ pub(super) async fn run(
     }
     let count = cluster::changes(&before, &files).len();
     let files_changed = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
-    cluster::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
+    confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
     let pushed = client.push_specs(&SpecsPush { files }, expected.as_deref()).await;
     cluster::show_pushed(&pushed.map_err(cluster::about_change)?, options.output, console)

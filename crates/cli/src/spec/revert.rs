@@ -1,7 +1,8 @@
 //! `capstan spec revert VERSION`.
 
-use super::cluster::{self, Consent};
+use super::cluster;
 use crate::{
+    confirm::{self, Consent},
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
@@ -37,7 +38,7 @@ pub(super) async fn run(
         )?;
     }
     let question = format!("Replace version {} by {}?", short(&from), short(&to_version));
-    cluster::ask(&question, revert.consent, console)?;
+    confirm::ask(&question, revert.consent, console)?;
     let pushed = client.revert_specs(&to_version, &from).await.map_err(cluster::about_change)?;
     cluster::show_pushed(&pushed, options.output, console)
 }

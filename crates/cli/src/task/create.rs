@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use capstan_client::{
     Client,
-    receptor::{Task, TaskCreate, TaskState},
+    receptor::{Task, TaskState},
 };
 use serde_json::json;
 
@@ -12,15 +12,18 @@ use super::{about_task, state_of, suggest_logs};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    manifest,
+    manifest::{Assignment, Manifest},
     options::{CallOptions, Output},
     text::escape,
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Create {
-    /// File with the task in JSON or YAML, as in Diego's API; `-` reads standard input
+    /// File with the task in YAML or JSON; `-` reads standard input
     file: PathBuf,
+    /// Replace a field of the manifest, such as name=migrate-42 or env.LOG_LEVEL=debug; can be repeated
+    #[arg(long, value_name = "PATH=VALUE")]
+    set: Vec<Assignment>,
     /// Wait until the task ends; the exit code is 0 only if it has not failed
     #[arg(short, long)]
     wait: bool,
@@ -38,7 +41,15 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let draft: TaskCreate = manifest::read(&create.file, console)?;
+    let mut manifest = Manifest::open(&create.file, console)?;
+    for assignment in &create.set {
+        manifest.set(assignment)?;
+    }
+    let draft = manifest.read_task()?;
+    if draft.task_guid.is_empty() {
+        let message = format!("{}: the task has no name", manifest.place());
+        return Err(Failure::new(Exit::Usage, message, "add name, or give one with --set name=NAME"));
+    }
     let (client, guid) = (options.client()?, &draft.task_guid);
     client.create_task(&draft).await.map_err(|error| {
         let exists = error.status() == Some(409);
@@ -64,7 +75,7 @@ pub(super) async fn run(
 }
 
 /// Looks at the task until it ends. Errors of an unavailable cluster do not end the wait.
-async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
+pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
     let mut pause = LOOK_AGAIN_MIN;
     loop {
         match client.task(guid).await.map_err(about_task) {

@@ -1,6 +1,6 @@
 //! `capstan task`: create, show and cancel tasks, which run once.
 
-mod create;
+pub(crate) mod create;
 mod end;
 mod logs;
 mod ls;

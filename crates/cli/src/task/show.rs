@@ -6,6 +6,7 @@ use super::{about_task, state_of, suggest_logs};
 use crate::{
     console::Console,
     failure::Failure,
+    lrp::words,
     options::{CallOptions, Output},
     text::{
         escape,
@@ -37,7 +38,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         ("result", or_dash(&task.result)),
         ("cell", or_dash(&task.cell_id)),
         ("created", created.map_or_else(|| "-".to_owned(), |created| when(created, (console.now)()))),
-        ("rootfs", escape::line(&manifest.rootfs)),
+        words::root(&manifest.rootfs),
         ("memory", size(manifest.memory_mb)),
         ("disk", size(manifest.disk_mb)),
         ("annotation", or_dash(&manifest.annotation)),

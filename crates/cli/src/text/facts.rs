@@ -3,9 +3,10 @@
 use super::escape;
 
 /// Aligns the values. Escape values of callers and jobs first, as [`or_dash`] does.
-pub(crate) fn facts<const N: usize>(facts: [(&str, String); N]) -> String {
+pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> String {
+    let facts: Vec<_> = facts.into_iter().collect();
     let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;
-    facts.map(|(name, value)| format!("{name:<width$}{value}")).join("\n")
+    facts.iter().map(|(name, value)| format!("{name:<width$}{value}")).collect::<Vec<_>>().join("\n")
 }
 
 /// A text escaped for one line, or `-` if it is empty.

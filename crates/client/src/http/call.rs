@@ -31,6 +31,8 @@ pub(super) struct HttpRequest {
     pub(super) target: Target,
     /// The longest wait for the beginning of a streamed answer; `None` for that of the client's options.
     pub(super) begins_within: Option<Duration>,
+    /// The time that a node may spend waiting for others, such as a registry. It extends each attempt.
+    pub(super) extra_time: Duration,
 }
 
 /// Whether the client may repeat a call after an attempt that may have taken effect.
@@ -135,6 +137,7 @@ impl HttpRequest {
             repeat,
             target: Target::Cluster,
             begins_within: None,
+            extra_time: Duration::ZERO,
         }
     }
 }
@@ -203,13 +206,14 @@ impl Client {
         attempts: &mut Attempts,
     ) -> Option<Result<HttpResponse, CallError>> {
         let address = shown(node.url);
-        let answer = match self.send(call, node, left.min(self.options.attempt_timeout)).await {
-            Ok(answer) => answer,
-            Err(no_answer) => {
-                attempts.note_no_answer(address, no_answer);
-                return None;
-            }
-        };
+        let answer =
+            match self.send(call, node, left.min(self.options.attempt_timeout) + call.extra_time).await {
+                Ok(answer) => answer,
+                Err(no_answer) => {
+                    attempts.note_no_answer(address, no_answer);
+                    return None;
+                }
+            };
         let verdict = if call.target == Target::Node { Verdict::Final } else { verdict(answer.status) };
         if verdict != Verdict::Final {
             attempts.note_refused(answer, verdict);

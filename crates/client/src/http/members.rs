@@ -35,18 +35,32 @@ impl Client {
     }
 
     /// Removes a node. It first hands over its work and its vote, unless it is `lost`. If the members have
-    /// changed since the revision `seen`, the status is 412.
+    /// changed since the revision `seen`, the status is 412. If the node has volumes, it is 409.
     pub async fn remove_node(
         &self,
         node: u64,
         lost: bool,
         seen: Option<u64>,
     ) -> Result<NodeRemoval, CallError> {
+        self.call(&self.removal(node, lost, seen)).await?.json()
+    }
+
+    /// The same, although the node has volumes. Their LRPs wait until somebody moves them.
+    pub async fn remove_node_losing_volumes(
+        &self,
+        node: u64,
+        lost: bool,
+        seen: Option<u64>,
+    ) -> Result<NodeRemoval, CallError> {
+        let mut call = self.removal(node, lost, seen);
+        call.query.push(("lose_volumes", "true".to_owned()));
+        self.call(&call).await?.json()
+    }
+
+    fn removal(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {
         let mut call = self.keyed(Method::DELETE, format!("/cluster/v1/nodes/{node}"));
-        if lost {
-            call.query.push(("lost", "true".to_owned()));
-        }
-        self.call(&call.only_if(seen)).await?.json()
+        call.query.extend(lost.then(|| ("lost", "true".to_owned())));
+        call.only_if(seen)
     }
 
     /// Makes a node the leader. Returns before it leads. The status is 409 if the node cannot lead now.

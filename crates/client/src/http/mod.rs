@@ -9,6 +9,7 @@ mod cluster;
 mod connect;
 mod endpoints;
 mod error;
+mod exec;
 mod export;
 mod job_output;
 mod lines;
@@ -23,6 +24,7 @@ mod specs;
 mod tls;
 mod updates;
 mod variables;
+mod volumes;
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -73,8 +73,22 @@ impl Client {
 
     /// Sets a secret.
     pub async fn put_secret(&self, name: &str, value: impl Into<Bytes>) -> Result<SecretPut, CallError> {
+        self.send_secret(name, value.into(), false).await
+    }
+
+    /// Sets a secret, unless it has this value already. It keeps its revision then.
+    pub async fn put_secret_if_changed(
+        &self,
+        name: &str,
+        value: impl Into<Bytes>,
+    ) -> Result<SecretPut, CallError> {
+        self.send_secret(name, value.into(), true).await
+    }
+
+    async fn send_secret(&self, name: &str, value: Bytes, if_changed: bool) -> Result<SecretPut, CallError> {
         let mut call = self.keyed(Method::PUT, secret_path(name)?);
-        call.body = value.into();
+        call.query.extend(if_changed.then(|| ("if_changed", "true".to_owned())));
+        call.body = value;
         call.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         self.call(&call).await?.json()
     }

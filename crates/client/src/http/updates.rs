@@ -1,9 +1,10 @@
 //! Calls about the versions of LRPs, and their updates.
 
+use capstan_types::Image;
 use http::Method;
 
-use super::{Client, ReadOptions, error::CallError, receptor::not_enforced, segment};
-use crate::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions};
+use super::{Client, ReadOptions, call::HttpRequest, error::CallError, receptor::not_enforced, segment};
+use crate::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, RESOLVE_TIME_MAX};
 
 /// Calls that change the version return before the cluster replaces any instance. With `if_version`, the
 /// status is 412 if the LRP leads to another version.
@@ -15,7 +16,7 @@ impl Client {
         manifest: &LrpManifest,
         if_version: Option<u32>,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
-        let call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        let call = self.put_manifest(manifest)?;
         let answer = self.call(&call.only_if(if_version)).await?;
         Ok((answer.json()?, not_enforced(&answer)))
     }
@@ -26,7 +27,7 @@ impl Client {
         manifest: &LrpManifest,
         request: &str,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
-        let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        let mut call = self.put_manifest(manifest)?;
         call.query.push(("request", request.to_owned()));
         let answer = self.call(&call).await?;
         Ok((answer.json()?, not_enforced(&answer)))
@@ -38,7 +39,7 @@ impl Client {
         manifest: &LrpManifest,
         if_version: Option<u32>,
     ) -> Result<LrpPlan, CallError> {
-        let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        let mut call = self.put_manifest(manifest)?;
         call.query.push(("plan", "true".to_owned()));
         self.call(&call.only_if(if_version)).await?.json()
     }
@@ -71,6 +72,14 @@ impl Client {
     pub async fn lrp_versions(&self, guid: &str, limit: Option<u64>) -> Result<LrpVersions, CallError> {
         let query = limit.map(|limit| ("limit", limit.to_string())).into_iter().collect();
         self.read_json(path(guid, "/versions")?, query, ReadOptions::default()).await
+    }
+
+    fn put_manifest(&self, manifest: &LrpManifest) -> Result<HttpRequest, CallError> {
+        let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        if matches!(Image::from_rootfs(&manifest.lrp.rootfs), Some(Ok(Image { digest: None, .. }))) {
+            call.extra_time = RESOLVE_TIME_MAX;
+        }
+        Ok(call)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::{
         cell::{Capacity, Cell, RootfsProviders, Used},
         crash::node_without_key,
         guid::ProcessGuid,
+        publish::Publish,
     },
     state::State,
 };
@@ -28,6 +29,8 @@ pub struct Bidder {
     pub tasks: u32,
     /// Whether it takes new work.
     pub standing: Standing,
+    /// The fixed ports that are taken.
+    pub ports: Vec<Publish>,
 }
 
 /// Whether a cell takes new work.
@@ -157,14 +160,20 @@ impl Bidder {
             rootfs: cell.rootfs.clone(),
             tasks: state.tasks.count_on(cell.incarnation),
             standing,
+            ports: state.lrps.fixed_ports(cell.incarnation.node).copied().collect(),
         }
     }
 
     /// Whether it could take this work.
     pub(super) fn has_room(&self, work: &Work) -> bool {
-        self.standing == Standing::Open
-            && self.rootfs.provide(&work.rootfs)
+        self.standing == Standing::Open && self.rootfs.provide(&work.rootfs) && self.fits(work)
+    }
+
+    /// As [`Self::has_room`], for an open cell with the rootfs.
+    pub(super) fn fits(&self, work: &Work) -> bool {
+        work.constraints.allow(self.incarnation.node)
             && self.lacks(work.needs).next().is_none()
+            && work.constraints.taken_port(&self.ports).is_none()
     }
 
     /// The resources it lacks for one more container with these needs, in order; none if it has room.

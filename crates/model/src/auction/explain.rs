@@ -7,7 +7,7 @@ use super::{
     score::score,
     work::{Item, Work},
 };
-use crate::ids::Incarnation;
+use crate::{ids::Incarnation, lrp::publish::Publish};
 
 /// The rating of one cell for a piece of work.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +37,10 @@ pub enum Reason {
     Rootfs,
     /// The cell has too little room.
     Lacks(Vec<Resource>),
+    /// The work is pinned to another cell.
+    Pinned,
+    /// Another instance on the cell has this fixed port of the work.
+    Port(Publish),
 }
 
 /// The verdicts of all cells, in their order.
@@ -53,12 +57,15 @@ pub fn explain(auction: &Auction, work: &Work) -> Vec<Verdict> {
             Item::Task { .. } => cell.tasks,
         };
         let lacks: Vec<Resource> = cell.lacks(work.needs).collect();
+        let taken_port = work.constraints.taken_port(&cell.ports);
         let reason = match cell.standing {
+            _ if !work.constraints.allow(cell.incarnation.node) => Reason::Pinned,
             Standing::Silent => Reason::Silent,
             Standing::Evacuating => Reason::Evacuating,
             Standing::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
             Standing::Open if !lacks.is_empty() => Reason::Lacks(lacks),
-            Standing::Open => Reason::Fits { score: score(cell, work.needs, mates) },
+            Standing::Open => taken_port
+                .map_or_else(|| Reason::Fits { score: score(cell, work.needs, mates) }, Reason::Port),
         };
         let in_zone = spread.in_zone(auction.zone_of(place));
         Verdict { incarnation: cell.incarnation, zone: cell.zone.clone(), in_zone, mates, reason }

@@ -3,9 +3,10 @@
 //! The leader takes an [`Auction`] of State and a batch of [`mod@work`], and proposes the result of
 //! [`plan()`]; apply checks it again. The same state and batch give the same plan. The goals, in this order:
 //! the same number of instances of an LRP in each zone, few of them on one cell, an even use of the cells.
-//! Running work is never moved to make room.
+//! Pins and fixed ports are [`Constraints`] before all goals. Running work is never moved to make room.
 
 mod bid;
+mod constraints;
 mod drain;
 pub mod explain;
 pub mod plan;
@@ -15,6 +16,7 @@ pub mod work;
 
 pub use self::{
     bid::{Auction, Bidder, Resource, Standing},
+    constraints::{Constraints, Pin},
     drain::after_drain,
     explain::{Reason, Verdict, explain},
     plan::{Outcome, plan},

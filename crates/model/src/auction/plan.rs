@@ -8,13 +8,14 @@ use std::{
 };
 
 use super::{
-    bid::{Auction, Resource, Spread, Standing},
+    bid::{Auction, Bidder, Resource, Spread, Standing},
+    constraints::Pin,
     score::score,
     work::{Item, Work},
 };
 use crate::{
     ids::{Incarnation, NodeId},
-    lrp::actual::Needs,
+    lrp::{actual::Needs, cell::cell_id},
 };
 
 /// No cell takes new work.
@@ -49,7 +50,7 @@ pub fn plan(auction: &mut Auction, work: Vec<Work>) -> Vec<Outcome> {
                 auction.give(cell, &work);
                 Ok(auction.cells[cell].incarnation)
             }
-            None => Err(auction.why_not(work.needs, &compatible).into()),
+            None => Err(auction.why_not(&work, &compatible)),
         };
         Outcome { item: work.item, result }
     });
@@ -92,7 +93,7 @@ impl Auction {
     /// all; among several such zones, and for a task, all their cells compete.
     fn best(&self, work: &Work, compatible: &Compatible) -> Option<usize> {
         let Item::Instance { key, .. } = &work.item else {
-            return self.best_of(compatible.values().flatten(), work.needs, |cell| self.cells[cell].tasks);
+            return self.best_of(compatible.values().flatten(), work, |cell| self.cells[cell].tasks);
         };
         let none = Spread::default();
         let mut spread = self.instances.get(&key.guid).unwrap_or(&none);
@@ -107,7 +108,7 @@ impl Auction {
                 let cells = tied.iter().flat_map(|(_, cells)| *cells);
                 let cells =
                     cells.filter(|cell| node.is_none_or(|node| self.cells[**cell].incarnation.node != *node));
-                self.best_of(cells, work.needs, |cell| spread.on_cell(cell))
+                self.best_of(cells, work, |cell| spread.on_cell(cell))
             })
         };
         self.avoided.get(key).and_then(|node| best_without(Some(node))).or_else(|| best_without(None))
@@ -117,17 +118,18 @@ impl Auction {
     fn best_of<'a>(
         &self,
         cells: impl Iterator<Item = &'a usize>,
-        needs: Needs,
+        work: &Work,
         mates: impl Fn(usize) -> u32,
     ) -> Option<usize> {
-        let with_room = cells.copied().filter(|cell| self.cells[*cell].lacks(needs).next().is_none());
-        with_room.min_by_key(|cell| (score(&self.cells[*cell], needs, mates(*cell)), *cell))
+        let with_room = cells.copied().filter(|cell| self.cells[*cell].fits(work));
+        with_room.min_by_key(|cell| (score(&self.cells[*cell], work.needs, mates(*cell)), *cell))
     }
 
     fn give(&mut self, place: usize, work: &Work) {
         let zone = self.zone_of(place);
         let cell = &mut self.cells[place];
         cell.used.take(work.needs);
+        cell.ports.extend_from_slice(&work.constraints.ports);
         match &work.item {
             Item::Instance { key, .. } => {
                 self.instances.entry(key.guid.clone()).or_default().add(place, zone);
@@ -136,9 +138,44 @@ impl Auction {
         }
     }
 
-    /// The reason why no cell takes the work, with the resources that all cells with the rootfs lack.
-    fn why_not(&self, needs: Needs, compatible: &Compatible) -> String {
-        let mut lacking = compatible.values().flatten().map(|cell| self.cells[*cell].lacks(needs));
+    /// The reason why no cell takes the work.
+    fn why_not(&self, work: &Work, compatible: &Compatible) -> Arc<str> {
+        let cells = || compatible.values().flatten().map(|cell| &self.cells[*cell]);
+        match &work.constraints.pin {
+            Pin::Nowhere(reason) => reason.clone(),
+            Pin::To(node) => {
+                format!("pinned to {}, which {}", cell_id(*node), self.obstacle_on(*node, work)).into()
+            }
+            Pin::Anywhere => {
+                let mut with_room = cells().filter(|cell| cell.lacks(work.needs).next().is_none());
+                match with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
+                    Some(port) => format!("no cell with room has port {} free", port.host_side()).into(),
+                    None => self.shortage(work.needs, cells()).into(),
+                }
+            }
+        }
+    }
+
+    /// Why the cell of a node does not take the work, as the rest of a sentence.
+    fn obstacle_on(&self, node: NodeId, work: &Work) -> String {
+        let Some(cell) = self.cells.iter().find(|cell| cell.incarnation.node == node) else {
+            return "is down".to_owned();
+        };
+        match (cell.standing, work.constraints.taken_port(&cell.ports)) {
+            (Standing::Silent, _) => "is unreachable".to_owned(),
+            (Standing::Evacuating, _) => "is drained".to_owned(),
+            _ if !cell.rootfs.provide(&work.rootfs) => "does not provide the rootfs".to_owned(),
+            (_, Some(port)) => format!("has given port {} to another instance", port.host_side()),
+            (_, None) => {
+                let names: Vec<&str> = cell.lacks(work.needs).map(Resource::name).collect();
+                format!("has {NO_ROOM}: {}", names.join(", "))
+            }
+        }
+    }
+
+    /// Diego's reason, with the resources that all `cells` with the rootfs lack.
+    fn shortage<'a>(&self, needs: Needs, cells: impl Iterator<Item = &'a Bidder>) -> String {
+        let mut lacking = cells.map(|cell| cell.lacks(needs));
         let Some(first) = lacking.next() else {
             let none_open = self.cells.iter().all(|cell| cell.standing != Standing::Open);
             return if none_open { NO_CELL } else { NO_ROOTFS }.to_owned();

@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::Auction;
+use super::{Auction, Constraints};
 use crate::{
     lrp::{
         Lrps,
         actual::{ActualKey, Needs},
+        definition::Definition,
         guid::Guid,
         tag::ModificationTag,
     },
@@ -25,6 +26,7 @@ pub struct Work {
     pub item: Item,
     pub needs: Needs,
     pub rootfs: Arc<str>,
+    pub constraints: Constraints,
 }
 
 /// The work, and the version that was seen: apply ignores work that has changed since.
@@ -52,7 +54,8 @@ pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<Wor
     let instances = unclaimed.filter_map(|record| Work::of_index(state, record.key));
     let tasks = state.tasks.pending().take(work_max).map(|task| {
         let item = Item::Task { guid: task.guid.clone(), updated_at: task.updated_at };
-        Work { item, needs: task.definition.needs(), rootfs: task.definition.rootfs.clone() }
+        let constraints = Constraints::of(state, task.definition.bindings().as_deref());
+        Work { item, needs: task.definition.needs(), rootfs: task.definition.rootfs.clone(), constraints }
     });
     instances.chain(tasks).collect()
 }
@@ -82,7 +85,19 @@ impl Work {
         let actual = state.lrps.group(key)?.instance.as_ref()?;
         let item = Item::Instance { key: key.clone(), tag: actual.tag };
         let definition = state.lrps.definition_of(desired, actual.version);
-        Some(Self { item, needs: actual.needs, rootfs: definition.rootfs.clone() })
+        let constraints = Constraints::of_instance(state, key, actual.bindings.as_deref());
+        Some(Self { item, needs: actual.needs, rootfs: definition.rootfs.clone(), constraints })
+    }
+
+    /// The work of placing an instance or a task with this definition, which need not have a record.
+    pub fn of(state: &State, item: Item, definition: &Definition) -> Self {
+        let bindings = definition.bindings();
+        let constraints = match &item {
+            Item::Instance { key, .. } => Constraints::of_instance(state, key, bindings.as_deref()),
+            Item::Task { .. } => Constraints::of(state, bindings.as_deref()),
+        };
+        let needs = Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb };
+        Self { item, needs, rootfs: definition.rootfs.clone(), constraints }
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     sign_in::{CreateCode, OpenSession},
     token::{SecretHash, TokenId},
 };
-use crate::versions;
+use crate::{lrp::actual::ActualKey, versions};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,8 @@ pub enum AuthCommand {
     CreateCode(Box<CreateCode>),
     /// Exchanges a code for a session. The browser has no token yet, so this has no author either.
     OpenSession(Box<OpenSession>),
+    /// Adds a command that a caller runs in an instance to the audit log. It changes nothing else.
+    RecordExec(Box<RecordExec>),
 }
 
 impl AuthCommand {
@@ -38,7 +40,8 @@ impl AuthCommand {
             | Self::RevokeToken { .. }
             | Self::ChangePolicy(_)
             | Self::CreateCode(_)
-            | Self::OpenSession(_) => false,
+            | Self::OpenSession(_)
+            | Self::RecordExec(_) => false,
             Self::DropExpired => true,
         }
     }
@@ -50,6 +53,7 @@ impl AuthCommand {
                 versions::FIRST
             }
             Self::CreateCode(_) | Self::OpenSession(_) => versions::MEMBERS,
+            Self::RecordExec(_) => versions::BUDGETS,
         }
     }
 }
@@ -69,4 +73,13 @@ pub struct CreateToken {
     pub created_by: Arc<str>,
     /// In seconds of log time; `None` for a token that never expires.
     pub lifetime_secs: Option<u64>,
+}
+
+/// See [`AuthCommand::RecordExec`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordExec {
+    pub key: ActualKey,
+    /// `None` for the user of the instance. Like the command, it is quoted for a shell.
+    pub user: Option<String>,
+    pub command: String,
 }

@@ -58,6 +58,7 @@ pub(crate) fn handle(
         }
         AuthCommand::CreateCode(create) => sign_in::create_code(auth, now, create),
         AuthCommand::OpenSession(open) => sign_in::open_session(auth, now, open),
+        AuthCommand::RecordExec(_) => Ok((CommandOutput::Done, Vec::new())),
     }
 }
 

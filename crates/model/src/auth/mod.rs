@@ -29,7 +29,7 @@ pub use self::{
     acl::{Acl, AclEntry, AclOperation},
     authorise::{Denied, DeniedBecause, authorise},
     caller::{Author, Caller, Credential, NotAuthenticated},
-    command::{AuthCommand, CreateToken},
+    command::{AuthCommand, CreateToken, RecordExec},
     live::{Auth, AuthEvent},
     operation::{Operation, roles_that_grant},
     policy::{AuthPolicy, PolicyChange},

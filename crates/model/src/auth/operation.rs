@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{AuthCommand, acl::AclOperation};
 use crate::{
     command::Command, lrp::command::LrpCommand, members::MembersCommand, task::command::TaskCommand,
-    triggers::TriggerCommand,
+    triggers::TriggerCommand, volumes::VolumeCommand,
 };
 
 /// An operation that takes a permission. Stored in the audit: new variants go at the end.
@@ -39,6 +39,8 @@ pub enum Operation {
     Endpoints,
     /// Setting, deleting and rotating secrets. No operation reads one.
     WriteSecrets,
+    /// Running commands in instances.
+    ExecInLrps,
 }
 
 /// The role that may read everything.
@@ -48,7 +50,7 @@ pub(super) const OPERATOR: &str = "operator";
 
 impl Operation {
     /// In the order of the documentation.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::ReadRequests,
         Self::Start,
         Self::Stop,
@@ -57,6 +59,7 @@ impl Operation {
         Self::Endpoints,
         Self::WriteVariables,
         Self::WriteLrps,
+        Self::ExecInLrps,
         Self::WriteSecrets,
         Self::WriteCluster,
         Self::WriteSpecs,
@@ -78,6 +81,7 @@ impl Operation {
             Self::WriteSpecs => "specs:write",
             Self::Endpoints => "endpoints",
             Self::WriteSecrets => "secrets:write",
+            Self::ExecInLrps => "lrps:exec",
         }
     }
 
@@ -99,6 +103,7 @@ impl Operation {
             | Self::WriteSpecs
             | Self::Administer
             | Self::WriteSecrets
+            | Self::ExecInLrps
             | Self::Endpoints => None,
         }
     }
@@ -125,7 +130,11 @@ impl Operation {
             Command::Trigger(
                 TriggerCommand::Fire(_) | TriggerCommand::Pause { .. } | TriggerCommand::Resume { .. },
             ) => Self::Start,
+            Command::Volume(VolumeCommand::Create { .. }) => Self::WriteLrps,
+            Command::Volume(VolumeCommand::Move { .. }) => Self::WriteCluster,
+            Command::Volume(VolumeCommand::Remove { .. }) => Self::Administer,
             Command::FoundCluster { .. }
+            | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
             | Command::NodeJoined(_)
             | Command::FinishTry(_)
             | Command::StartRetry(_)
@@ -185,6 +194,7 @@ fn of_auth(command: &AuthCommand) -> Option<Operation> {
         AuthCommand::CreateToken(_) | AuthCommand::RevokeToken { .. } | AuthCommand::ChangePolicy(_) => {
             Some(Operation::Administer)
         }
+        AuthCommand::RecordExec(_) => Some(Operation::ExecInLrps),
         AuthCommand::DropExpired | AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_) => None,
     }
 }
@@ -216,6 +226,7 @@ pub fn roles_that_grant(operation: Operation) -> &'static [&'static str] {
         Operation::Endpoints => &[READER, OPERATOR, "read", "endpoints"],
         Operation::WriteVariables => &[OPERATOR, "variables:write"],
         Operation::WriteLrps => &[OPERATOR, "lrps:write"],
+        Operation::ExecInLrps => &[OPERATOR, "lrps:exec"],
         Operation::WriteCluster => &[OPERATOR, "cluster:write"],
         Operation::WriteSecrets => &[OPERATOR, "secrets:write"],
         Operation::WriteSpecs => &["specs:write"],

@@ -4,12 +4,13 @@ use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
     command::Command,
-    lrp::command::LrpCommand,
+    lrp::{cell::cell_id, command::LrpCommand},
     members::{MembersCommand, Role},
     secrets::SecretsCommand,
     spec_store::SpecsId,
     task::command::TaskCommand,
     triggers::TriggerCommand,
+    volumes::VolumeCommand,
     workflow::command::CreateWithTerms,
 };
 
@@ -55,7 +56,15 @@ pub(crate) fn subject(command: &Command) -> String {
         },
         Command::Trigger(TriggerCommand::Pause { trigger, .. }) => format!("paused trigger {trigger}"),
         Command::Trigger(TriggerCommand::Resume { trigger, .. }) => format!("resumed trigger {trigger}"),
+        Command::Volume(VolumeCommand::Create { name, node }) => {
+            format!("created volume {name} on {}", cell_id(*node))
+        }
+        Command::Volume(VolumeCommand::Move { name, to }) => {
+            format!("moved volume {name} to {}", cell_id(*to))
+        }
+        Command::Volume(VolumeCommand::Remove { name }) => format!("removed volume {name}"),
         Command::FoundCluster { .. }
+        | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
         | Command::StartChild(_)
         | Command::Trigger(TriggerCommand::Declare { .. })
         | Command::NodeJoined(_)
@@ -118,6 +127,10 @@ fn of_auth(command: &AuthCommand) -> String {
             format!("made token {} for {} with {}", create.id, create.caller, create.roles.join(", "))
         }
         AuthCommand::RevokeToken { id } => format!("revoked token {id}"),
+        AuthCommand::RecordExec(exec) => {
+            let user = exec.user.as_ref().map(|user| format!(" as {user}")).unwrap_or_default();
+            format!("ran in index {} of LRP {}{user}: {}", exec.key.index, exec.key.guid, exec.command)
+        }
         AuthCommand::DropExpired | AuthCommand::CreateCode(_) | AuthCommand::OpenSession(_) => String::new(),
         AuthCommand::ChangePolicy(PolicyChange { required, strict, admin_roles, confine_monitoring }) => {
             let switch = |name: &str, on: &Option<bool>| on.map(|on| format!("{name} to {on}"));

@@ -107,6 +107,7 @@ fn apply_for(event: &PublicEvent) -> Option<Command> {
         if_version: None,
         by: "".into(),
         draw: 0,
+        label: "".into(),
     };
     Some(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
 }

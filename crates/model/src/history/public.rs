@@ -211,6 +211,7 @@ impl PublicEvent {
             Event::Lrp(_)
             | Event::Trigger(_)
             | Event::Secrets(_)
+            | Event::Volume(_)
             | Event::ClusterFounded(_)
             | Event::BudgetReported { .. }
             | Event::SessionEnded { .. }

@@ -207,6 +207,7 @@ mod tests {
                 since: Timestamp(1),
                 tag: ModificationTag { epoch: 1, index: 0 },
                 version,
+                bindings: None,
             })
         };
         let (key, presence) = (ActualKey::new(&"web".parse().unwrap(), 0), Presence::Ordinary);

@@ -18,6 +18,7 @@ mod kept_work_continues;
 mod members_are_unique;
 mod parents_first;
 mod paused_start_nothing;
+mod pinned_stay;
 mod records_are_unique;
 mod records_change_legally;
 mod restarts_are_awaited;
@@ -35,7 +36,10 @@ use crate::{
     command::{Command, Idempotency, Opened, Sealed},
     event::Event,
     ids::CommandId,
-    lrp::cell::{Cell, Used},
+    lrp::{
+        actual::{Actual, ActualKey},
+        cell::{Cell, Used},
+    },
     reply::Reply,
     rows::RowChange,
     state::State,
@@ -77,6 +81,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<trimmed_leave_nothing::TrimmedLeaveNothing>::default(),
         Box::<members_are_unique::MembersAreUnique>::default(),
         Box::<restarts_are_awaited::RestartsAreAwaited>::default(),
+        Box::<pinned_stay::PinnedStay>::default(),
         Box::<kept_work_continues::KeptWorkContinues>::default(),
     ]
 }
@@ -149,4 +154,18 @@ pub fn used(state: &State, cell: &Cell) -> Used {
         }
     }
     used
+}
+
+/// Whether the pins and fixed ports of a waiting record allow a cell. Reads every record.
+pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) -> bool {
+    let Some(bindings) = &actual.bindings else { return true };
+    let node = cell.incarnation.node;
+    let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
+    let has_volumes =
+        volumes.all(|volume| key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing));
+    let records = state.lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
+    let on_node = records.filter(|other| other.instance().is_some_and(|instance| instance.cell.node == node));
+    let mut taken = on_node.flat_map(|other| other.fixed_ports());
+    let has_ports = !taken.any(|taken| bindings.ports.iter().any(|port| port.collides_with(taken)));
+    has_volumes && has_ports && bindings.cell.is_none_or(|pinned| pinned == node)
 }

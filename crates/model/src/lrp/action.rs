@@ -3,12 +3,13 @@
 //! postcard encodes these types by position, so a released field or variant is never moved, changed or
 //! removed.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_types as wire;
 use serde::{Deserialize, Serialize};
 
 use super::convert::{Convert, both_ways};
+use crate::encoding::added;
 
 /// Exactly one kind of action, as a rule. A caller may send several: the first counts, and the others are
 /// only stored and shown.
@@ -55,6 +56,12 @@ pub struct Download {
     pub user: Arc<str>,
     /// Names the source of the output.
     pub log_source: Arc<str>,
+    /// `sha256:` and the hash of the archive in lower-case hex; empty accepts any archive.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub checksum: Arc<str>,
+    /// See [`Download::headers_with`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub headers: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +79,7 @@ pub struct Upload {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// The program.
+    /// The program; empty for the command of an image.
     pub path: Arc<str>,
     pub args: Vec<Arc<str>>,
     /// The working directory; empty is the instance's own folder.
@@ -133,6 +140,42 @@ impl Action {
     pub fn kind(&self) -> Option<&Kind> {
         self.kinds.first()
     }
+
+    /// Whether the manifest has an image and no action, so that the command of the image runs.
+    pub fn is_image_command(&self) -> bool {
+        matches!(self.kind(), Some(Kind::Run(run)) if run.is_image_command())
+    }
+}
+
+impl Run {
+    /// See [`Action::is_image_command`]. Validation refuses a `run` without a path that a caller has sent.
+    pub fn is_image_command(&self) -> bool {
+        self.path.is_empty()
+    }
+}
+
+impl Download {
+    /// The headers of the HTTP request, with `variable(NAME)` in place of each `${NAME}`.
+    ///
+    /// # Errors
+    /// The first name for which `variable` has no value.
+    pub fn headers_with(
+        &self,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Vec<(String, String)>, String> {
+        let expanded = |mut rest: &str| {
+            let mut value = String::new();
+            while let Some((before, after)) = rest.split_once("${")
+                && let Some((name, after)) = after.split_once('}')
+            {
+                value += before;
+                value += &variable(name).ok_or_else(|| name.to_owned())?;
+                rest = after;
+            }
+            Ok::<_, String>(value + rest)
+        };
+        self.headers.iter().map(|(name, value)| Ok((name.clone(), expanded(value)?))).collect()
+    }
 }
 
 impl Convert<Action> for wire::Action {
@@ -173,7 +216,7 @@ impl Convert<wire::Action> for Action {
 }
 
 both_ways! {
-    Download = Download { artifact, from, to, cache_key, user, log_source }
+    Download = Download { artifact, from, to, cache_key, user, log_source, checksum, headers }
     Upload = Upload { artifact, from, to, user, log_source }
     Run = Run { path, args, dir, env, resource_limits, user, log_source }
     Timeout = Timeout { action, timeout_ns, log_source }
@@ -185,16 +228,16 @@ both_ways! {
     EnvVar = EnvironmentVariable { name, value }
 }
 
-/// Validation refuses an LRP or a task without an action, so the empty one made here is never stored.
+/// No action means the command of the image. Validation refuses that without an image.
 impl Convert<Action> for Option<wire::Action> {
     fn convert(&self) -> Action {
-        self.as_ref().map(Convert::convert).unwrap_or_default()
+        self.as_ref().map_or_else(|| Action { kinds: vec![Kind::Run(Run::default())] }, Convert::convert)
     }
 }
 
 impl Convert<Option<wire::Action>> for Action {
     fn convert(&self) -> Option<wire::Action> {
-        Some(self.convert())
+        (!self.is_image_command()).then(|| self.convert())
     }
 }
 

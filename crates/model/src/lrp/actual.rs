@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{guid::ProcessGuid, tag::ModificationTag, version};
-use crate::{ids::Incarnation, time::Timestamp};
+use super::{bindings::Bindings, guid::ProcessGuid, publish::Publish, tag::ModificationTag, version};
+use crate::{encoding::added, ids::Incarnation, time::Timestamp, volumes::VolumeName};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ActualKey {
@@ -43,6 +43,8 @@ pub struct Actual {
     /// The version of the LRP that the instance runs or will run. [`ActualRow`] stores it; events do not.
     #[serde(skip, default = "first_version")]
     pub version: u32,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub bindings: Option<Arc<Bindings>>,
 }
 
 fn first_version() -> u32 {
@@ -112,12 +114,33 @@ pub struct Needs {
     pub disk_mb: u32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetInfo {
     /// The address at which other machines reach the cell.
     pub address: Arc<str>,
     /// In the order of the ports in the definition.
     pub ports: Vec<PortMapping>,
+    /// Only for the member of a [network](super::network). No reader may see it.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub door: Option<Door>,
+    /// The instance has exited with 0, and its [policy](super::definition::RestartPolicy) wants no restart. It
+    /// has no process, ports or door. Its record stays until it is stopped or loses its cell.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_idle: bool,
+}
+
+/// A port of the cell that leads to every TCP port of a container, for callers with the ticket.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Door {
+    pub port: u16,
+    pub ticket: [u8; 16],
+}
+
+/// Keeps the ticket out of logs.
+impl std::fmt::Debug for Door {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Door").field("port", &self.port).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,6 +201,24 @@ impl Actual {
 
     pub fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running { .. })
+    }
+
+    /// See [`NetInfo::is_idle`].
+    pub fn is_idle(&self) -> bool {
+        matches!(&self.phase, Phase::Running { net, .. } if net.is_idle)
+    }
+
+    /// Whether only one cell may run the instance.
+    pub fn is_pinned(&self) -> bool {
+        self.bindings.as_ref().is_some_and(|bindings| bindings.is_pinned())
+    }
+
+    pub fn volumes(&self) -> &[VolumeName] {
+        self.bindings.as_ref().map_or(&[], |bindings| &bindings.volumes)
+    }
+
+    pub fn fixed_ports(&self) -> &[Publish] {
+        self.bindings.as_ref().map_or(&[], |bindings| &bindings.ports)
     }
 
     /// The record after its cell was asked to stop the instance.
@@ -297,6 +338,7 @@ mod tests {
             since: Timestamp(1),
             tag: ModificationTag { epoch: 1, index: 0 },
             version: version::FIRST,
+            bindings: None,
         })
     }
 
@@ -304,7 +346,7 @@ mod tests {
     fn the_evacuating_record_stands_for_an_index_until_the_other_runs() {
         let instance =
             InstanceKey { instance_guid: 1, cell: Incarnation { node: NodeId(1), boot: 1, nonce: 0 } };
-        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports: vec![] });
+        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
         let running = Phase::Running { instance, net, stopping: None };
         let cases = [
             (Phase::unclaimed(), Presence::Evacuating),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use capstan_types::IMAGE_SCHEME;
 use serde::{Deserialize, Serialize};
 
 use super::{Lrps, actual::Needs, event::LrpEvent, isolation::Isolation};
@@ -113,6 +114,11 @@ impl Cell {
 }
 
 impl RootfsProviders {
+    /// Whether the cell runs images. It announces that with their scheme, `docker`.
+    pub fn runs_images(&self) -> bool {
+        self.schemes.iter().any(|scheme| **scheme == *IMAGE_SCHEME)
+    }
+
     pub fn provide(&self, rootfs: &str) -> bool {
         match rootfs.split_once(':') {
             Some(("preloaded", name)) => self.preloaded.iter().any(|known| **known == *name),
@@ -120,6 +126,17 @@ impl RootfsProviders {
             None => false,
         }
     }
+}
+
+/// The name of a node's cell, such as `cell-2`.
+pub fn cell_id(node: NodeId) -> String {
+    format!("cell-{node}")
+}
+
+/// The reverse of [`cell_id`].
+pub fn parse_cell_id(text: &str) -> Option<NodeId> {
+    let node = NodeId(text.strip_prefix("cell-")?.parse().ok()?);
+    (cell_id(node) == text).then_some(node)
 }
 
 /// Only the newest incarnation of a node that is not lost may announce a cell. A repeat changes nothing, even

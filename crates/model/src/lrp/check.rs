@@ -2,7 +2,7 @@
 
 use super::{
     Lrps,
-    actual::{Actual, ActualKey, Group, Phase},
+    actual::{Actual, ActualKey, Group, Phase, Presence},
     crash,
     restart::Restart,
     rollout,
@@ -40,6 +40,12 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         if !state.used(cell.incarnation).is_within(cell.capacity) {
             return Err(format!("cell {id} has more work than it has room for"));
         }
+        let ports: Vec<_> = lrps.fixed_ports(id).collect();
+        for (place, port) in ports.iter().enumerate() {
+            if ports[..place].iter().any(|other| other.collides_with(port)) {
+                return Err(format!("cell {id} has given port {} twice", port.host_side()));
+            }
+        }
     }
     for (node, restart) in &lrps.restarts {
         check_restart(state, *node, restart).map_err(|reason| format!("restart of node {node}: {reason}"))?;
@@ -73,6 +79,10 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
         check_phase(actual).map_err(|reason| format!("{presence:?}: {reason}"))?;
         if !lrps.is_desired(key) && actual.stopping().is_none() {
             return Err(format!("{presence:?}: it is neither desired nor being stopped"));
+        }
+        let is_first = (key.index, presence) == (0, Presence::Ordinary);
+        if !is_first && actual.instance().is_some() && !actual.volumes().is_empty() {
+            return Err(format!("{presence:?}: it is a second instance with volumes"));
         }
     }
     let Some(evacuating) = &group.evacuating else { return Ok(()) };

@@ -16,7 +16,7 @@ use super::{
     tag::ModificationTag,
     version::Health,
 };
-use crate::{ids::Incarnation, versions};
+use crate::{encoding::added, ids::Incarnation, versions};
 
 /// The most placements and failures in one command, together.
 pub const PLACED_MAX: usize = 256;
@@ -107,6 +107,9 @@ pub struct Apply {
     /// The caller; empty without authentication.
     pub by: Arc<str>,
     pub draw: u128,
+    /// See [`super::version::LrpVersion::label`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub label: Arc<str>,
 }
 
 /// The parts that all commands about the update of an LRP have.
@@ -192,6 +195,13 @@ impl LrpCommand {
     /// See [`crate::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
+            Self::Apply(apply)
+                if apply.definition.action.is_image_command()
+                    || matches!(apply.health, Some(Health::Command { .. })) =>
+            {
+                versions::BUDGETS
+            }
             Self::Desire(_)
             | Self::Update(_)
             | Self::Remove { .. }

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Lrps,
-    actual::{ActualKey, Presence},
+    actual::{ActualKey, InstanceKey, Presence, StopCause},
     desired::Desired,
     draft::Draft,
     event::LrpEvent,
@@ -30,10 +30,11 @@ pub const STEPS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConvergenceStep {
-    /// The cell of a record is silent or gone. The record is removed, and a desired index gets a new one.
+    /// The cell of a record is gone, or silent and not its pin. The record is removed, and a desired index
+    /// gets a new one.
     Replace { key: ActualKey, presence: Presence },
     /// The cell of an instance is drained. The index is placed elsewhere, and a running instance stays until
-    /// the new one runs.
+    /// the new one runs. A pinned instance has this step only if its node leaves the cluster, and stops.
     Evacuate { key: ActualKey },
     /// The wait after a crash is over.
     Restart { key: ActualKey },
@@ -45,14 +46,15 @@ pub enum ConvergenceStep {
 
 /// The steps that are due, most urgent first.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
-    let is_calm = urgent(&state.lrps, at).next().is_none();
+    let is_calm = urgent(state, at).next().is_none();
     let updates = is_calm.then(|| rollout::steps::due(state, at).map(ConvergenceStep::Update));
-    urgent(&state.lrps, at).chain(updates.into_iter().flatten())
+    urgent(state, at).chain(updates.into_iter().flatten())
 }
 
-fn urgent(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+fn urgent(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    let lrps = &state.lrps;
     let given_up = restart::overdue(lrps, at).map(|node| ConvergenceStep::GiveUp { node });
-    given_up.chain(lost(lrps)).chain(to_evacuate(lrps)).chain(to_restart(lrps, at))
+    given_up.chain(lost(lrps)).chain(to_evacuate(state)).chain(to_restart(lrps, at))
 }
 
 /// The next time at which a step is due, if nothing else happens.
@@ -64,8 +66,8 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
 
 fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let gone = lrps.indexes.used.keys().filter(move |cell| is_gone(lrps, **cell));
-    let records = gone.flat_map(|cell| lrps.indexes.on_cell(*cell));
-    records.map(|(_, key, presence)| ConvergenceStep::Replace { key: key.clone(), presence: *presence })
+    let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
+    records.map(|Record { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
 }
 
 fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
@@ -75,21 +77,24 @@ fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
     !lrps.is_present(cell)
 }
 
-fn to_evacuate(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
+fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
+    let lrps = &state.lrps;
     let drained = lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
     let records = drained.flat_map(|(_, cell)| lrps.on_cell(cell.incarnation));
-    records.filter_map(move |record| leave(lrps, &record))
+    records.filter_map(move |record| leave(state, &record))
 }
 
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
 /// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
-fn leave(lrps: &Lrps, record: &Record<'_>) -> Option<ConvergenceStep> {
-    let key = record.key;
+fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
+    let (lrps, key) = (&state.lrps, record.key);
     let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == Stage::Canaries;
     if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
         return None;
     }
-    if moves(record) {
+    let is_leaving = |instance: InstanceKey| state.members.is_leaving(instance.cell.node);
+    let stays = record.actual.is_pinned() && !record.actual.instance().is_some_and(is_leaving);
+    if is_active(record) && !stays {
         return Some(ConvergenceStep::Evacuate { key: key.clone() });
     }
     let is_over = record.presence == Presence::Evacuating
@@ -100,10 +105,10 @@ fn leave(lrps: &Lrps, record: &Record<'_>) -> Option<ConvergenceStep> {
 
 /// The instances of a cell that get another place when the cell is drained.
 pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
-    lrps.on_cell(cell).filter(moves)
+    lrps.on_cell(cell).filter(|record| is_active(record) && !record.actual.is_pinned())
 }
 
-fn moves(record: &Record<'_>) -> bool {
+fn is_active(record: &Record<'_>) -> bool {
     record.presence == Presence::Ordinary && record.actual.stopping().is_none()
 }
 
@@ -142,6 +147,9 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
 /// again, the old copy continues instead.
 fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
     let actual = draft.actual(key, Presence::Ordinary).expect("an instance on a cell has a record");
+    if actual.is_pinned() {
+        return draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
+    }
     sometimes!("an instance is evacuated while it runs", actual.is_running());
     sometimes!("an instance is evacuated before it runs", !actual.is_running());
     if mutant!("evacuated-before-another-runs") {

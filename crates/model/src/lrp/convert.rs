@@ -14,18 +14,18 @@ pub(crate) trait Convert<To> {
 }
 
 /// Implements [`Convert`] in both directions. The value after `..` fills the fields that the stored type does
-/// not have.
+/// not have. A field after `+` is a struct whose own fields are beside the others in JSON.
 macro_rules! both_ways {
-    ($($stored:ident = $sent:ident { $($field:ident),* $(; ..$rest:expr)? })*) => {$(
+    ($($stored:ident = $sent:ident { $($field:ident),* $(; + $flat:ident)? $(; ..$rest:expr)? })*) => {$(
         impl Convert<$stored> for capstan_types::$sent {
             fn convert(&self) -> $stored {
-                $stored { $($field: self.$field.convert()),* }
+                $stored { $($field: self.$field.convert(),)* $($flat: self.convert())? }
             }
         }
 
         impl Convert<capstan_types::$sent> for $stored {
             fn convert(&self) -> capstan_types::$sent {
-                capstan_types::$sent { $($field: self.$field.convert(),)* $(..$rest)? }
+                capstan_types::$sent { $($field: self.$field.convert(),)* $(..self.$flat.convert())? $(..$rest)? }
             }
         }
     )*};
@@ -54,6 +54,12 @@ impl Convert<BTreeMap<Arc<str>, SecretName>> for BTreeMap<String, String> {
 impl Convert<BTreeMap<String, String>> for BTreeMap<Arc<str>, SecretName> {
     fn convert(&self) -> BTreeMap<String, String> {
         self.iter().map(|(key, name)| (key.to_string(), name.to_string())).collect()
+    }
+}
+
+impl Convert<Self> for BTreeMap<String, String> {
+    fn convert(&self) -> Self {
+        self.clone()
     }
 }
 

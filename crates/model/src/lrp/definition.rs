@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     action::{Action, EnvVar},
+    bindings::Bindings,
     convert::{Convert, both_ways},
     egress::EgressRule,
+    publish::Publish,
+    sandbox::Sandbox,
 };
 use crate::{
     encoding::added,
@@ -56,6 +59,22 @@ pub struct Definition {
     /// By the name of a file in `$CAPSTAN_SECRETS`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub secret_files: BTreeMap<Arc<str>, SecretName>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub sandbox: Sandbox,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub publish: Vec<Publish>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub restart: RestartPolicy,
+}
+
+/// What follows when an instance exits with 0. Any other exit is a crash.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestartPolicy {
+    /// It counts as a crash too.
+    #[default]
+    Always,
+    /// The instance stays [idle](super::actual::NetInfo::is_idle).
+    OnFailure,
 }
 
 /// The part that the owner may change.
@@ -78,6 +97,10 @@ pub struct Update {
 }
 
 impl Definition {
+    pub fn bindings(&self) -> Option<Arc<Bindings>> {
+        Bindings::of(&self.sandbox, &self.publish)
+    }
+
     pub fn secret_refs(&self) -> SecretRefs {
         SecretRefs { env: self.secrets.clone(), files: self.secret_files.clone() }
     }
@@ -103,7 +126,22 @@ impl Changeable {
 both_ways! {
     Definition = DesiredLrpCreate {
         domain, rootfs, env, setup, action, monitor, start_timeout_secs, disk_mb, memory_mb, cpu_weight, privileged,
-        ports, log_guid, log_source, metrics_guid, egress_rules, secrets, secret_files;
-        ..capstan_types::DesiredLrpCreate::default()
+        ports, log_guid, log_source, metrics_guid, egress_rules, secrets, secret_files, publish, restart;
+        + sandbox
+    }
+}
+
+impl Convert<RestartPolicy> for String {
+    fn convert(&self) -> RestartPolicy {
+        if self == "on-failure" { RestartPolicy::OnFailure } else { RestartPolicy::Always }
+    }
+}
+
+impl Convert<String> for RestartPolicy {
+    fn convert(&self) -> String {
+        match self {
+            Self::Always => String::new(),
+            Self::OnFailure => "on-failure".to_owned(),
+        }
     }
 }

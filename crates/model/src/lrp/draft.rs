@@ -162,7 +162,7 @@ impl Draft {
     pub(super) fn stop(&mut self, key: &ActualKey, presence: Presence, cause: StopCause, draw: u128) {
         let Some(actual) = self.actual(key, presence) else { return };
         match actual.instance() {
-            Some(instance) if self.lrps.is_present(instance.cell) => {
+            Some(instance) if self.lrps.is_hosted(&actual) => {
                 if actual.stopping().is_none() {
                     self.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
                     if presence == Presence::Ordinary && actual.is_running() {
@@ -201,5 +201,6 @@ fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: Modificati
         since: at,
         tag,
         version,
+        bindings: definition.bindings(),
     }
 }

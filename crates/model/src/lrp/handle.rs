@@ -8,15 +8,16 @@ use super::{
     cell,
     command::{Desire, LrpCommand, UpdateDesired},
     convergence,
+    definition::Definition,
     desired::{DESIRED_MAX, Desired, INSTANCES_MAX, RECORDS_MAX},
     domain,
     draft::Draft,
     event::LrpEvent,
     guid::ProcessGuid,
-    placement, report, restart, rollout,
+    network, placement, report, restart, rollout,
     tag::{ModificationTag, Purpose},
 };
-use crate::{event::Event, rejection::Rejection, state::State, time::Timestamp};
+use crate::{event::Event, rejection::Rejection, state::State, time::Timestamp, volumes};
 
 pub(super) type Decision = Result<Vec<LrpEvent>, Rejection>;
 
@@ -97,7 +98,7 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft
         return Err(too_many("desired LRPs", DESIRED_MAX as u64));
     }
     check_instances(state, 0, changeable.instances)?;
-    state.secrets.require(&definition.secret_refs())?;
+    check_definition(state, guid, definition, changeable.instances)?;
     let mut draft = Draft::new(state, at);
     draft.record(LrpEvent::DesiredCreated(Arc::new(Desired {
         guid: guid.clone(),
@@ -114,6 +115,9 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
     let after = Arc::new(before.updated(update));
     let (had, has) = (before.instances(), after.instances());
     check_instances(state, had, has)?;
+    if has > had {
+        check_single(guid, &after.definition, has)?;
+    }
     let mut draft = Draft::new(state, at);
     draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
     scale(&mut draft, guid, had, has, *draw);
@@ -192,6 +196,24 @@ pub(super) fn check_instances(state: &State, had: u32, has: u32) -> Result<(), R
         return Err(too_many("instances in all", RECORDS_MAX as u64));
     }
     Ok(())
+}
+
+/// Refuses a definition that this State cannot run with this number of instances.
+pub(super) fn check_definition(
+    state: &State,
+    guid: &ProcessGuid,
+    definition: &Definition,
+    instances: u32,
+) -> Result<(), Rejection> {
+    state.secrets.require(&definition.secret_refs())?;
+    volumes::require(state, definition.bindings().as_deref())?;
+    check_single(guid, definition, instances)?;
+    network::check_names(&state.lrps, guid, definition)
+}
+
+fn check_single(guid: &ProcessGuid, definition: &Definition, instances: u32) -> Result<(), Rejection> {
+    let is_shared = instances > 1 && definition.sandbox.has_volumes();
+    if is_shared { Err(Rejection::OneInstanceOnly { guid: guid.clone() }) } else { Ok(()) }
 }
 
 fn too_many(what: &str, count_max: u64) -> Rejection {

@@ -2,6 +2,8 @@
 //!
 //! They follow from the records and are not stored.
 
+use std::sync::Arc;
+
 use imbl::{OrdMap, OrdSet};
 
 use super::{
@@ -9,10 +11,15 @@ use super::{
     cell::Used,
     counts::Counts,
     crash,
+    desired::Desired,
     guid::{Guid, ProcessGuid},
     rollout::Progress,
 };
-use crate::{ids::Incarnation, time::Timestamp};
+use crate::{
+    ids::{Incarnation, NodeId},
+    time::Timestamp,
+    volumes::VolumeName,
+};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
@@ -30,14 +37,43 @@ pub(super) struct Indexes {
     /// The indexes of each LRP that is being updated.
     pub(super) updates: OrdMap<ProcessGuid, Progress>,
     pub(super) counts: Counts,
+    /// The records on a cell that have bindings.
+    pub(super) bound: OrdSet<(NodeId, ActualKey, Presence)>,
+    /// Desired LRPs by the name of their network.
+    pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
+    /// Desired LRPs by their volumes.
+    pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
 }
 
 impl Indexes {
+    pub(super) fn add_desired(&mut self, desired: &Desired) {
+        let Desired { guid, definition, .. } = desired;
+        self.counts.desired_instances += u64::from(desired.instances());
+        if let Some(network) = &definition.sandbox.network {
+            self.networks.insert((network.name.clone(), guid.clone()));
+        }
+        self.mounts.extend(definition.sandbox.volume_names().map(|name| (name.clone(), guid.clone())));
+    }
+
+    pub(super) fn remove_desired(&mut self, desired: &Desired) {
+        let Desired { guid, definition, .. } = desired;
+        self.counts.desired_instances -= u64::from(desired.instances());
+        if let Some(network) = &definition.sandbox.network {
+            self.networks.remove(&(network.name.clone(), guid.clone()));
+        }
+        for name in definition.sandbox.volume_names() {
+            self.mounts.remove(&(name.clone(), guid.clone()));
+        }
+    }
+
     pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
         *self.counts.of(presence, &actual.phase) += 1;
         if let Some(instance) = actual.instance() {
             self.by_cell.insert((instance.cell, key.clone(), presence));
             self.used.entry(instance.cell).or_default().take(actual.needs);
+            if actual.bindings.is_some() {
+                self.bound.insert((instance.cell.node, key.clone(), presence));
+            }
         }
         if let Some((set, at)) = self.by_time(actual) {
             set.insert((at, key.clone()));
@@ -51,6 +87,9 @@ impl Indexes {
         *self.counts.of(presence, &actual.phase) -= 1;
         if let Some(instance) = actual.instance() {
             self.by_cell.remove(&(instance.cell, key.clone(), presence));
+            if actual.bindings.is_some() {
+                self.bound.remove(&(instance.cell.node, key.clone(), presence));
+            }
             let used = self.used.get_mut(&instance.cell).expect("each instance on a cell was counted");
             used.give_back(actual.needs);
             if used.containers == 0 {

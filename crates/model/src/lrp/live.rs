@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 use imbl::OrdMap;
 
 use super::{
-    actual::{Actual, ActualKey, ActualRow, Group, Presence},
+    actual::{Actual, ActualKey, ActualRow, Group, InstanceKey, Presence},
     cell::{Cell, Used},
     counts::Counts,
     definition::Definition,
@@ -18,6 +18,7 @@ use super::{
         actual_key, cell_key, changeable_key, definition_key, domain_key, restart_key, rollout_key,
         version_key,
     },
+    publish::Publish,
     restart::Restart,
     rollout::{Progress, Rollout},
     version::{self, LrpVersion, Program},
@@ -26,6 +27,7 @@ use crate::{
     ids::{Incarnation, NodeId},
     rows::RowSink,
     time::Timestamp,
+    volumes::VolumeName,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -120,6 +122,33 @@ impl Lrps {
         self.indexes.on_cell(cell).filter_map(|(_, key, presence)| self.record(key, *presence))
     }
 
+    /// The records with bindings on any incarnation of a node, ordered by guid and index.
+    pub fn bound_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+        let from = (node, ActualKey::new(&Guid::lowest(), 0), Presence::Ordinary);
+        let bound = self.indexes.bound.range(from..).take_while(move |(on, ..)| *on == node);
+        bound.filter_map(|(_, key, presence)| self.record(key, *presence))
+    }
+
+    /// The pinned instances of a node. A drain leaves them where they are.
+    pub fn pinned_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+        self.bound_to(node).filter(|record| record.actual.is_pinned())
+    }
+
+    /// The fixed ports that instances hold on a node, also those that are stopping.
+    pub fn fixed_ports(&self, node: NodeId) -> impl Iterator<Item = &Publish> {
+        self.bound_to(node).flat_map(|record| record.actual.fixed_ports())
+    }
+
+    /// The LRPs whose target version mounts a volume, or whose update may return to one that does.
+    pub(crate) fn mounting<'a>(&'a self, volume: &'a VolumeName) -> impl Iterator<Item = &'a ProcessGuid> {
+        let from = self.indexes.mounts.range((volume.clone(), Guid::lowest())..);
+        let desired = from.take_while(move |(name, _)| name == volume).map(|(_, guid)| guid);
+        desired.chain(self.indexes.updates.keys().filter(move |guid| {
+            let good = self.rollout(guid.as_str()).and_then(|rollout| self.program(guid, rollout.good?));
+            good.is_some_and(|good| good.definition.sandbox.mounts(volume))
+        }))
+    }
+
     /// The indices that wait for a cell, oldest first: those that were in no auction yet, then those that
     /// found no cell before `failed_before`.
     pub fn unclaimed(&self, failed_before: Timestamp) -> impl Iterator<Item = Record<'_>> {
@@ -156,6 +185,14 @@ impl Lrps {
     /// Whether a cell still runs the instances it received, or its guardian does while its node restarts.
     pub fn is_present(&self, incarnation: Incarnation) -> bool {
         self.cell_of(incarnation).is_some_and(|cell| !cell.silent) || self.is_away(incarnation)
+    }
+
+    /// Whether the instance of a record still counts, so that only its cell can end it. A pinned one also
+    /// counts while its cell is silent, because no other cell could take its place.
+    pub(super) fn is_hosted(&self, actual: &Actual) -> bool {
+        let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
+        let stays = actual.is_pinned() && !mutant!("pinned-replaced");
+        self.is_present(cell) || (stays && self.cell_of(cell).is_some())
     }
 
     /// Whether the guardian of a node keeps the instances and tasks of this incarnation while the node
@@ -196,6 +233,11 @@ impl Lrps {
         let is_only = version == version::FIRST && self.rollout(guid.as_str()).is_none();
         let desired = self.desired(guid.as_str()).filter(|_| is_only)?;
         Some(Program { definition: desired.definition.clone(), health: None })
+    }
+
+    /// The label of a version; empty if it has none.
+    pub fn label(&self, guid: &ProcessGuid, version: u32) -> Arc<str> {
+        self.versions.get(&(guid.clone(), version)).map(|stored| stored.label.clone()).unwrap_or_default()
     }
 
     /// The definition of a version, for its records.
@@ -294,9 +336,12 @@ impl Lrps {
             Some(desired) => self.desired.insert(guid.clone(), desired.clone()),
             None => self.desired.remove(guid),
         };
-        let instances = |desired: &Arc<Desired>| u64::from(desired.instances());
-        self.indexes.counts.desired_instances += now.map_or(0, instances);
-        self.indexes.counts.desired_instances -= before.as_ref().map_or(0, instances);
+        if let Some(before) = &before {
+            self.indexes.remove_desired(before);
+        }
+        if let Some(now) = now {
+            self.indexes.add_desired(now);
+        }
         let Some(sink) = sink else { return };
         let definition = |desired: &Arc<Desired>| desired.definition.clone();
         let (old, new) = (before.as_ref().map(definition), now.map(definition));
@@ -371,8 +416,7 @@ impl Lrps {
     /// Builds the indexes again from the records.
     pub(super) fn rebuild_indexes(&self) -> Indexes {
         let mut indexes = Indexes::default();
-        let instances = self.desired.values().map(|desired| u64::from(desired.instances()));
-        indexes.counts.desired_instances = instances.sum();
+        self.desired.values().for_each(|desired| indexes.add_desired(desired));
         for (key, group) in &self.actual {
             group.records().for_each(|(presence, actual)| indexes.add(key, presence, actual));
         }

@@ -4,6 +4,8 @@
 //!
 //! * A desired LRP ([`desired`]) is a [`definition`], a number of instances, and a [`tag`]. Each index has
 //!   one or two records ([`actual`]) on [`cell`]s. [`isolation`] describes the separation between instances.
+//! * A [`sandbox`] is the container, [`network`], volumes and files of an instance or a task. Pins and fixed
+//!   ports ([`publish`]) are the [`bindings`] of a record to its cell.
 //! * [`validate`] checks the JSON of owners before it becomes a [`command`]. `convert` turns JSON into the
 //!   stored form and back.
 //! * A command leads to [`event`]s, and the events change [`Lrps`]: `handle` has the commands of owners and
@@ -32,6 +34,7 @@ mod summary;
 
 pub mod action;
 pub mod actual;
+pub mod bindings;
 pub mod cell;
 pub mod command;
 pub mod convergence;
@@ -44,8 +47,11 @@ pub mod endpoints;
 pub mod event;
 pub mod guid;
 pub mod isolation;
+pub mod network;
+pub mod publish;
 pub mod restart;
 pub mod rollout;
+pub mod sandbox;
 pub mod tag;
 pub mod validate;
 pub mod version;

@@ -10,7 +10,8 @@ use super::{
     tag::ModificationTag,
 };
 use crate::{
-    ids::Incarnation,
+    auction::Constraints,
+    ids::{Incarnation, NodeId},
     rejection::{Rejection, check_size},
     state::State,
     time::Timestamp,
@@ -35,7 +36,8 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
             sometimes!("a placement comes too late for its index");
             continue;
         };
-        let fits = fits(state, &draft, placement.instance.cell, &actual);
+        let fits = fits(state, &draft, placement.instance.cell, &actual)
+            && is_allowed(state, &draft, &placement.key, placement.instance.cell.node, &actual);
         sometimes!("a placement finds its cell full or gone", !fits);
         if fits {
             draft.claim(&placement.key, placement.instance);
@@ -72,4 +74,10 @@ fn fits(state: &State, draft: &Draft, cell: Incarnation, actual: &Actual) -> boo
     let mut used = draft.lrps.used(cell) + state.tasks.used(cell);
     used.take(actual.needs);
     used.is_within(host.capacity)
+}
+
+/// Whether the pins and fixed ports of an instance allow a node. A volume may have moved since the auction.
+fn is_allowed(state: &State, draft: &Draft, key: &ActualKey, node: NodeId, actual: &Actual) -> bool {
+    let constraints = Constraints::of_instance(state, key, actual.bindings.as_deref());
+    constraints.allow(node) && constraints.taken_port(draft.lrps.fixed_ports(node)).is_none()
 }

@@ -200,10 +200,10 @@ impl<'a> Returned<'a> {
         };
         let kept: BTreeSet<u128> = kept.iter().copied().collect();
         let mut used = Used::default();
-        let mut continues = |guid: u128, needs: Needs| {
+        let mut continues = |is_kept: bool, needs: Needs| {
             let mut with_it = used;
             with_it.take(needs);
-            let (is_kept, fits) = (kept.contains(&guid), with_it.is_within(announcement.capacity));
+            let fits = with_it.is_within(announcement.capacity);
             sometimes!("a node has no room for a kept instance", is_kept && !fits);
             if is_kept && fits {
                 used = with_it;
@@ -212,11 +212,12 @@ impl<'a> Returned<'a> {
         };
         let (instances, replaced): (Vec<_>, Vec<_>) = state.lrps.on_cell(before).partition(|record| {
             let instance = record.actual.instance().expect("a record on a cell has an instance");
-            continues(instance.instance_guid, record.actual.needs)
+            // An idle instance has no process that could be kept.
+            continues(kept.contains(&instance.instance_guid) || record.actual.is_idle(), record.actual.needs)
         });
         let on_cell = state.tasks.on_cell(before);
-        let (tasks, failed): (Vec<_>, Vec<_>) =
-            on_cell.partition(|task| continues(task.instance_guid(), task.definition.needs()));
+        let (tasks, failed): (Vec<_>, Vec<_>) = on_cell
+            .partition(|task| continues(kept.contains(&task.instance_guid()), task.definition.needs()));
         Some(Self { instances, tasks, lost: count(replaced.len() + failed.len()) })
     }
 }

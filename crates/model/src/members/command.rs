@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Authority, InvitationId, KeyHash, live::Role};
-use crate::{auth::token::SecretHash, ids::NodeId, settings::PlainHttp, versions};
+use crate::{auth::token::SecretHash, encoding::added, ids::NodeId, settings::PlainHttp, versions};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,9 @@ pub enum MembersCommand {
         role: Role,
         /// The revision of the members that the caller has seen; `None` for any.
         seen: Option<u64>,
+        /// Whether a node with volumes may get the role [`Role::Leaving`].
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        lose_volumes: bool,
     },
     /// Removes a node, and refuses its id and its key for ever. Clients propose it for lost nodes, and the
     /// leader's steward for nodes that have left or were silent for too long. Apply refuses it for an active
@@ -33,6 +36,9 @@ pub enum MembersCommand {
         seen: Option<u64>,
         /// The caller's name, for the message that the node gets.
         by: Arc<str>,
+        /// Whether a node with volumes may be removed. A node that is leaving always may.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        lose_volumes: bool,
     },
     /// Replaces the certificate authority. [`Authority::former`] names the one that the caller has seen.
     ReplaceAuthority(Box<Authority>),

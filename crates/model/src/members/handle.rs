@@ -16,6 +16,7 @@ use crate::{
     reply::CommandOutput,
     state::State,
     time::Timestamp,
+    volumes,
 };
 
 pub(super) const INVITATIONS_MAX: usize = 1_000;
@@ -33,12 +34,16 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> 
         MembersCommand::Invite(invite) => self::invite(state, at, invite),
         MembersCommand::Withdraw { id } => withdraw(&state.members, *id),
         MembersCommand::Admit(admit) => self::admit(state, at, admit),
-        MembersCommand::SetRole { node, role, seen } => {
+        MembersCommand::SetRole { node, role, seen, lose_volumes } => {
             check_seen(&state.members, *seen)?;
+            if *role == Role::Leaving {
+                check_volumes(state, *node, *lose_volumes)?;
+            }
             set_role(state, *node, *role)
         }
-        MembersCommand::Remove { node, seen, by } => {
+        MembersCommand::Remove { node, seen, by, lose_volumes } => {
             check_seen(&state.members, *seen)?;
+            check_volumes(state, *node, *lose_volumes)?;
             remove(state, at, *node, by)
         }
         MembersCommand::ReplaceAuthority(authority) => replace_authority(&state.members, authority),
@@ -232,6 +237,12 @@ fn check_seen(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
     }
     sometimes!("an operator changes members that have changed meanwhile");
     Err(Rejection::MembersChanged { revision })
+}
+
+/// An operator has to give up the volumes of a node, once.
+fn check_volumes(state: &State, node: NodeId, lose_volumes: bool) -> Result<(), Rejection> {
+    let is_decided = lose_volumes || state.members.is_leaving(node) || state.is_gone(node);
+    if is_decided { Ok(()) } else { volumes::check_none_on(state, node) }
 }
 
 fn find(members: &Members, node: NodeId) -> Result<&Present, Rejection> {

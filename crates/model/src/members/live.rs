@@ -92,6 +92,11 @@ pub enum MembersEvent {
 }
 
 impl Members {
+    /// Whether a node has the role [`Role::Leaving`].
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        matches!(self.get(node), Some(Member::Present(present)) if present.role == Role::Leaving)
+    }
+
     /// Whether the cluster has members, which it has from [`crate::versions::MEMBERS`] on.
     pub fn are_known(&self) -> bool {
         !self.members.is_empty()

@@ -145,10 +145,14 @@ impl Situation<'_> {
     fn let_go(&self) -> Option<MembershipChange> {
         let mut members = self.state.members.present().filter(|(node, _)| !self.voters.contains(node));
         members.find_map(|(node, member)| {
-            if member.role != Role::Leaving && self.has_successor(node) {
-                return Some(MembershipChange::Dismiss(node));
-            }
-            self.is_over(node, member).then_some(MembershipChange::Forget(node))
+            let stays = member.role != Role::Leaving;
+            let change = if stays && self.has_successor(node) {
+                Some(MembershipChange::Dismiss(node))
+            } else {
+                self.is_over(node, member).then_some(MembershipChange::Forget(node))
+            };
+            // Only an operator gives up volumes.
+            change.filter(|_| !stays || self.state.volumes.kept_on(node).next().is_none())
         })
     }
 

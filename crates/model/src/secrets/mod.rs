@@ -27,6 +27,8 @@ use crate::{
 /// The largest value, in bytes.
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 pub const SECRETS_MAX: usize = 10_000;
+/// The most entries of `secrets`, and of `secret_files`.
+pub(crate) const SECRETS_USED_MAX: usize = 64;
 /// Nodes keep a key for this time after its last use, for backups that were begun before.
 pub const RETIRED_KEY_KEPT: Duration = Duration::from_secs(24 * 3_600);
 

@@ -12,13 +12,10 @@ use super::{
     yaml::{Marked, Text, Tree, Value},
 };
 use crate::{
-    secrets::{SecretName, SecretRefs},
+    secrets::{SECRETS_USED_MAX, SecretName, SecretRefs},
     triggers::TriggerSpec,
     workflow::locks::{LockRule, PRIORITY_MAX},
 };
-
-/// The most secrets of one step or job.
-const SECRETS_USED_MAX: usize = 64;
 
 /// The options of a request type.
 #[derive(Debug, Clone, Default)]

@@ -16,9 +16,10 @@ use crate::{
 
 /// Each kind of trigger with its other keys.
 const KINDS: [(&str, &[&str]); 3] =
-    [("cron", &["zone", "overlap", "late"]), ("webhook", &[]), ("after", &["state"])];
-const KEYS: [&str; 8] = ["cron", "webhook", "after", "args", "zone", "overlap", "late", "state"];
-const HABITS: [(&[&str], &str); 4] = [
+    [("cron", &["zone", "overlap", "late"]), ("webhook", &["if"]), ("after", &["state"])];
+const KEYS: [&str; 9] = ["cron", "webhook", "after", "args", "if", "zone", "overlap", "late", "state"];
+const HABITS: [(&[&str], &str); 5] = [
+    (&["branches", "tags", "filter", "when"], "write if: body.ref == 'refs/heads/main'"),
     (&["timezone", "timeZone", "time_zone", "tz"], "write 'zone'"),
     (&["schedule", "schedules"], "write 'cron'"),
     (&["concurrencyPolicy"], "write overlap: skip, wait or together"),
@@ -50,10 +51,13 @@ pub(super) fn read(
         let before = reader.failures;
         let own = reader.label(&name.value, name.at, "a trigger");
         let (when, args) = trigger(reader, &name, tree, args)?;
+        let condition = tree.get("if").filter(|_| matches!(when, When::Webhook { .. }));
+        let condition = condition.and_then(|tree| self::condition(reader, tree));
         (reader.failures == before).then(|| TriggerSpec {
             name: format!("{request_type}/{own}").into(),
             when,
             args,
+            condition,
         })
     })
     .collect()
@@ -97,6 +101,15 @@ fn trigger(reader: &mut Reader<'_>, name: &Text, tree: &Tree, declared: &[Arg]) 
         _ => after(reader, main, fields.get("state"), &args)?,
     };
     Some((when, args))
+}
+
+fn condition(reader: &mut Reader<'_>, tree: &Tree) -> Option<Expression> {
+    let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
+    let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
+    for problem in unreadable(&condition, &["body"]) {
+        reader.fail(Rule::P4, tree.at, problem);
+    }
+    Some(condition)
 }
 
 fn cron(reader: &mut Reader<'_>, tree: &Tree, fields: &Fields<'_>) -> Option<When> {
@@ -159,17 +172,7 @@ fn args(
     roots: &[&str],
     declared: &[Arg],
 ) -> Data {
-    let mut check = |expression: &Expression| {
-        let problem = |path: &Vec<&str>| match path[..] {
-            ["args"] => Some("name one arg, as in args.NAME".to_owned()),
-            _ if roots.contains(&path[0]) => None,
-            _ if roots.is_empty() => {
-                Some(format!("a schedule cannot read '{}'; steps can read request.scheduled_at", path[0]))
-            }
-            _ => Some(format!("this trigger cannot read '{}', only {}", path[0], roots.join(" and "))),
-        };
-        expression.references().iter().filter_map(problem).collect()
-    };
+    let mut check = |expression: &Expression| unreadable(expression, roots);
     let mut given = Vec::new();
     let settable = || declared.iter().filter(|arg| arg.kind != ArgKind::Static);
     for (name, tree) in tree.map(|tree| reader.entries(tree, "args", "{NAME: VALUE}")).unwrap_or_default() {
@@ -200,4 +203,17 @@ fn args(
         }
     }
     Data::Mapping(given)
+}
+
+/// A message for each name outside of `roots` that an expression reads.
+fn unreadable(expression: &Expression, roots: &[&str]) -> Vec<String> {
+    let problem = |path: &Vec<&str>| match path[..] {
+        ["args"] => Some("name one arg, as in args.NAME".to_owned()),
+        _ if roots.contains(&path[0]) => None,
+        _ if roots.is_empty() => {
+            Some(format!("a schedule cannot read '{}'; steps can read request.scheduled_at", path[0]))
+        }
+        _ => Some(format!("this trigger cannot read '{}', only {}", path[0], roots.join(" and "))),
+    };
+    expression.references().iter().filter_map(problem).collect()
 }

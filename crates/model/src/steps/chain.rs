@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Action, Expression, Frame, Scope, Shape, Step};
+use super::{Action, Expression, Frame, Scope, Shape, Step, Workspace};
 use crate::{
     ids::JobId,
     workflow::{
@@ -20,6 +20,8 @@ use crate::{
 
 /// The job type of `run`.
 pub const RUN: &str = "step/run";
+/// The job type of `run` with an image. Only nodes that run images offer it.
+pub const CONTAINER: &str = "step/container";
 /// The job type that starts a child request with the steps of a group.
 pub const GROUP: &str = "step/group";
 /// The job type that starts a child request with the items of a step.
@@ -74,6 +76,10 @@ impl Frame {
         let mut terms = JobTerms::default();
         let is_own = is_child(&job.job_type);
         job.idempotent = is_own || step.idempotent;
+        // A child in the workspace stays on this request's owner. See `ValidChain::job_types`.
+        if is_own && self.workspace != Workspace::None && self.needs_images(step) {
+            job.bytes = Bytes::from_static(CONTAINER.as_bytes());
+        }
         // The options of an `each` belong to its items, and those of a step in a frame of its own to it there.
         let is_outer =
             matches!(step.action, Action::Group { .. } | Action::Request { .. }) && step.each.is_none();
@@ -102,7 +108,7 @@ impl Frame {
         Ok((job, terms))
     }
 
-    /// A step that may be skipped must not wait for a lock, a plugin or a decision. So its job is a
+    /// A step that may be skipped must not wait for a lock, a plugin, images or a decision. So its job is a
     /// [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own.
     fn job_type(&self, step: &Step, scope: &Scope) -> Result<Arc<str>, String> {
         let is_known = |expression: &Expression| self.knows(expression, scope);
@@ -119,7 +125,9 @@ impl Frame {
             Action::Job { job_type, .. } if runs.is_some() || &**job_type == "http-request" => job_type,
             Action::Job { .. } => GROUP,
             Action::Sleep(_) => "sleep",
-            Action::Script(_) | Action::Program(_) => RUN,
+            Action::Script(_) | Action::Program(_) if !self.needs_images(step) => RUN,
+            Action::Script(_) | Action::Program(_) if runs.is_some() => CONTAINER,
+            Action::Script(_) | Action::Program(_) => GROUP,
         };
         Ok(job_type.into())
     }

@@ -245,8 +245,23 @@ impl Expression {
         }
     }
 
+    /// Parses an `if`, which may have `${{ }}` around it.
+    pub(crate) fn parse_condition(text: &str) -> Result<Self, String> {
+        if !text.contains("${{") {
+            return Self::parse(text);
+        }
+        let template = super::Template::parse(text.trim())?;
+        template
+            .only_expression()
+            .cloned()
+            .ok_or_else(|| "'if' is one expression; remove ${{ and }}".to_owned())
+    }
+
     /// Evaluates an `if`. Only booleans count, because the string `false` would be true.
-    pub(super) fn holds(&self, scope: &Scope) -> Result<bool, String> {
+    ///
+    /// # Errors
+    /// The expression fails, or has another value.
+    pub fn holds(&self, scope: &Scope) -> Result<bool, String> {
         match self.evaluate(scope)?.as_str() {
             "true" => Ok(true),
             "false" => Ok(false),

@@ -27,15 +27,17 @@ pub(crate) use self::{
     args::check_arg,
     build::StepsBuilder,
     expression::{Reference, request_outputs},
+    work::check_network,
 };
 pub use self::{
     args::{ArgRules, ArgType},
-    chain::{EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
+    chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
     expression::{Expression, Scope},
     template::{Data, IN_URL, Template},
-    work::{ARG_EXPORTED_BYTES_MAX, Process, StepTry, Work, url_of_request},
+    work::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepTry, Work, url_of_request},
 };
 use crate::{
+    encoding::added,
     ids::RequestId,
     secrets::SecretRefs,
     spec::{Backoff, Wait},
@@ -153,6 +155,9 @@ pub struct Each {
     pub parallel: Option<u32>,
     /// The `if` of the step, if it reads `item`.
     pub condition: Option<Expression>,
+    /// Whether further items start after one has failed.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub runs_all: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,6 +175,12 @@ pub struct Environment {
     pub shell: Option<Arc<str>>,
     /// The working directory, relative to that with the files.
     pub dir: Option<Template>,
+    /// The image in which `run` steps run.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub image: Option<Template>,
+    /// The network that their containers join.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub network: Option<Template>,
 }
 
 impl Frame {
@@ -188,6 +199,15 @@ impl Frame {
             Shape::Each { items, .. } => items.get((job.0 as usize).checked_sub(1)?),
             _ => self.item.as_ref(),
         }
+    }
+
+    /// Whether any step runs in an image.
+    pub fn has_images(&self) -> bool {
+        self.steps.iter().any(|step| self.needs_images(step))
+    }
+
+    fn needs_images(&self, step: &Step) -> bool {
+        step.needs_images(self.environment.image.is_some())
     }
 
     /// All steps, also those in groups.
@@ -229,6 +249,15 @@ impl Step {
         std::iter::from_fn(move || left.pop().inspect(|step| left.extend(step.inner().iter().rev())))
     }
 
+    /// Whether it, or a step inside it, runs in an image. `has_default`: whether its group or file has one.
+    fn needs_images(&self, has_default: bool) -> bool {
+        let has_image = has_default || self.environment.image.is_some();
+        match &self.action {
+            Action::Script(_) | Action::Program(_) => has_image,
+            _ => self.inner().iter().any(|inner| inner.needs_images(has_image)),
+        }
+    }
+
     /// Changes the step and all steps inside it.
     pub(crate) fn change_all(&mut self, change: &mut impl FnMut(&mut Self)) {
         change(self);
@@ -260,8 +289,8 @@ impl Step {
         if let Some(each) = &self.each {
             all.extend(each.items.expressions().into_iter().chain(&each.condition));
         }
-        let Environment { env, dir, .. } = &self.environment;
-        all.extend(env.values().chain(dir).flat_map(Template::expressions));
+        let Environment { env, dir, image, network, .. } = &self.environment;
+        all.extend(env.values().chain(dir).chain(image).chain(network).flat_map(Template::expressions));
         match &self.action {
             Action::Script(_) | Action::Group { .. } => {}
             Action::Program(words) => all.extend(words.iter().flat_map(Template::expressions)),
@@ -283,6 +312,8 @@ impl Environment {
         merged.secrets.files.extend(own.secrets.files.clone());
         merged.shell = own.shell.clone().or(merged.shell);
         merged.dir = own.dir.clone().or(merged.dir);
+        merged.image = own.image.clone().or(merged.image);
+        merged.network = own.network.clone().or(merged.network);
         merged
     }
 }

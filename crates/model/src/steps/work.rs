@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_types::cluster::is_loopback;
+use capstan_types::{Image, cluster::is_loopback};
 use serde_json::json;
 
 use super::{
@@ -13,6 +13,7 @@ use crate::{
     ids::{Epoch, RequestId},
     spec::Wait,
     state::State,
+    volumes::VolumeName,
     workflow::{
         chain::JobPlace,
         command::RequestArg,
@@ -62,6 +63,30 @@ pub struct Process {
     /// The request whose directory the step shares.
     pub workspace: Option<RequestId>,
     pub files: BTreeMap<Arc<str>, Arc<str>>,
+    pub image: Option<JobImage>,
+}
+
+/// The container of a step or a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobImage {
+    pub image: Image,
+    pub network: Option<String>,
+}
+
+impl JobImage {
+    /// # Errors
+    /// The image or the network has an invalid name.
+    pub fn new(image: &str, network: Option<String>) -> Result<Self, String> {
+        network.as_deref().map_or(Ok(()), check_network)?;
+        let parsed = image.parse().map_err(|invalid| format!("image {image:.300}: {invalid}"))?;
+        Ok(Self { image: parsed, network })
+    }
+}
+
+pub(crate) fn check_network(name: &str) -> Result<(), String> {
+    // Cells name a file after it, as they do for a volume.
+    let refused = |_| format!("network {name:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit");
+    name.parse::<VolumeName>().map(drop).map_err(refused)
 }
 
 impl<'a> StepTry<'a> {
@@ -112,9 +137,10 @@ impl<'a> StepTry<'a> {
         let (step, scope) = (self.step, &self.scope);
         if let Some(each) = &step.each {
             let shape = Shape::Each { items: items(&each.items, scope)?, parallel: each.parallel };
-            let condition = each.condition.clone();
-            return self
-                .child(shape, vec![Step { each: None, condition, needs: Vec::new(), ..step.clone() }]);
+            let (condition, continue_on_error) =
+                (each.condition.clone(), step.continue_on_error || each.runs_all);
+            let item = Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
+            return self.child(shape, vec![item]);
         }
         match &step.action {
             Action::Group { steps, .. } => {
@@ -125,10 +151,10 @@ impl<'a> StepTry<'a> {
             }
             Action::Approve(_) => self.alone(),
             _ if self.is_child() => self.alone(),
-            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process()?)),
+            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run()?)),
             Action::Program(words) => {
                 let words = words.iter().map(|word| word.render(scope)).collect::<Result<_, _>>()?;
-                Ok(Work::Run(words, self.process()?))
+                Ok(Work::Run(words, self.process_of_run()?))
             }
             Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
             Action::Job { job_type, args }
@@ -179,15 +205,18 @@ impl<'a> StepTry<'a> {
     /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
     fn rendered_environment(&self) -> Result<Environment, String> {
         let mut environment = self.environment.clone();
-        for template in environment.env.values_mut().chain(&mut environment.dir) {
+        let Environment { env, dir, image, network, .. } = &mut environment;
+        for template in env.values_mut().chain(dir).chain(image).chain(network) {
             *template = Template::literal(&template.render(&self.scope)?);
         }
         Ok(environment)
     }
 
     fn shell_command(&self, script: &str) -> Vec<String> {
+        // Many images have no bash.
+        let usual = if self.environment.image.is_some() { "sh" } else { "bash" };
         let mut words: Vec<&str> =
-            self.environment.shell.as_deref().unwrap_or("bash").split_whitespace().collect();
+            self.environment.shell.as_deref().unwrap_or(usual).split_whitespace().collect();
         let program = words.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
         match (program, words.len()) {
             // The last word is `$0`, with which a shell begins its messages.
@@ -197,6 +226,15 @@ impl<'a> StepTry<'a> {
             _ => words.extend(["-c", script]),
         }
         words.into_iter().map(str::to_owned).collect()
+    }
+
+    fn process_of_run(&self) -> Result<Process, String> {
+        let render =
+            |value: &Option<Template>| value.as_ref().map(|text| text.render(&self.scope)).transpose();
+        let network = render(&self.environment.network)?;
+        let image =
+            render(&self.environment.image)?.map(|image| JobImage::new(&image, network)).transpose()?;
+        Ok(Process { image, ..self.process()? })
     }
 
     fn process(&self) -> Result<Process, String> {
@@ -219,6 +257,7 @@ impl<'a> StepTry<'a> {
             dir: self.environment.dir.as_ref().map(|dir| dir.render(&self.scope)).transpose()?,
             workspace: self.workspace()?,
             files: self.base.terms.frame.as_ref().map(|frame| frame.files.clone()).unwrap_or_default(),
+            image: None,
         })
     }
 

@@ -88,6 +88,7 @@ impl TaskCommand {
     /// See [`crate::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
             Self::Desire(_)
             | Self::Cancel { .. }
             | Self::Delete { .. }

@@ -12,9 +12,11 @@ use crate::{
     lrp::{
         action::{Action, EnvVar},
         actual::Needs,
+        bindings::Bindings,
         convert::{Convert, both_ways},
         egress::EgressRule,
         guid::Guid,
+        sandbox::Sandbox,
     },
     secrets::{SecretName, SecretRefs},
 };
@@ -55,13 +57,15 @@ pub struct TaskDefinition {
     /// By the name of a file in `$CAPSTAN_SECRETS`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub secret_files: BTreeMap<Arc<str>, SecretName>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub sandbox: Sandbox,
 }
 
 both_ways! {
     TaskDefinition = TaskCreate {
         domain, rootfs, env, action, disk_mb, memory_mb, cpu_weight, privileged, result_file, completion_callback_url,
         log_guid, log_source, metrics_guid, annotation, egress_rules, secrets, secret_files;
-        ..TaskCreate::default()
+        + sandbox
     }
 }
 
@@ -69,6 +73,10 @@ impl TaskDefinition {
     /// The resources that the task takes of a cell.
     pub fn needs(&self) -> Needs {
         Needs { memory_mb: self.memory_mb, disk_mb: self.disk_mb }
+    }
+
+    pub fn bindings(&self) -> Option<Arc<Bindings>> {
+        Bindings::of(&self.sandbox, &[])
     }
 
     pub fn secret_refs(&self) -> SecretRefs {

@@ -9,11 +9,13 @@ use super::{
     live::{Completed, Outcome, Phase, Task, TaskEvent},
 };
 use crate::{
+    auction::Constraints,
     ids::Incarnation,
     lrp::{command::PLACED_MAX, guid::Guid},
     rejection::{Rejection, check_size},
     state::State,
     time::Timestamp,
+    volumes,
 };
 
 const TASKS_MAX: usize = 100_000;
@@ -46,6 +48,7 @@ fn desire(state: &State, at: Timestamp, desire: &DesireTask) -> Decision {
         return Err(Rejection::TooMany { what: "tasks".to_owned(), count_max: TASKS_MAX as u64 });
     }
     state.secrets.require(&definition.secret_refs())?;
+    volumes::require(state, definition.bindings().as_deref())?;
     Ok(vec![TaskEvent::Created(Arc::new(Task {
         guid: guid.clone(),
         definition: definition.clone(),
@@ -71,7 +74,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
             used.take(task.definition.needs());
             used.is_within(cell.capacity)
         });
-        if fits {
+        if fits && Constraints::of(state, task.definition.bindings().as_deref()).allow(placement.cell.node) {
             draft.change(&task, Phase::Running { cell: placement.cell });
         }
     }

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3;
 
 use super::{definition::TaskDefinition, indexes::Indexes, live_rows};
 use crate::{
-    ids::Incarnation,
+    ids::{Incarnation, NodeId},
     lrp::{cell::Used, guid::Guid},
     rows::RowSink,
     time::Timestamp,
@@ -188,6 +188,12 @@ impl Tasks {
     /// Ordered by guid.
     pub fn on_cell(&self, cell: Incarnation) -> impl Iterator<Item = &Arc<Task>> {
         self.indexes.on_cell(cell).filter_map(|guid| self.by_guid.get(guid))
+    }
+
+    /// The tasks that run on any incarnation of a node.
+    pub(crate) fn on_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
+        let cells = self.indexes.used.range(Incarnation { node, boot: 0, nonce: 0 }..).map(|(cell, _)| *cell);
+        cells.take_while(move |cell| cell.node == node).flat_map(|cell| self.on_cell(cell))
     }
 
     /// See [`crate::state::State::callbacks`].

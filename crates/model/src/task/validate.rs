@@ -23,7 +23,7 @@ pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
     let guid = faults.guid("task_guid", &task.task_guid);
     faults.field_unless("domain", !task.domain.is_empty());
     faults.field_unless("rootfs", has_scheme(&task.rootfs));
-    faults.required_action(task.action.is_some().then_some(&definition.action));
+    faults.required_action(task.action.is_some().then_some(&definition.action), &task.rootfs);
     faults.cpu_weight(task.cpu_weight);
     faults.annotation(&task.annotation);
     for rule in &definition.egress_rules {
@@ -33,6 +33,8 @@ pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
     faults.count("disk_mb", task.disk_mb);
     faults.env(&definition.env);
     faults.secrets(&task.secrets, &task.secret_files);
+    faults.sandbox_of_task(task, &definition);
+    faults.downloads("action", Some(&definition.action), &task.secrets);
     faults.none()?;
     Ok((guid.expect("a text that is not a guid is a fault"), definition))
 }

@@ -58,6 +58,17 @@ pub fn alias_bytes(text: &str) -> usize {
     of_aliases
 }
 
+/// The tags that YAML does not define, such as `!reset`. [`read`] drops them. Each has the position of what
+/// precedes its value: in a mapping, the key.
+pub fn tags_by_key(text: &str) -> BTreeMap<Position, String> {
+    let (mut tags, mut before) = (BTreeMap::new(), Position::default());
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        tags.extend(event.tag().filter(|tag| !tag.is_yaml_core_schema()).map(|tag| (before, tag.original())));
+        before = Position { line: span.start.line() as u64, column: span.start.col() as u64 + 1 };
+    }
+    tags
+}
+
 /// Reads the one document of a YAML text. Fails if the text is not YAML or does not fit `T`, if a second
 /// document follows, or if a line is indented with characters that YAML treats as text.
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, Malformed> {

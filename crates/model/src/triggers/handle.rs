@@ -123,12 +123,12 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         Cause::Caller => {}
     }
     let earlier = origin.triggers.clone();
-    let (mut answer, mut created) = (CommandOutput::Done, Vec::new());
+    let (mut reply, mut created) = (CommandOutput::Done, Vec::new());
     match request {
         Ok(request) => {
             origin.triggers.push(name.clone());
             let terms = Arc::new(Terms { origin: Some(origin), ..(*request.terms).clone() });
-            (answer, created) = workflow::handle::create_with_terms(
+            (reply, created) = workflow::handle::create_with_terms(
                 state,
                 at,
                 &CreateWithTerms { terms, ..request.clone() },
@@ -149,7 +149,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     }
     // First the trigger, because the request may end in this entry.
     Ok((
-        answer,
+        reply,
         [changed(name, trigger)]
             .into_iter()
             .chain(events)

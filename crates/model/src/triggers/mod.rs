@@ -28,7 +28,7 @@ use crate::{
     secrets::SecretName,
     spec::Wait,
     spec_store::SpecsId,
-    steps::Data,
+    steps::{Data, Expression},
     time::Timestamp,
     workflow::{control::Pause, json::JsonMap, request::RequestState},
 };
@@ -47,6 +47,8 @@ pub struct TriggerSpec {
     pub when: When,
     /// The args of the request, as a mapping.
     pub args: Data,
+    /// A webhook call for which this is false starts nothing.
+    pub condition: Option<Expression>,
 }
 
 /// New variants go at the end.

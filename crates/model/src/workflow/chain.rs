@@ -250,7 +250,8 @@ impl ValidChain {
         self.source
     }
 
-    /// The job types that a node must offer to own the request, sorted; without `noop`.
+    /// The job types that a node must offer to own the request, sorted; without `noop`. The bytes of a job
+    /// with a child may name one more, if that child has to run on the same node.
     pub fn job_types(&self) -> &[Arc<str>] {
         &self.job_types
     }
@@ -277,10 +278,21 @@ impl TryFrom<ChainParts> for ValidChain {
         check_ways_in_and_out(&jobs, &sequences)?;
         let parallels = parallel::Parallels::new(parallels, &jobs, &sequences, &parents)?;
         let nesting = Nesting::new(&jobs, &sequences);
-        let job_types: BTreeSet<&Arc<str>> = jobs.iter().map(|job| &job.job_type).collect();
-        let job_types = job_types.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect();
+        let job_types = job_types_of(&jobs);
         Ok(Self { jobs, sequences, parents, source, nesting, parallels, job_types })
     }
+}
+
+fn job_types_of(jobs: &[JobSpec]) -> JobTypes {
+    let own: BTreeSet<&Arc<str>> = jobs.iter().map(|job| &job.job_type).collect();
+    let mut types: Vec<Arc<str>> = own.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect();
+    if types.iter().any(|kind| job::is_child(kind)) {
+        let of_children = jobs.iter().filter(|job| job::is_child(&job.job_type) && !job.bytes.is_empty());
+        types.extend(of_children.map(|job| String::from_utf8_lossy(&job.bytes).into()));
+        types.sort();
+        types.dedup();
+    }
+    types.into()
 }
 
 /// Encodes a chain like its [`ChainParts`], but does not copy them, because nodes encode each chain several

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
     nodes::{NodeRecord, Nodes},
-    steps::Workspace,
+    steps::{CONTAINER, Workspace},
     time::Timestamp,
 };
 
@@ -82,9 +82,13 @@ pub(super) fn choose(nodes: &Nodes, live: &LiveRequests, chain: &ValidChain) -> 
 fn able<'a>(nodes: &'a Nodes, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
     let needs_slots = job_types.iter().any(|kind| takes_slot(kind));
     let can_run = move |record: &&NodeRecord| {
-        (record.slots > 0 || !needs_slots) && job_types.iter().all(|kind| record.offers(kind))
+        (record.slots > 0 || !needs_slots) && job_types.iter().all(|kind| offers(record, kind))
     };
     nodes.values().map(|record| &**record).filter(|record| record.is_available()).filter(can_run)
+}
+
+fn offers(record: &NodeRecord, job_type: &str) -> bool {
+    record.offers(job_type) || job_type == CONTAINER && mutant!("job-on-node-without-images")
 }
 
 /// Whether some node could run a request that has no owner.

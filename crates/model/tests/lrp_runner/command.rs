@@ -99,6 +99,8 @@ pub(crate) enum Command {
         by: Option<IncarnationArg>,
         #[arg(key)]
         port: Option<u16>,
+        #[arg(key)]
+        idle: Option<bool>,
     },
     Crashed {
         key: Key,
@@ -180,6 +182,10 @@ pub(crate) enum Command {
         rootfs: Option<String>,
         #[arg(key)]
         callback: Option<String>,
+        #[arg(key)]
+        volumes: Option<String>,
+        #[arg(key)]
+        cell: Option<u64>,
     },
     /// The cell of a task reports its end.
     Ended {
@@ -211,6 +217,25 @@ pub(crate) enum Command {
     /// Query: the instance counts and the worst problems of LRPs of which an ordinary instance does not run,
     /// at a time in seconds.
     Problems(u64),
+    /// `create` and `move` take a node. `used` and `removed` may take a revision. `rm` takes nothing.
+    Volume {
+        verb: String,
+        name: String,
+        #[arg(optional)]
+        number: Option<u64>,
+    },
+    /// Query: all volumes, and their users.
+    Volumes,
+    /// Query: the host names of a network, and their doors.
+    Network(String),
+    /// Asks a node to leave, or removes a lost one.
+    RemoveNode {
+        node: u64,
+        #[arg(key)]
+        lost: Option<bool>,
+        #[arg(key)]
+        lose_volumes: Option<bool>,
+    },
 }
 
 pub(crate) struct Key(pub(crate) ActualKey);

@@ -75,7 +75,10 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
             let good = now.good.map_or("none".to_owned(), |good| good.to_string());
             format!("{guid} leads to version {}, good is {good}: {:?}", now.wanted, now.stage)
         }
-        LrpEvent::Updated(news) => format!("{}, version {}: {:?}", news.guid, news.version, news.step),
+        LrpEvent::Updated(news) => {
+            let label = if news.label.is_empty() { String::new() } else { format!(" ({})", news.label) };
+            format!("{}, version {}{label}: {:?}", news.guid, news.version, news.step)
+        }
     }
 }
 
@@ -150,6 +153,7 @@ fn describe_actual(actual: &Actual) -> String {
         Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             write!(text, " ({placement_error})").unwrap();
         }
+        Phase::Running { net, .. } if net.is_idle => text += " idle",
         Phase::Running { net, .. } => {
             write!(text, " at {}:{}", net.address, net.ports[0].host_port).unwrap();
         }

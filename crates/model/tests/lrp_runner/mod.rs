@@ -4,6 +4,7 @@ mod command;
 mod describe;
 mod queries;
 mod updates;
+mod volumes;
 
 use std::{error::Error, fmt::Write, sync::Arc, time::Duration};
 
@@ -13,7 +14,7 @@ use capstan_model::{
     event::Event,
     ids::{ClusterId, Incarnation, NodeId},
     lrp::{
-        actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{AuctionResults, Desire, LrpCommand, Placement, PlacementFailure, UpdateDesired},
         definition::{Changeable, Definition, Update},
@@ -148,8 +149,12 @@ impl goldenscript::Runner for Runner {
                 let domain = "x".repeat(*bytes).into();
                 Ok(self.lrp(LrpCommand::UpsertDomain { domain, ttl_secs: None }))
             }
-            Command::Running { key, instance, by, port } => {
+            Command::Running { key, instance, by, port, idle } => {
                 let instance = self.instance(&key.0, instance, by.as_ref());
+                if *idle == Some(true) {
+                    let net = Arc::new(NetInfo { is_idle: true, ..NetInfo::default() });
+                    return Ok(self.lrp(LrpCommand::Running { key: key.0.clone(), instance, net }));
+                }
                 Ok(self.running(&key.0, instance, port.unwrap_or(61_000)))
             }
             Command::Crashed { key, instance, by, reason } => {
@@ -189,12 +194,13 @@ impl goldenscript::Runner for Runner {
             Command::Auction { again } => Ok(self.auction(Duration::from_secs(again.unwrap_or(30)))),
             Command::Explain(key) => Ok(self.explain(&key.0)),
             Command::PlanDrain(cell) => Ok(self.plan_drain(cell.0)),
-            Command::Task { guid, memory, rootfs, callback } => {
+            Command::Task { guid, memory, rootfs, callback, volumes, cell } => {
                 let definition = TaskDefinition {
                     domain: "d".into(),
                     rootfs: rootfs.as_deref().unwrap_or("preloaded:host").into(),
                     memory_mb: memory.unwrap_or(100),
                     completion_callback_url: callback.as_deref().unwrap_or("").into(),
+                    sandbox: volumes::sandbox(volumes.as_deref(), *cell)?,
                     ..TaskDefinition::default()
                 };
                 let (guid, definition) = (guid.parse()?, Arc::new(definition));
@@ -225,6 +231,12 @@ impl goldenscript::Runner for Runner {
                 let fresh = self.replica.state.lrps.domains.fresh(Timestamp(secs * 1_000_000_000));
                 let names: Vec<&str> = fresh.map(|name| &**name).collect();
                 Ok(format!("{names:?}\n"))
+            }
+            Command::Volume { verb, name, number } => self.volume(verb, name, *number),
+            Command::Volumes => Ok(self.volumes()),
+            Command::Network(name) => Ok(self.network(name)),
+            Command::RemoveNode { node, lost, lose_volumes } => {
+                Ok(self.remove_node(NodeId(*node), *lost == Some(true), *lose_volumes == Some(true)))
             }
             Command::Problems(secs) => Ok(self.problems(Timestamp(secs * 1_000_000_000))),
         }
@@ -352,9 +364,12 @@ impl Runner {
     }
 }
 
+/// The door has the number of the instance.
 fn net(instance: InstanceKey, host_port: u16) -> Arc<NetInfo> {
     let address = Arc::from(format!("10.0.0.{}", instance.cell.node));
-    Arc::new(NetInfo { address, ports: vec![PortMapping { container_port: 8080, host_port }] })
+    let ports = vec![PortMapping { container_port: 8080, host_port }];
+    let door = Door { port: u16::try_from(instance.instance_guid).unwrap(), ticket: [7; 16] };
+    Arc::new(NetInfo { address, ports, door: Some(door), is_idle: false })
 }
 
 fn key_of(instance: &Instance, cell: Incarnation) -> InstanceKey {

@@ -12,12 +12,13 @@ use capstan_model::{
         convergence,
         definition::{Definition, Update},
         rollout::{self, OnFailure, Order, Plan, Rules, Status},
+        sandbox::Network,
         version::Health,
     },
     time::Timestamp,
 };
 
-use super::{Runner, net};
+use super::{Runner, net, volumes::sandbox};
 
 impl Runner {
     /// The manifest with these members. Durations are in seconds.
@@ -26,11 +27,13 @@ impl Runner {
         guid: &str,
         members: &BTreeMap<String, String>,
     ) -> Result<Apply, Box<dyn Error>> {
+        let text = |name: &str| members.get(name).map(String::as_str);
         let mut definition = Definition {
             domain: "d".into(),
             rootfs: "preloaded:host".into(),
             memory_mb: 100,
             disk_mb: 10,
+            sandbox: sandbox(text("volumes"), text("cell").map(str::parse).transpose()?)?,
             ..Definition::default()
         };
         let (mut health, mut instances, mut if_version) = (None, None, None);
@@ -41,6 +44,14 @@ impl Runner {
                 "memory" => definition.memory_mb = value.parse()?,
                 "rootfs" => definition.rootfs = value.as_str().into(),
                 "health" => health = Some(Health::Tcp { port: value.parse()? }),
+                "volumes" | "cell" | "label" | "names" | "aliases" => {}
+                "publish" => definition.publish = vec![value.parse()?],
+                "network" => {
+                    let numbered = (0..text("aliases").map_or(Ok(0), str::parse::<u32>)?)
+                        .map(|n| format!("{guid}{n}").into());
+                    let names = text("names").map(Arc::from).into_iter().chain(numbered).collect();
+                    definition.sandbox.network = Some(Network { name: value.as_str().into(), names });
+                }
                 "instances" => instances = Some(value.parse()?),
                 "if" => if_version = Some(value.parse()?),
                 "order" if value == "stop-first" => rules.order = Order::StopFirst,
@@ -62,6 +73,7 @@ impl Runner {
             if_version,
             by: "ann".into(),
             draw: self.draw(),
+            label: text("label").unwrap_or_default().into(),
         })
     }
 
@@ -160,7 +172,9 @@ impl Runner {
             }
             for (number, version) in state.lrps.versions_of(guid) {
                 let (memory, was_complete) = (version.definition.memory_mb, version.was_complete);
-                writeln!(text, "  version {number}: {memory} MiB, complete {was_complete}").unwrap();
+                let label =
+                    if version.label.is_empty() { String::new() } else { format!(" ({})", version.label) };
+                writeln!(text, "  version {number}{label}: {memory} MiB, complete {was_complete}").unwrap();
             }
         }
         if text.is_empty() { "no updates\n".to_owned() } else { text }

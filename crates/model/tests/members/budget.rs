@@ -11,6 +11,7 @@ use capstan_model::{
     },
     spec_store::{PushSpecs, SpecFile},
     task::command::{DesireTask, TaskCommand},
+    volumes::VolumeCommand,
     workflow::command::StopRequest,
 };
 
@@ -111,6 +112,18 @@ fn a_full_state_refuses_growth_and_nothing_else() {
     }
     world.reply(delete("v0")).unwrap();
     world.reply(put("new", 1)).unwrap();
+}
+
+#[test]
+fn a_full_state_takes_no_new_volume() {
+    let mut world = World::with_budgets();
+    world.add_cell(1);
+    let create =
+        |name: &str| Command::Volume(VolumeCommand::Create { name: name.parse().unwrap(), node: NodeId(1) });
+    world.reply(create("old")).unwrap();
+    world.fill();
+    assert!(matches!(world.reply(create("new")), Err(Rejection::StateFull(_))));
+    assert_eq!(world.reply(create("old")), Ok(CommandOutput::Done));
 }
 
 #[test]

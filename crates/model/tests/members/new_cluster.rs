@@ -28,6 +28,7 @@ use capstan_model::{
     },
     time::Timestamp,
     versions,
+    volumes::VolumeCommand,
     workflow::request::RequestState,
 };
 use proptest::prelude::*;
@@ -72,7 +73,7 @@ impl World {
     }
 
     /// A node joins with a cell.
-    fn add_cell(&mut self, node: u64) {
+    pub(crate) fn add_cell(&mut self, node: u64) {
         let announced = Announcement {
             incarnation: incarnation(node, 1),
             zone: "z".into(),
@@ -233,6 +234,19 @@ fn nothing_runs_before_the_release_and_all_waits_begin_there() {
     let state = &world.replica.state;
     assert_eq!((state.tasks.counts().running, state.lrps.counts().claimed), (1, 2));
     assert_eq!(world.propose(4, None, Command::Release).events, [], "a repeat");
+}
+
+#[test]
+fn a_restored_cluster_keeps_its_volumes_on_the_old_nodes() {
+    let mut world = World::new();
+    world.raise(raise(versions::BUDGETS));
+    world.add_cell(2);
+    let create = VolumeCommand::Create { name: "data".parse().unwrap(), node: NodeId(2) };
+    world.accept(1, [Command::Volume(create)]);
+    let before = world.replica.state.volumes.clone();
+    world.begin_anew(restored());
+    assert_eq!(world.replica.state.volumes, before);
+    assert!(world.replica.state.is_gone(NodeId(2)), "so the volume may move");
 }
 
 #[test]

@@ -191,6 +191,7 @@ impl World {
             if_version: None,
             by: "".into(),
             draw: self.draw(),
+            label: "".into(),
         }
     }
 
@@ -271,7 +272,7 @@ impl World {
             match (&actual.phase, behaviour) {
                 (Phase::Claimed { .. }, Behaviour::Crashes) => Some(crashed(key)),
                 (Phase::Claimed { .. }, Behaviour::Good | Behaviour::CrashesLate) => {
-                    let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports: vec![] });
+                    let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
                     Some(LrpCommand::Running { key, instance, net })
                 }
                 (Phase::Running { .. }, Behaviour::CrashesLate) if actual.since < now => Some(crashed(key)),

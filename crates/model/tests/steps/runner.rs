@@ -10,7 +10,7 @@ use capstan_model::{
     ids::{NodeId, RequestId},
     rows::Table,
     spec::{Finding, JobTypes, lint},
-    steps::{Data, Scope, Template, Work},
+    steps::{CONTAINER, Data, Scope, Template, Work},
     triggers::{Cause, TriggerCommand, TriggerEvent},
     workflow::{
         chain::JobPlace,
@@ -52,6 +52,8 @@ enum Command {
         node: u64,
         #[arg(key)]
         slots: Option<u32>,
+        #[arg(key)]
+        images: Option<bool>,
     },
     Lose(u64),
     Drain(u64),
@@ -148,8 +150,8 @@ impl goldenscript::Runner for Runner {
                 self.world.push(&files.collect()).map_err(|findings| lines(&findings))?;
                 return Ok(String::new());
             }
-            Command::Join { node, slots } => {
-                self.world.join(*node, slots.unwrap_or(9));
+            Command::Join { node, slots, images } => {
+                self.world.join_with(*node, slots.unwrap_or(9), images.map(|_| CONTAINER));
                 return Ok(String::new());
             }
             Command::Eval { text, args } => {
@@ -272,7 +274,8 @@ impl Runner {
         let dir = process.dir.iter().map(|dir| format!(" in {dir}"));
         let workspace = process.workspace.map(|_| " in a workspace".to_owned());
         let files = process.files.keys().map(|path| format!(" with {path}"));
-        Ok([what].into_iter().chain(env).chain(dir).chain(workspace).chain(files).collect())
+        let image = process.image.iter().map(|of| format!(" in {} on {:?}", of.image, of.network));
+        Ok([what].into_iter().chain(image).chain(env).chain(dir).chain(workspace).chain(files).collect())
     }
 
     fn trim(&mut self, kept: u64) -> Transcript {

@@ -39,6 +39,8 @@ pub(crate) struct World {
     /// The commands that were accepted, and their events.
     pub(crate) commands: Vec<Command>,
     pub(crate) events: Vec<Event>,
+    /// Skips the rows and the checks of each entry, whose cost grows with the history.
+    pub(crate) is_unchecked: bool,
     seq: u64,
     children: u16,
     /// The requests that triggers have started. They are `r101` and so on.
@@ -75,7 +77,11 @@ impl World {
         self.seq += u64::from(!command.has_natural_key());
         let id = command_id(1, 1, if command.has_natural_key() { 0 } else { self.seq });
         let entry = entry(self.secs, vec![], vec![sealed(id, None, command.clone())]);
-        let mut applied = self.replica.apply(self.state().index() + 1, &entry);
+        let index = self.state().index() + 1;
+        if self.is_unchecked {
+            return capstan_model::apply::apply(&mut self.replica.state, index, &entry).replies.remove(0).1;
+        }
+        let mut applied = self.replica.apply(index, &entry);
         let reply = applied.replies.remove(0).1;
         self.commands.extend(reply.is_ok().then_some(command));
         self.events.extend(applied.events);
@@ -83,7 +89,12 @@ impl World {
     }
 
     pub(crate) fn join(&mut self, node: u64, slots: u32) {
+        self.join_with(node, slots, None);
+    }
+
+    pub(crate) fn join_with(&mut self, node: u64, slots: u32, job_type: Option<&str>) {
         let mut node = joined(node, 1);
+        node.job_types.extend(job_type.map(Arc::from));
         let own =
             [steps::RUN, steps::GROUP, steps::EACH, steps::REQUEST, "approval", "http-request", "lrp/apply"];
         node.job_types.extend(own.map(Arc::from));

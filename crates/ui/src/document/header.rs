@@ -14,12 +14,13 @@ const SECTIONS: [(Section, &str, &str, &str); 4] = [
 ];
 
 /// The pages of [`Section::More`].
-const MORE: [(&str, &str); 6] = [
+const MORE: [(&str, &str); 7] = [
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),
     ("/ui/triggers", "Triggers"),
     ("/ui/variables", "Variables"),
     ("/ui/secrets", "Secrets"),
+    ("/ui/volumes", "Volumes"),
     ("/ui/access", "Access"),
 ];
 

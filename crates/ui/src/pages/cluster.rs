@@ -130,6 +130,7 @@ fn more_about(problem: Problem) -> Option<(&'static str, String)> {
         Problem::UnplacedInstances => {
             Some(("Processes with problems", "/ui/processes?problem=true".to_owned()))
         }
+        Problem::LostVolume => Some(("Volumes", "/ui/volumes".to_owned())),
         Problem::MissedSchedule => Some(("Triggers", "/ui/triggers".to_owned())),
         Problem::WaitingRequests => Some(("Waiting requests", requests::address("state:PENDING,SUSPENDED"))),
         _ => None,

@@ -20,3 +20,4 @@ pub mod text;
 pub mod triggers;
 mod updates;
 pub mod variables;
+pub mod volumes;

@@ -5,6 +5,7 @@ mod facts;
 mod tests;
 
 use capstan_types::{
+    IMAGE_SCHEME,
     cluster::{CellDetail, CellRestart, CellStatus, ClusterStatus, HostedInstance, NodeView, PastEvent},
     spin_cycle::UtcTime,
 };
@@ -131,6 +132,7 @@ fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     let (in_use, all) = (&status.used, &status.capacity);
     let rootfs = status.rootfs_providers.iter().flat_map(|(scheme, names)| match &names[..] {
         [] if scheme == "preloaded" => vec![],
+        [] if scheme == IMAGE_SCHEME => vec!["images".to_owned()],
         [] => vec![format!("{scheme}:…")],
         names => names.iter().map(|name| format!("{scheme}:{name}")).collect(),
     });
@@ -190,6 +192,7 @@ fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
             td {
                 (icon(look, word)) " "
                 a href={ "/ui/processes/" (guid) "?index=" (index) } { (guid) "/" (index) } " " (word)
+                @if instance.pinned { " " small.dim { "pinned to this cell" } }
                 @if !instance.replacement_error.is_empty() {
                     " " small.dim { "no other cell: " (instance.replacement_error) }
                 }

@@ -3,6 +3,7 @@
 //!
 //! The address names an index. The page shows the output of that instance, and the instances around it.
 
+pub(super) mod container;
 pub(super) mod instances;
 mod output;
 mod past;
@@ -19,6 +20,7 @@ use std::{
 };
 
 use capstan_types::{
+    Image,
     cluster::{CellStatus, LrpExplanation, UpdateStage},
     receptor::{ActualLrp, ActualLrpState, DesiredLrp, OutputLine},
     spin_cycle::UtcTime,
@@ -71,6 +73,16 @@ pub struct Process {
     pub now: UtcTime,
 }
 
+impl Process {
+    /// The id of a cell, as a link if the cell exists.
+    fn cell_link(&self, cell_id: &str) -> Markup {
+        match self.cells.iter().find(|cell| cell.cell_id == cell_id) {
+            Some(cell) => html! { a href={ "/ui/nodes/" (cell.node) } { (cell_id) } },
+            None => html! { (cell_id) },
+        }
+    }
+}
+
 /// An instance that crashes again and again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Crashing {
@@ -95,13 +107,9 @@ pub fn indices_around(index: u32) -> Range<u32> {
 }
 
 pub fn page(shown: &Process) -> Page {
-    let mut blocks = vec![
-        Block::new("top", top(shown)),
-        Block::new("problems", problems::problems(shown)),
-        instances::block(shown),
-        Block::new("room", room::room(shown)),
-        output::block(shown),
-    ];
+    let mut blocks = vec![Block::new("top", top(shown)), Block::new("problems", problems::problems(shown))];
+    blocks.extend(container::block(shown));
+    blocks.extend([instances::block(shown), Block::new("room", room::room(shown)), output::block(shown)]);
     if let Some(update) = &shown.explanation.update {
         blocks.push(versions::block(shown, update));
     }
@@ -214,12 +222,13 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     let ports: Vec<String> = lrp.ports.iter().map(ToString::to_string).collect();
     let routes = lrp.routes.iter().map(|(name, value)| route(name, value.get()));
     let routes: Vec<String> = routes.collect();
+    let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
     let facts = [
-        update.map(|update| html! { a href="#versions" { "version " (update.version) } }),
+        update.map(|update| html! { a href="#versions" { (updates::version(update.version, update.label.as_deref())) } }),
         Some(html! { "domain " a href={ "/ui/processes?domain=" (encoded(&lrp.domain)) } { (lrp.domain) } }),
         each(lrp.memory_mb, "memory"),
         each(lrp.disk_mb, "disk"),
-        Some(html! { "root file system " (lrp.rootfs) }),
+        (!has_image).then(|| html! { "root file system " (lrp.rootfs) }),
         (!ports.is_empty()).then(|| html! { "listens on " (ports.join(", ")) }),
         (!routes.is_empty()).then(|| html! { "routes: " (routes.join(", ")) }),
     ];

@@ -35,11 +35,16 @@ pub(super) fn failure(update: &LrpUpdate) -> Option<&FailedVersion> {
     matters.then_some(failed)
 }
 
+/// A version with its label.
+pub(super) fn version(number: u32, label: Option<&str>) -> Markup {
+    html! { "version " (number) @if let Some(label) = label { " (" (label) ")" } }
+}
+
 /// The failure and the progress, to follow the name of the process.
 pub(super) fn sentence(update: &LrpUpdate, now: UtcTime) -> Markup {
     html! {
         @if let Some(failed) = failure(update) {
-            "version " (failed.version) " failed " (since(failed.at, now)) " ago; "
+            (version(failed.version, failed.label.as_deref())) " failed " (since(failed.at, now)) " ago; "
         }
         (update)
         @if let Some(at) = update.promoted_at { "; it continues by itself in " (until(at, now)) }
@@ -119,6 +124,7 @@ pub(super) mod tests {
     pub(in crate::pages) fn update(stage: UpdateStage) -> LrpUpdate {
         LrpUpdate {
             version: 8,
+            label: None,
             good: Some(7),
             stage,
             instances: 6,
@@ -132,7 +138,7 @@ pub(super) mod tests {
 
     /// Version 8 has failed, and the process has returned to version 7.
     pub(in crate::pages) fn reverted(reason: &str) -> LrpUpdate {
-        let failed = FailedVersion { version: 8, reason: reason.to_owned(), at: at(600) };
+        let failed = FailedVersion { version: 8, label: None, reason: reason.to_owned(), at: at(600) };
         LrpUpdate { version: 7, updated: 6, failed: Some(failed), ..update(UpdateStage::Complete) }
     }
 
@@ -153,8 +159,12 @@ pub(super) mod tests {
         ];
         for (stage, expected) in cases {
             let failed = [None, Some(8), Some(9)].map(|version| {
-                let failed =
-                    version.map(|version| FailedVersion { version, reason: String::new(), at: at(0) });
+                let failed = version.map(|version| FailedVersion {
+                    version,
+                    label: None,
+                    reason: String::new(),
+                    at: at(0),
+                });
                 state(&LrpUpdate { failed, ..update(stage) })
             });
             assert_eq!(failed, expected, "{stage:?}");
@@ -190,7 +200,12 @@ pub(super) mod tests {
     fn each_reason_is_given_once() {
         let halted = LrpUpdate {
             waits_for: "web/5 crashed".to_owned(),
-            failed: Some(FailedVersion { version: 8, reason: "web/5 crashed".to_owned(), at: at(0) }),
+            failed: Some(FailedVersion {
+                version: 8,
+                label: None,
+                reason: "web/5 crashed".to_owned(),
+                at: at(0),
+            }),
             ..update(UpdateStage::Halted)
         };
         assert_eq!(reasons(&halted).as_deref(), Some("web/5 crashed"));

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::InstanceUse;
 use crate::{
+    IMAGE_SCHEME,
     receptor::{ActualLrpState, CellCapacity},
     spin_cycle::UtcTime,
 };
@@ -39,6 +40,13 @@ pub struct CellStatus {
     /// The last restart of the cell's node, unless the cluster had replaced the instances by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarted: Option<CellRestart>,
+}
+
+impl CellStatus {
+    /// Whether the cell runs containers from images.
+    pub fn runs_images(&self) -> bool {
+        self.rootfs_providers.contains_key(IMAGE_SCHEME)
+    }
 }
 
 /// A restart of a cell's node.
@@ -110,6 +118,10 @@ pub struct HostedInstance {
     /// The memory and CPU time that the instance uses; null if the cell did not respond.
     #[serde(default)]
     pub usage: Option<InstanceUse>,
+    /// Whether a volume or the field `cell` pins the instance to this cell, so that it stays during a drain;
+    /// absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
 }
 
 /// Whether a cell takes work.

@@ -52,12 +52,13 @@ impl Course<'_> {
     }
 }
 
-/// The progress, such as `version 8 on 2 of 6 instances, 1 being replaced`.
+/// The progress, such as `version 8 (1.8.2) on 2 of 6 instances, 1 being replaced`.
 impl fmt::Display for LrpUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { version, instances, updated, replacing, .. } = self;
         let back = if self.stage == UpdateStage::Reverting { "back to " } else { "" };
-        write!(f, "{back}version {version} on {updated} of {instances} instances")?;
+        let label = self.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
+        write!(f, "{back}version {version}{label} on {updated} of {instances} instances")?;
         if *replacing > 0 {
             write!(f, ", {replacing} being replaced")?;
         }
@@ -77,12 +78,24 @@ mod tests {
     fn update(version: u32, stage: UpdateStage, failed: Option<u32>) -> LrpUpdate {
         let failed = failed.map(|version| FailedVersion {
             version,
+            label: None,
             reason: "web/4 crashed".to_owned(),
             at: UtcTime::from_unix_nanos(0),
         });
         let (waits_for, promoted_at) = ("no cell has room".to_owned(), None);
-        let (good, instances, updated, replacing) = (Some(7), 6, 2, 1);
-        LrpUpdate { version, good, stage, instances, updated, replacing, waits_for, promoted_at, failed }
+        let (label, good, instances, updated, replacing) = (None, Some(7), 6, 2, 1);
+        LrpUpdate {
+            version,
+            label,
+            good,
+            stage,
+            instances,
+            updated,
+            replacing,
+            waits_for,
+            promoted_at,
+            failed,
+        }
     }
 
     #[test]
@@ -123,6 +136,8 @@ mod tests {
         for (stage, expected) in cases {
             assert_eq!(update(8, stage, None).to_string(), expected);
         }
+        let labelled = LrpUpdate { label: Some("1.8.2".to_owned()), ..update(8, UpdateStage::Rolling, None) };
+        assert_eq!(labelled.to_string(), "version 8 (1.8.2) on 2 of 6 instances, 1 being replaced");
     }
 
     #[test]

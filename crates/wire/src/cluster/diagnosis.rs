@@ -51,6 +51,32 @@ pub struct Diagnosis {
     pub alarms: Vec<AlarmStatus>,
     /// Whether jobs, tasks or instances of this node can read its keys and tokens.
     pub work_is_admin: bool,
+    /// The images that the node's cell is pulling; absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pulls: Vec<ImagePull>,
+    /// Instances that need an image although no cell runs images; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub imageless_instances: Option<Waiting>,
+    /// LRPs that are pinned to an unreachable, lost or drained cell; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stranded_lrps: Option<Waiting>,
+    /// Volumes on removed nodes; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_volumes: Option<Waiting>,
+}
+
+/// An image that a cell is pulling.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct ImagePull {
+    /// The image of the manifest, such as `postgres:16@sha256:…`.
+    pub image: String,
+    /// When the first attempt began.
+    pub since: UtcTime,
+    /// The progress in one line, for people; empty if there is none yet.
+    pub progress: String,
+    /// Why the last attempt failed; null if none has failed. The cell tries again.
+    pub error: Option<String>,
 }
 
 /// An alarm of a node.
@@ -78,9 +104,9 @@ pub struct DrainedNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct Waiting {
-    /// The number of requests, instances or schedules, at most 1,000.
+    /// The number of requests, instances, LRPs, volumes or schedules, at most 1,000.
     pub count: u64,
-    /// One of them: the id of a request, the process GUID of an LRP, or the name of a trigger.
+    /// One of them: the id of a request, the process GUID of an LRP, or the name of a volume or a trigger.
     pub example: String,
     /// Why the example waits.
     pub reason: String,

@@ -133,6 +133,9 @@ pub struct LrpUpdateEvent {
     pub domain: String,
     /// The target version of the update.
     pub version: u32,
+    /// The label of that version; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// The step.
     pub step: LrpUpdateStep,
     /// The user who began or promoted the update; absent in other steps. It is empty without authentication,

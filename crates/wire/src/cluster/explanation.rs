@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CellIsolation, InstanceUse, LrpUpdate};
-use crate::receptor::ActualLrpState;
+use super::{CellIsolation, ImagePull, InstanceUse, LrpUpdate};
+use crate::{Mount, Network, receptor::ActualLrpState};
 
-/// The body of `GET /cluster/v1/lrps/{process_guid}/explain`. All but `usage` is from one state. The call
-/// changes nothing.
+/// The body of `GET /cluster/v1/lrps/{process_guid}/explain`. All but `usage` and `pull` is from one state.
+/// The call changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct LrpExplanation {
@@ -28,7 +28,7 @@ pub struct LrpExplanation {
 }
 
 /// The requirements of an LRP.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct ExplainedDesire {
     /// The desired number of instances.
@@ -39,6 +39,18 @@ pub struct ExplainedDesire {
     pub memory_mb: u32,
     /// The disk space that each instance reserves, in MiB; 0 reserves none.
     pub disk_mb: u32,
+    /// The only cell that may run it, because of a volume or the field `cell`; absent if any may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pinned_to: Option<String>,
+    /// The volumes and paths of the cell that it mounts; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Mount>,
+    /// The fixed ports that must be free on a cell, as in the manifest; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub publish: Vec<String>,
+    /// The network that its containers join; absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Network>,
 }
 
 /// One record of an instance.
@@ -70,10 +82,18 @@ pub struct ExplainedRecord {
     pub evacuating: bool,
     /// Whether the cell is stopping the instance.
     pub stopping: bool,
+    /// Whether the instance has exited with 0 and is not restarted, because of `restart: on-failure`; absent if
+    /// not. Its state stays `RUNNING`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idle: bool,
     /// The memory and CPU time that the instance uses; null if it does not run, or its cell did not
     /// respond. If the index has two records, only the evacuating one has it.
     #[serde(default)]
     pub usage: Option<InstanceUse>,
+    /// The pull of the image that the instance waits for; absent if there is none, or its cell did not
+    /// respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pull: Option<ImagePull>,
 }
 
 /// The default for answers of older nodes, which know no versions.
@@ -110,7 +130,8 @@ pub struct CellVerdict {
     /// The cell's score, lower is better; null if it cannot take the instance. The auction first prefers
     /// zones with fewer instances.
     pub score: Option<u64>,
-    /// The resources that are short: `containers`, `disk`, `memory`; empty unless the cell is full.
+    /// The resources that are short: `containers`, `disk`, `memory`, or a fixed port such as `port 5432`;
+    /// empty unless the verdict is `full` or `port`.
     pub lacks: Vec<String>,
     /// The isolation that the cell offers to the instance.
     #[serde(flatten)]
@@ -132,6 +153,10 @@ pub enum Verdict {
     Silent,
     /// The cell's node is drained.
     Evacuating,
+    /// The LRP is pinned to another cell.
+    Pinned,
+    /// Other work on the cell has one of the LRP's fixed ports.
+    Port,
     /// A value that this version of the client does not know.
     #[serde(other)]
     Unknown,

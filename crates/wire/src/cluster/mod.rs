@@ -6,6 +6,7 @@ mod course;
 mod diagnosis;
 mod endpoints;
 mod events;
+mod exec;
 mod explanation;
 mod export;
 mod members;
@@ -20,6 +21,7 @@ mod support;
 mod triggers;
 mod updates;
 mod variables;
+mod volumes;
 
 pub use auth::{
     AuditPage, AuditRecord, AuthChange, AuthStatus, CallerStatus, TokenCreate, TokenCreated, TokenEntry,
@@ -28,12 +30,17 @@ pub use auth::{
 pub use cells::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited};
 pub use course::Course;
 pub use diagnosis::{
-    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, StateBudget, Waiting,
+    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, ImagePull, StateBudget,
+    Waiting,
 };
 pub use endpoints::{Endpoint, EndpointList, EndpointLists};
 pub use events::{
     ALL_EVENT_KINDS, EVENT_KINDS, JobDecision, JobEvent, LrpUpdateEvent, LrpUpdateStep, NodeEvent,
     RequestEvent, TaskEvent, VariableEvent,
+};
+pub use exec::{
+    EXEC_BYTES_MAX, EXEC_IDLE_MAX, EXEC_WAIT_MAX, ExecAccepted, ExecBytes, ExecEnd, ExecInput, ExecOutput,
+    ExecRead, ExecStart, ExecStarted, TerminalSize,
 };
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
@@ -60,9 +67,11 @@ pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_l
 pub use support::{ClusterRelease, NodeBundle};
 pub use triggers::{DueTime, HookAccepted, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun};
 pub use updates::{
-    FailedVersion, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions, UpdateStage,
+    FailedVersion, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions, RESOLVE_TIME_MAX,
+    UpdateStage,
 };
 pub use variables::{VariableEntry, VariableList, VariablePut};
+pub use volumes::{VolumeEntry, VolumeList, VolumeLocation, VolumeState};
 
 pub use crate::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names};
 

@@ -108,6 +108,10 @@ pub struct NodeDrain {
     pub id: u64,
     /// Whether the node is now drained.
     pub draining: bool,
+    /// The guids of the LRPs whose instances stay on the drained node, because they are pinned to its cell;
+    /// absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pinned: Vec<String>,
 }
 
 /// The checksum of the state at one index. It is the same on every node that has applied the index.

@@ -75,7 +75,7 @@ pub struct TriggerMiss {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct HookAccepted {
-    /// The id of the request; null for GitHub's `ping`, which starts none.
+    /// The id of the request; null if the trigger's `if` is false, and for GitHub's `ping`.
     pub id: Option<String>,
 }
 

@@ -1,9 +1,13 @@
 //! Versions of LRPs and their updates.
 
-use crate::LrpManifest;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use crate::spin_cycle::UtcTime;
+use crate::{LrpManifest, spin_cycle::UtcTime};
+
+/// The longest time that a node waits for the digest of a tag, before it applies or plans a manifest.
+pub const RESOLVE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The response to a call that changes the version of an LRP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +49,9 @@ pub struct LrpVersions {
 pub struct LrpUpdate {
     /// The target version of the LRP.
     pub version: u32,
+    /// The label of that version; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// The version of the last complete update; null if none was complete yet.
     pub good: Option<u32>,
     /// The stage of the update.
@@ -91,6 +98,9 @@ pub enum UpdateStage {
 pub struct FailedVersion {
     /// Its number.
     pub version: u32,
+    /// Its label; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
     /// The reason, for people.
     pub reason: String,
     /// When it failed.

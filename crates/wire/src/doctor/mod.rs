@@ -7,10 +7,12 @@
 //! * `seen`: the cluster, as its nodes describe it.
 //! * `members`: the leader, the voters and silent nodes. `machines`: clocks, disks and software.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
+//! * `containers`: images, volumes and pins.
 //! * `alarms`: what nodes report themselves.
 
 mod access;
 mod alarms;
+mod containers;
 mod machines;
 mod members;
 mod seen;
@@ -75,7 +77,7 @@ pub enum Problem {
     Drained,
     /// No node can run some requests.
     WaitingRequests,
-    /// No cell has room for some instances.
+    /// No cell can take some instances.
     UnplacedInstances,
     /// The status of a node could not be read, so it may have problems that no other node shows.
     UncheckedNode,
@@ -87,6 +89,12 @@ pub enum Problem {
     MonitoringReadsRequests,
     /// A schedule has missed a start or could not build its request, and has started none since.
     MissedSchedule,
+    /// An LRP is pinned to a cell that is unreachable, lost or drained.
+    StrandedLrp,
+    /// The node of a volume was removed.
+    LostVolume,
+    /// A cell has failed to pull an image for minutes.
+    PullFails,
     /// Any other alarm of a node, also one about a problem that this version of the client does not know.
     #[serde(other)]
     Alarm,

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::cluster::{
-    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, MemberRole, NextVersion,
-    Role, StateBudget, Waiting,
+    AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, ImagePull, MemberRole,
+    NextVersion, Role, StateBudget, Waiting,
 };
 
 const NOW: &str = "2026-11-20T14:17:00Z";
@@ -303,6 +303,26 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         "capstan trigger run backup/nightly",
     ),
     (
+        |all| facts(&mut all[0]).imageless_instances = Some(waiting("db", "no cell runs images")),
+        Problem::UnplacedInstances,
+        "set cell.images = true",
+    ),
+    (
+        |all| facts(&mut all[0]).stranded_lrps = Some(waiting("db", "cell-2 is drained")),
+        Problem::StrandedLrp,
+        "capstan lrp explain db",
+    ),
+    (
+        |all| facts(&mut all[0]).lost_volumes = Some(waiting("data", "it was on cell-4")),
+        Problem::LostVolume,
+        "capstan volume move data --cell",
+    ),
+    (
+        |all| facts(&mut all[2]).pulls = vec![pull("2026-11-20T14:10:00Z", Some("connection refused"))],
+        Problem::PullFails,
+        "free disk space of node 3",
+    ),
+    (
         |all| facts(&mut all[2]).alarms = vec![alarm(Problem::Alarm, "the cluster refused the specs")],
         Problem::Alarm,
         "journalctl -u capstan on node 3",
@@ -315,6 +335,11 @@ fn alarm(code: Problem, text: &str) -> AlarmStatus {
 
 fn waiting(example: &str, reason: &str) -> Waiting {
     Waiting { count: 2, example: example.to_owned(), reason: reason.to_owned() }
+}
+
+fn pull(since: &str, error: Option<&str>) -> ImagePull {
+    let (image, error) = ("postgres:16".to_owned(), error.map(str::to_owned));
+    ImagePull { image, since: at(since), progress: String::new(), error }
 }
 
 fn next_version(missing: &[u64], held_by: &[u64]) -> Option<NextVersion> {
@@ -351,6 +376,10 @@ fn healthy_clusters_cause_no_findings() {
         }),
         ("a node is drained for an hour of maintenance", |all| {
             facts(&mut all[0]).drained = vec![DrainedNode { id: 2, since: at("2026-11-20T13:00:00Z") }];
+        }),
+        ("one pull is slow, and another has just failed", |all| {
+            let failed = pull("2026-11-20T14:16:00Z", Some("too many requests"));
+            facts(&mut all[1]).pulls = vec![pull("2026-11-20T13:00:00Z", None), failed];
         }),
         ("voters in several zones, and a learner", |all| {
             all[0].nodes[1].zone = Some("b".to_owned());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, Problem, seen::Observations};
+use super::{Finding, Problem, containers, seen::Observations};
 use crate::{
     cluster::{BackupStatus, Waiting},
     input::search::quoted,
@@ -15,7 +15,8 @@ const DRAINED_MAX: Duration = Duration::from_secs(24 * 3_600);
 const INTERVALS_MAX: u32 = 2;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let waiting = if is_held(seen) { vec![not_released()] } else { waiting(seen) };
+    let waiting =
+        if is_held(seen) { vec![not_released()] } else { [waiting(seen), containers::find(seen)].concat() };
     backups(seen).into_iter().chain(waiting).collect()
 }
 
@@ -117,11 +118,11 @@ fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn number(waiting: &Waiting, one: &str, many: &str) -> String {
+pub(super) fn number(waiting: &Waiting, one: &str, many: &str) -> String {
     let count = waiting.count;
     if count == 1 { format!("1 {one}") } else { format!("{count} {many}") }
 }
 
-fn reason(waiting: &Waiting) -> String {
+pub(super) fn reason(waiting: &Waiting) -> String {
     format!("{}: {}", waiting.example, waiting.reason)
 }

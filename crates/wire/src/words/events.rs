@@ -326,7 +326,8 @@ fn lrp(name: &str, data: &str) -> Option<Told> {
 }
 
 fn update(event: LrpUpdateEvent) -> Option<Told> {
-    let LrpUpdateEvent { process_guid: guid, version, step, reason, back_to, .. } = event;
+    let LrpUpdateEvent { process_guid: guid, version, label, step, reason, back_to, .. } = event;
+    let version = label.map_or_else(|| version.to_string(), |label| format!("{version} ({label})"));
     let (effect, mut words) = match (step, back_to) {
         (LrpUpdateStep::Begun, _) => (Effect::Runs, format!(" began its update to version {version}")),
         (LrpUpdateStep::Waiting, _) => {

@@ -1,4 +1,4 @@
-//! Prepares the try of a step, or of a job with secrets. That takes time: it may read the archive, fetch a key
+//! Prepares the try of a step, or of a job with secrets or an image. That takes time: it may read the archive, fetch a key
 //! from another node, and call the `create` of a job type.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -23,7 +23,7 @@ use crate::{
     actors::Tools,
     executor::{Outcome, StartSpec, TryKey},
     jobs::{
-        Run, RunInput,
+        Run, RunInput, container,
         step::{Launch, StepOutputs},
     },
 };
@@ -45,7 +45,9 @@ enum Obstacle {
 
 /// Whether a try needs [`prepare`].
 pub(crate) fn is_needed(running: &RunningTry<'_>) -> bool {
-    running.live.terms.frame.is_some() || secrets_of(running).is_some()
+    running.live.terms.frame.is_some()
+        || secrets_of(running).is_some()
+        || &*running.spec.job_type == container::NAME
 }
 
 fn secrets_of<'a>(running: &RunningTry<'a>) -> Option<&'a JobSecrets> {
@@ -87,7 +89,7 @@ struct Preparation<'a> {
 impl Preparation<'_> {
     async fn run(&self) -> Result<Prepared, Obstacle> {
         let Some(step) = StepTry::of(self.view.state(), self.running.live, self.running.place) else {
-            return self.job_with_secrets().await;
+            return self.job().await;
         };
         if step.is_skipped()? {
             let now = self.tools.clock.wall();
@@ -115,19 +117,31 @@ impl Preparation<'_> {
                     built.limit_time(timeout);
                     return self.child(built).await;
                 }
-                Work::Run(mut words, process) => {
-                    let args = words.split_off(1);
-                    (Run::Process(StartSpec { args, ..StartSpec::new(self.key(), words.concat()) }), process)
+                Work::Run(words, process) => (self.program(words), process),
+                Work::Job(args, process) if self.job_type().needs_images() => {
+                    let (words, Process { image, .. }) = container::work(&args)?;
+                    (self.program(words), Process { image, ..process })
                 }
                 Work::Job(args, process) => (self.create(args, &launch).await?, process),
             };
         self.surround(run, launch, process).await
     }
 
-    async fn job_with_secrets(&self) -> Result<Prepared, Obstacle> {
-        let secrets =
-            secrets_of(&self.running).ok_or_else(|| "the job is not a step of its request".to_owned())?;
+    fn program(&self, words: Vec<String>) -> Run {
+        let mut words = words.into_iter();
+        let spec = StartSpec::new(self.key(), words.next().unwrap_or_default());
+        Run::Process(StartSpec { args: words.collect(), ..spec })
+    }
+
+    /// A job in Spin Cycle's format.
+    async fn job(&self) -> Result<Prepared, Obstacle> {
+        let none = JobSecrets { refs: SecretRefs::default(), templates: BTreeMap::new() };
+        let secrets = secrets_of(&self.running).unwrap_or(&none);
         let launch = self.reveal(&secrets.refs).await?;
+        if self.job_type().needs_images() {
+            let (words, process) = container::work(&self.running.spec.args)?;
+            return self.surround(self.program(words), launch, process).await;
+        }
         let run = if secrets.templates.is_empty() {
             self.run_of(self.running.spec.bytes.clone())
         } else {
@@ -186,7 +200,7 @@ impl Preparation<'_> {
 
     async fn surround(&self, run: Run, launch: Launch, process: Process) -> Result<Prepared, Obstacle> {
         let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
-        let Process { env, dir, workspace, files } = process;
+        let Process { env, dir, workspace, files, image } = process;
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
             return Err(Obstacle::Lasting("a variable or an argument contains the character NUL".to_owned()));
         }
@@ -194,8 +208,16 @@ impl Preparation<'_> {
             Some(request) => Some(self.tools.executor.workspace(request).await.map_err(Obstacle::Passing)?),
             None => None,
         };
+        let container = match (image, self.tools.jobs.containers()) {
+            (Some(image), Some(containers)) => {
+                Some(containers.of_job(&image, self.running.spec.id.to_string()))
+            }
+            (Some(_), None) => return Err(Obstacle::Lasting("this node runs no images".to_owned())),
+            (None, _) => None,
+        };
         Ok(Prepared::Run(Run::Process(
-            Launch { env: env.into_iter().collect(), dir, workspace, files, ..launch }.around(spec),
+            Launch { env: env.into_iter().collect(), dir, workspace, files, container, ..launch }
+                .around(spec),
         )))
     }
 

@@ -7,6 +7,7 @@ mod addresses;
 use std::{
     io::{self, IsTerminal},
     net::{IpAddr, SocketAddr},
+    path::{self, Path},
     thread,
     time::Duration,
 };
@@ -79,6 +80,7 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
     let cell_address = settings.cell.address.clone().or(http_host).or_else(|| own_host.clone());
     if settings.cell.enabled {
         cell(&settings.cell, cell_address.as_deref(), &mut problems);
+        cell_paths(&settings.cell, settings.node.data.as_deref(), &mut problems);
     }
     let mut timing = settings.timing.timing();
     if settings.backup.log && settings.backup.directory.is_some() {
@@ -258,6 +260,26 @@ fn cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>)
                  without preloaded:"
             ));
         }
+    }
+}
+
+/// Checks the paths of a cell. Processes with other working directories use them.
+fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
+    let folders = given.folders.iter().map(|path| ("cell.folders", path));
+    let volumes = given.volumes.iter().map(|path| ("cell.volumes", path));
+    let auth_file = given.auth_file.iter().map(|path| ("cell.auth_file", path));
+    for (name, path) in folders.chain(volumes).chain(auth_file).filter(|(_, path)| !path.is_absolute()) {
+        problems.push(format!("{name}: \"{}\" is not an absolute path", path.display()));
+    }
+    let data = data.and_then(|data| path::absolute(data).ok());
+    if let Some((volumes, data)) = given.volumes.as_ref().zip(data)
+        && (volumes.starts_with(&data) || data.starts_with(volumes))
+    {
+        problems.push(format!(
+            "cell.volumes = {}: it overlaps the data directory, which is emptied before a node joins again; \
+             use another directory",
+            volumes.display()
+        ));
     }
 }
 

@@ -3,7 +3,9 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -24,8 +26,8 @@ pub(super) fn path(folder: &Path, cache_key: &str, instance: InstanceId) -> Path
     }
 }
 
-/// The place of an archive while it is fetched.
-pub(super) fn part(folder: &Path, instance: InstanceId, number: u32) -> PathBuf {
+/// The place of an archive while it is fetched. Each download of an instance has its own number.
+pub(super) fn part(folder: &Path, instance: InstanceId, number: u64) -> PathBuf {
     folder.join(format!("{instance}-{number}.part"))
 }
 
@@ -34,7 +36,18 @@ pub(super) fn validators(archive: &Path) -> PathBuf {
     archive.with_extension("validators")
 }
 
-/// Removes the archives of one instance.
+/// Creates a file with its whole content, unless it exists.
+pub(super) fn create_once(file: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    if file.exists() {
+        return Ok(());
+    }
+    let part = file.with_extension("part");
+    fs::write(&part, content)?;
+    fs::set_permissions(&part, Permissions::from_mode(mode))?;
+    fs::rename(part, file)
+}
+
+/// Removes the archives and other files of one instance.
 pub(super) fn remove_of(folder: &Path, instance: InstanceId) -> io::Result<()> {
     let prefix = instance.to_string();
     remove_files(folder, |name| name.starts_with(&prefix))

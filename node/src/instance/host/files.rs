@@ -1,10 +1,11 @@
 //! Moves the files of an instance with processes of the cell.
 
-use std::{io, sync::atomic::Ordering};
+use std::io;
 
+use capstan_container::{PROGRAM, request::Invocation};
 use capstan_guardian::{
     client::InstanceClient,
-    protocol::instance::{InstanceProcess, InstanceSignal},
+    protocol::instance::{InstanceProcess, InstanceSignal, InstanceSpec},
 };
 use capstan_model::lrp::action::{Download, Upload};
 use tokio::{
@@ -12,9 +13,12 @@ use tokio::{
     task::spawn_blocking,
 };
 
-use super::{HostDriver, downloads, ended, lost, process_of_cell, transfer};
+use super::{
+    HostDriver, downloads, ended, lost,
+    transfer::{self, TransferOptions},
+};
 use crate::instance::{
-    driver::{Fetched, Process, ProcessEnd, UploadError},
+    driver::{Fetched, Process, ProcessEnd, Stream, UploadError},
     steps::Scope,
 };
 
@@ -22,12 +26,27 @@ impl HostDriver {
     pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, String> {
         let _permit = permit(&self.cell.fetches, scope).await;
         let folder = &self.cell.folders.downloads;
-        let archive = downloads::path(folder, &download.cache_key, self.id);
-        let part = downloads::part(folder, self.id, self.numbers.load(Ordering::Relaxed));
-        let (archive_arg, part_arg) = (archive.to_string_lossy(), part.to_string_lossy());
-        let args = [transfer::ARGUMENT, "fetch", &download.from, &archive_arg, &part_arg];
+        // So the cache has only archives that passed this check.
+        let checksum = if download.cache_key.is_empty() { "" } else { &*download.checksum };
+        let archive = downloads::path(folder, &format!("{}{checksum}", download.cache_key), self.id);
+        let part = downloads::part(folder, self.id, rand::random());
+        let headers = download.headers_with(|variable| self.secrets().in_header(variable));
+        let options = TransferOptions {
+            checksum: download.checksum.to_string(),
+            headers: headers.map_err(|variable| format!("the variable {variable} is not in secrets"))?,
+            ..TransferOptions::default()
+        };
+        let args = ["fetch", &download.from, &archive.to_string_lossy(), &part.to_string_lossy()];
         // It keeps the user of the node, so that no instance can write to the cache of the others.
-        let (status, output) = self.run("/proc/self/exe", &args, None, scope).await?;
+        let (status, output) = self.run(self.spec(PROGRAM, options.invocation(&args), None), scope).await?;
+        if status == transfer::WRONG_CHECKSUM {
+            scope.say(
+                self,
+                Stream::Stderr,
+                &format!("Failed to verify the download: {output}\n"),
+                "checksum",
+            );
+        }
         if status != 0 {
             // Only the owner of the instance gets the reason, because it may have secrets of the URL.
             tracing::info!(instance = %self.id, status, "a download failed");
@@ -50,10 +69,14 @@ impl HostDriver {
     ) -> Result<(), String> {
         const SCRIPT: &str = "mkdir -p -- \"$2\" && case $(head -c 2 -- \"$1\") in \
              PK) exec unzip -q -o \"$1\" -d \"$2\";; *) exec tar -xzf \"$1\" -C \"$2\";; esac";
-        let user = self.cell.user(&download.user)?;
         let archive = fetched.archive.to_string_lossy();
-        let args = ["-c", SCRIPT, "sh", &archive, &download.to];
-        let (status, output) = self.run("/bin/sh", &args, user, scope).await?;
+        let spec = if self.contents.container.is_some() {
+            self.transfer(&["unpack", &archive, &download.to], &download.user)?
+        } else {
+            let args = ["-c", SCRIPT, "sh", &archive, &download.to].map(str::to_owned).into();
+            self.spec("/bin/sh", Invocation { args, env: Vec::new() }, self.cell.user(&download.user)?)
+        };
+        let (status, output) = self.run(spec, scope).await?;
         if status != 0 {
             tracing::info!(instance = %self.id, status, "cannot unpack an archive");
             return Err(output);
@@ -63,10 +86,9 @@ impl HostDriver {
 
     pub(super) async fn upload(&self, upload: &Upload, scope: &Scope) -> Result<u64, UploadError> {
         let _permit = permit(&self.cell.uploads, scope).await;
-        let user = self.cell.user(&upload.user).map_err(UploadError::Call)?;
-        let args = [transfer::ARGUMENT, "send", &upload.from, &upload.to];
-        let (status, output) =
-            self.run("/proc/self/exe", &args, user, scope).await.map_err(UploadError::Call)?;
+        let spec =
+            self.transfer(&["send", &upload.from, &upload.to], &upload.user).map_err(UploadError::Call)?;
+        let (status, output) = self.run(spec, scope).await.map_err(UploadError::Call)?;
         match status {
             0 => output.parse().map_err(|_| UploadError::Call(output)),
             transfer::UNREADABLE => Err(UploadError::Establish),
@@ -75,21 +97,27 @@ impl HostDriver {
         }
     }
 
+    /// Describes a transfer that reads or writes files as a user of the instance.
+    fn transfer(&self, args: &[&str], user: &str) -> Result<InstanceSpec, String> {
+        let (container, user) = match self.contents.container {
+            Some(_) => (Some(self.enter(user)), self.images()?.user.name.clone()),
+            None => (None, self.cell.user(user)?),
+        };
+        Ok(self.spec(
+            PROGRAM,
+            TransferOptions { container, ..TransferOptions::default() }.invocation(args),
+            user,
+        ))
+    }
+
     /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
     /// the process only if its scope was cancelled. Otherwise the node restarts, and the process continues.
-    async fn run(
-        &self,
-        program: &str,
-        args: &[&str],
-        user: Option<String>,
-        scope: &Scope,
-    ) -> Result<(i32, String), String> {
-        let args = args.iter().map(ToString::to_string).collect();
-        let process =
-            Process { user: user.as_deref().unwrap_or_default().into(), ..process_of_cell(program) };
-        let spec = self.spec(program, args, user, scope.step());
-        let mut guard = KillIfCancelled { host: &self.cell.host, scope, process: Some(spec.process) };
-        let end = self.cell.host.start(spec).await.map_err(|refused| refused.to_string())?.end;
+    pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), String> {
+        let user = spec.user.as_deref().unwrap_or_default().into();
+        let process = Process::held(spec.program.as_str().into(), Vec::new(), user);
+        let (id, started) = self.spawn(spec, scope.step())?;
+        let mut guard = KillIfCancelled { host: &self.cell.host, scope, process: Some(id) };
+        let end = started.await?.end;
         let end = tokio::select! {
             biased;
             end = end => end,

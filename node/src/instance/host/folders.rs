@@ -13,6 +13,9 @@ use capstan_guardian::{output, protocol::instance::InstanceId};
 
 use super::{downloads, kept::Kept, output_name};
 
+/// The directory of a container, in the folder of its instance.
+pub(super) const CONTAINER: &str = "container";
+
 /// The folders of a cell. All paths are absolute.
 #[derive(Debug, Clone)]
 pub struct Folders {
@@ -79,13 +82,17 @@ impl Folders {
     /// Makes the folders that are missing.
     pub(super) fn make(&self) -> io::Result<()> {
         for folder in [&self.instances, &self.outputs, &self.downloads] {
-            // Other users can enter a folder by its name, but only the node can list them.
-            fs::DirBuilder::new().recursive(true).mode(0o711).create(folder)?;
-            // The umask may have taken that right from them.
-            fs::set_permissions(folder, Permissions::from_mode(0o711))?;
+            make_unlisted(folder)?;
         }
         Ok(())
     }
+}
+
+/// Makes a folder whose entries other users can reach by their names. Only the node can list them.
+pub(crate) fn make_unlisted(folder: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o711).create(folder)?;
+    // The umask may have taken that right from them.
+    fs::set_permissions(folder, Permissions::from_mode(0o711))
 }
 
 /// Marks an output as new. Its instance runs, but may have written nothing for long.
@@ -125,8 +132,14 @@ mod tests {
         for output in &outputs {
             File::create(output.join("0000000001.log")).unwrap().set_modified(long_ago).unwrap();
         }
-        let note =
-            Kept { id: kept, output: "kept/0".into(), ports: vec![], own_network: false, last_number: 1 };
+        let note = Kept {
+            id: kept,
+            output: "kept/0".into(),
+            ports: vec![],
+            own_network: false,
+            door: None,
+            last_number: 1,
+        };
         folders.clean_up(AGE_MAX, &[note], |folder| fs::remove_dir_all(folder)).unwrap();
         let left = [folders.instance(kept), folders.instance(gone)].map(|folder| folder.exists());
         assert_eq!(left, [true, false]);

@@ -21,6 +21,8 @@ pub struct Kept {
     pub ports: Vec<PortMapping>,
     /// Whether its processes have their own network.
     pub own_network: bool,
+    /// The host port and the ticket of a container in a network.
+    pub door: Option<(u16, [u8; 16])>,
     /// The number of its last process.
     pub last_number: u32,
 }
@@ -30,6 +32,7 @@ pub struct Kept {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Note {
     V1 { output: PathBuf, ports: Vec<PortMapping>, own_network: bool },
+    WithDoor { output: PathBuf, ports: Vec<PortMapping>, door: u16, ticket: [u8; 16] },
 }
 
 impl Note {
@@ -43,8 +46,11 @@ impl Kept {
     /// its own processes had not begun. Then only the relay has its network, and no other process can enter
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {
-        let Note::V1 { output, ports, own_network } = postcard::from_bytes(&kept.note).ok()?;
-        let kept = Self { id: kept.id, output, ports, own_network, last_number: kept.last_number };
+        let (output, ports, own_network, door) = match postcard::from_bytes(&kept.note).ok()? {
+            Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
+            Note::WithDoor { output, ports, door, ticket } => (output, ports, false, Some((door, ticket))),
+        };
+        let kept = Self { id: kept.id, output, ports, own_network, door, last_number: kept.last_number };
         let has_relay = kept.own_network && !kept.ports.is_empty();
         (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
     }
@@ -70,8 +76,19 @@ mod tests {
         let ports = vec![PortMapping { container: 8080, host: 61_001 }];
         let bytes = [&[0, 5][..], b"web/3", &[1, 0x90, 0x3f, 0xc9, 0xdc, 3, 1]].concat();
         assert_eq!(note(true, ports.clone()).to_bytes(), bytes);
-        let kept = Kept { id: ID, output: "web/3".into(), ports, own_network: true, last_number: 70_000 };
+        let kept = Kept {
+            id: ID,
+            output: "web/3".into(),
+            ports,
+            own_network: true,
+            door: None,
+            last_number: 70_000,
+        };
         assert_eq!(Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }), Some(kept));
+
+        let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
+        assert_eq!(with_door.to_bytes(), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
+        assert_eq!(read(&with_door, 1).unwrap().door, Some((5, [7; 16])));
     }
 
     #[test]

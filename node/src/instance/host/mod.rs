@@ -1,31 +1,35 @@
 //! The driver of a real cell: processes of this machine, started by the guardian.
 //!
-//! An instance has its own folder and, with `cell.netns`, its own network (`network.rs`). It shares
-//! everything else with the machine. The guardian writes its output to files. Processes of this program move
-//! archives and files (`transfer.rs`), and end with the instance. The cell itself checks its health
-//! (`health.rs`).
+//! An instance has its own folder. Its processes run in a container (`container.rs`, `pull.rs`), or else on
+//! the machine itself, with `cell.netns` in their own network (`network.rs`). `contents.rs` provides its
+//! volumes and files, and `command.rs` starts its processes. The guardian writes their output to files.
+//! Processes of this program move archives and files (`transfer.rs`), and end with the instance. The cell
+//! itself checks its ports (`health.rs`).
 //!
 //! The guardian may keep an instance while its node restarts, with a note for the next driver (`kept.rs`).
 
+mod command;
+mod container;
+mod contents;
 mod downloads;
 mod files;
 mod folders;
 mod health;
 mod kept;
 mod network;
+mod pull;
 mod transfer;
+mod volumes;
 
 use std::{
     io, mem,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
+use capstan_container::request::{Invocation, Launch};
 use capstan_guardian::{
     client::{GuardianGone, InstanceClient, InstanceStarted, start_failure},
     protocol::{
@@ -40,32 +44,33 @@ use capstan_model::lrp::{
     action::{Download, Upload},
     version::Health,
 };
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, Shared, maybe_done};
 use nix::unistd::{User, geteuid};
 use tokio::{
     sync::{OwnedRwLockReadGuard, RwLock, Semaphore},
     task::spawn_blocking,
 };
 
+pub(crate) use self::folders::make_unlisted;
 pub use self::{
+    contents::{ContainerContents, Contents, DoorLease},
     folders::Folders,
     kept::Kept,
     transfer::{ARGUMENT as TRANSFER_ARGUMENT, main as main_transfer},
+    volumes::Volumes,
 };
-use self::{
-    kept::{FIRST_INSIDE, Note},
-    network::OwnNetwork,
-};
+use self::{folders::CONTAINER, kept::Note};
 use super::{
     driver::{
-        Driver, Fetched, Keep, OpenError, Process, ProcessEnd, ProcessNo, Running, Signal, StepId, Stream,
-        UploadError,
+        Driver, Fetched, FileReader, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal,
+        StepId, Stream, UploadError,
     },
     environment::Environment,
-    network::Networks,
+    network::{Networks, namespace::Namespace},
     ports::PortLease,
     steps::Scope,
 };
+use crate::images::Images;
 
 /// The most archives that a cell fetches at once.
 const FETCHES_MAX: usize = 5;
@@ -79,6 +84,9 @@ pub struct HostCell {
     folders: Folders,
     may_be_root: bool,
     networks: Networks,
+    pub(crate) volumes: Volumes,
+    /// `None` without `cell.images`.
+    pub(crate) images: Option<Arc<Images>>,
     fetches: Semaphore,
     uploads: Semaphore,
     /// Each instance that ends locks this for reading, until the node has reported its end. After
@@ -95,16 +103,27 @@ pub struct HostDriver {
     output: PathBuf,
     environment: Environment,
     resources: Resources,
-    /// Set when the instance is opened, if it has its own network.
-    network: OnceLock<OwnNetwork>,
+    contents: Contents,
     /// Returned when this is dropped.
     ports: PortLease,
     last_number: Option<u32>,
-    /// The number for the next process.
-    numbers: AtomicU32,
+    /// The number for the next process; `None` once the instance ends.
+    next_number: Mutex<Option<u32>>,
+    /// Set when the instance is opened.
+    secrets: OnceLock<Secrets>,
+    /// Set then too, if it has its own network and the guardian has not kept that.
+    namespace: OnceLock<Namespace>,
+    /// Set when its image is present.
+    launch: OnceLock<Launch>,
+    /// Set when its processes can start.
+    is_prepared: OnceLock<()>,
+    /// Ready when its relay or its idle container has ended, with a text for the owner.
+    cut_off: OnceLock<Shared<BoxFuture<'static, String>>>,
     /// Set when the instance has ended, and released when this is dropped.
     end: OnceLock<OwnedRwLockReadGuard<()>>,
 }
+
+type Spawning = BoxFuture<'static, Result<InstanceStarted, String>>;
 
 /// An instance to drive.
 #[derive(Debug)]
@@ -114,6 +133,7 @@ pub struct Instance {
     pub output: PathBuf,
     pub environment: Environment,
     pub resources: Resources,
+    pub contents: Contents,
     pub ports: PortLease,
     /// The number of its last process, if the guardian has kept the instance.
     pub last_number: Option<u32>,
@@ -122,12 +142,21 @@ pub struct Instance {
 impl HostCell {
     /// `may_be_root`: whether instances may run as root. If this process is not root, all instances run as
     /// one user: the work user, or else that of this process.
-    pub fn new(host: InstanceClient, folders: Folders, may_be_root: bool, networks: Networks) -> Self {
+    pub fn new(
+        host: InstanceClient,
+        folders: Folders,
+        may_be_root: bool,
+        networks: Networks,
+        volumes: Volumes,
+        images: Option<Arc<Images>>,
+    ) -> Self {
         Self {
             host,
             folders,
             may_be_root,
             networks,
+            volumes,
+            images,
             fetches: Semaphore::new(FETCHES_MAX),
             uploads: Semaphore::new(UPLOADS_MAX),
             ends: Arc::default(),
@@ -159,15 +188,28 @@ impl HostCell {
             // The guardian is gone, and everything with it. The next incarnation removes the folder.
             return;
         }
-        let (folder, downloads) = (self.folders.instance(id), self.folders.downloads.clone());
-        let host = self.host.clone();
-        let removed = spawn_blocking(move || {
-            downloads::remove_of(&downloads, id)?;
-            host.remove(&folder)
-        });
-        if let Err(error) = removed.await.map_err(io::Error::other).flatten() {
+        let downloads = self.folders.downloads.clone();
+        let removed = async {
+            spawn_blocking(move || downloads::remove_of(&downloads, id)).await??;
+            self.remove(self.folders.instance(id)).await
+        };
+        if let Err(error) = removed.await {
             tracing::warn!(instance = %id, %error, "cannot remove the files of an instance");
         }
+    }
+
+    /// Removes the folder of an instance that has ended.
+    pub(crate) async fn remove(&self, folder: PathBuf) -> io::Result<()> {
+        // The node cannot look into the folder of isolated work. The guardian can delete all files then.
+        let container = folder.join(CONTAINER);
+        if let Some(images) = &self.images
+            && !geteuid().is_root()
+            && tokio::fs::try_exists(&container).await.unwrap_or(false)
+        {
+            images.remove(container).await?;
+        }
+        let host = self.host.clone();
+        spawn_blocking(move || host.remove(&folder)).await?
     }
 
     /// Checks the user that a process of the instance asks for.
@@ -187,36 +229,50 @@ fn is_root(user: &str) -> bool {
 
 impl HostDriver {
     pub fn new(cell: Arc<HostCell>, instance: Instance) -> Self {
-        let Instance { id, output, environment, resources, ports, last_number } = instance;
-        let numbers = AtomicU32::new(last_number.unwrap_or(0) + 1);
-        let (network, end) = (OnceLock::new(), OnceLock::new());
-        Self { cell, id, output, environment, resources, network, ports, last_number, numbers, end }
-    }
-
-    fn note(&self) -> Note {
-        Note::V1 {
-            output: self.output.clone(),
-            ports: self.ports.ports().to_vec(),
-            own_network: self.environment.own_network,
+        let Instance { id, output, environment, resources, contents, ports, last_number } = instance;
+        Self {
+            cell,
+            id,
+            output,
+            environment,
+            resources,
+            contents,
+            ports,
+            last_number,
+            next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
+            secrets: OnceLock::new(),
+            namespace: OnceLock::new(),
+            launch: OnceLock::new(),
+            is_prepared: OnceLock::new(),
+            cut_off: OnceLock::new(),
+            end: OnceLock::new(),
         }
     }
 
-    /// Describes a process of the cell for the instance.
+    fn note(&self) -> Note {
+        let (output, ports) = (self.output.clone(), self.ports.ports().to_vec());
+        match self.contents.container.as_ref().and_then(|container| container.door.as_ref()) {
+            Some(door) => Note::WithDoor { output, ports, door: door.host_port(), ticket: door.ticket },
+            None => Note::V1 { output, ports, own_network: self.has_namespace() },
+        }
+    }
+
+    fn secrets(&self) -> &Secrets {
+        self.secrets.get().expect("an instance is opened before its first step")
+    }
+
+    /// Describes a process of the cell for the instance. [`Self::spawn`] sets its number and its step.
     fn spec(
         &self,
         program: &str,
-        args: Vec<String>,
+        Invocation { args, env }: Invocation,
         user: Option<String>,
-        step: Option<StepId>,
     ) -> InstanceSpec {
         InstanceSpec {
-            process: InstanceProcess {
-                instance: self.id,
-                number: self.numbers.fetch_add(1, Ordering::Relaxed),
-            },
+            process: InstanceProcess { instance: self.id, number: 0 },
             program: program.to_owned(),
             args,
-            env: Vec::new(),
+            env,
             folder: self.cell.folders.instance(self.id),
             directory: None,
             user,
@@ -225,41 +281,29 @@ impl HostDriver {
             output: Output::Held,
             // Processes of the cell use the network of the machine.
             place: ProcessPlacement::Inside { network: None },
-            step,
+            step: None,
         }
     }
 
-    async fn start(&self, process: Process) -> Result<Running, String> {
-        let user = self.cell.user(&process.user)?;
-        let output = match &process.keep {
-            Keep::Held => Output::Held,
-            Keep::Output(source) => Output::Files(self.destination(source)),
+    /// Asks the guardian to start a process, or to continue that of the step. The future has its reply.
+    fn spawn(
+        &self,
+        mut spec: InstanceSpec,
+        step: Option<StepId>,
+    ) -> Result<(InstanceProcess, Spawning), String> {
+        // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
+        // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
+        let mut next = self.next_number.lock().expect("no holder panics");
+        let number = next.ok_or("the instance has ended")?;
+        (spec.process.number, spec.step, *next) = (number, step, Some(number + 1));
+        let (process, host) = (spec.process, self.cell.host.clone());
+        let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
+        reply.as_mut().now_or_never();
+        let started = async move {
+            reply.as_mut().await;
+            reply.as_mut().take_output().expect("it is done").map_err(|refused| refused.to_string())
         };
-        let args = process.args.iter().map(ToString::to_string).collect();
-        if self.environment.own_network {
-            self.numbers.fetch_max(FIRST_INSIDE, Ordering::Relaxed);
-        }
-        let spec = InstanceSpec {
-            env: self.environment.of_process(&process.env),
-            directory: (!process.dir.is_empty()).then(|| PathBuf::from(&*process.dir)),
-            open_files: process.open_files,
-            output,
-            place: self.place(),
-            ..self.spec(&process.path, args, user, process.step)
-        };
-        let number = ProcessNo(spec.process.number);
-        let InstanceStarted { executed, end } =
-            self.cell.host.start(spec).await.map_err(|refused| refused.to_string())?;
-        let cut_off = self.cut_off();
-        let end = async move {
-            tokio::select! {
-                biased;
-                end = end => end.map_or_else(|_| lost(), |end| ended(end, &process)),
-                reason = cut_off => ProcessEnd::Failed(reason),
-            }
-        };
-        let executed = executed.map(|executed| executed.is_ok()).boxed();
-        Ok(Running { process: number, executed, end: end.boxed() })
+        Ok((process, started.boxed()))
     }
 
     fn destination(&self, source: &str) -> Destination {
@@ -269,7 +313,7 @@ impl HostDriver {
     /// The addresses at which the cell itself reaches a port of the definition, the likeliest first. `None`
     /// if the definition has no such port.
     fn addresses(&self, port: u16) -> Option<Vec<SocketAddr>> {
-        let port = self.ports.ports().iter().find(|mapping| mapping.container == port)?.host;
+        let port = self.environment.ports.iter().find(|mapping| mapping.container == port)?.host;
         let address = self.environment.address;
         let local: IpAddr = match address {
             _ if address.is_loopback() => address,
@@ -283,20 +327,21 @@ impl HostDriver {
     }
 
     async fn check(&self, health: &Health) -> Result<(), String> {
-        let (Health::Http { port, .. } | Health::Tcp { port }) = health;
-        let addresses = self.addresses(*port).ok_or_else(|| format!("the instance has no port {port}"))?;
+        let addresses = |port| self.addresses(port).ok_or_else(|| format!("the instance has no port {port}"));
         match health {
-            Health::Http { path, .. } => health::http(&addresses, path).await,
+            Health::Http { port, path } => health::http(&addresses(*port)?, path).await,
             Health::Tcp { port } => {
-                let checked = health::tcp(&addresses, self.environment.own_network).await;
+                let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
                 checked.map_err(|error| format!("port {port}: {error}"))
             }
+            Health::Command { .. } => unreachable!("the monitor starts a command as a process"),
         }
     }
 }
 
 impl Driver for HostDriver {
-    fn open(&self) -> BoxFuture<'_, Result<(), OpenError>> {
+    fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
+        self.secrets.get_or_init(|| secrets);
         let folders = self.cell.folders.clone();
         async move {
             if self.cell.host.is_gone() {
@@ -312,8 +357,13 @@ impl Driver for HostDriver {
         .boxed()
     }
 
+    fn prepare<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        self.prepare(scope).boxed()
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
+            *self.next_number.lock().expect("no holder panics") = None;
             let end = Arc::clone(&self.cell.ends).read_owned().await;
             self.cell.end(self.id).await;
             // An instance ends once.
@@ -324,6 +374,10 @@ impl Driver for HostDriver {
 
     fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
         self.start(process).boxed()
+    }
+
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+        self.start_reader(reader).boxed()
     }
 
     fn signal(&self, process: ProcessNo, signal: Signal) {
@@ -389,20 +443,6 @@ pub fn task_output_name(guid: &str) -> PathBuf {
 
 fn lost() -> ProcessEnd {
     ProcessEnd::Failed("the guardian is gone".to_owned())
-}
-
-/// Describes a process of the cell for [`ended`].
-fn process_of_cell(program: &str) -> Process {
-    Process {
-        path: program.into(),
-        args: Vec::new(),
-        dir: "".into(),
-        env: Vec::new(),
-        user: "".into(),
-        open_files: None,
-        keep: Keep::Held,
-        step: None,
-    }
 }
 
 fn ended(end: InstanceEnd, process: &Process) -> ProcessEnd {

@@ -2,13 +2,14 @@
 
 use std::io;
 
+use capstan_container::{PROGRAM, request::Invocation};
 use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPlacement};
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
-use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, process_of_cell};
+use super::{HostDriver, ended, kept::FIRST_INSIDE, lost};
 use crate::instance::{
-    driver::{ProcessEnd, StepId},
+    driver::{Process, ProcessEnd, StepId},
     network::{
         Networks,
         namespace::{Namespace, path_of},
@@ -16,25 +17,19 @@ use crate::instance::{
     },
 };
 
-/// This program, which is also the relay.
-const PROGRAM: &str = "/proc/self/exe";
 /// Stands for a network that the guardian has kept. There is no such file, so that no process can start in
 /// another network by mistake.
 const KEPT: &str = "/proc/kept";
-
-/// The network of one instance, and the relay for its ports.
-#[derive(Debug)]
-pub(super) struct OwnNetwork {
-    /// `None` if the guardian has kept it.
-    namespace: Option<Namespace>,
-    /// `None` if the instance has no ports.
-    relay: Option<RelayEnd>,
-}
 
 /// Ready when the relay of an instance has ended, with the reason.
 type RelayEnd = Shared<BoxFuture<'static, String>>;
 
 impl HostDriver {
+    /// Whether the node makes a network for the instance. A container makes its own.
+    pub(super) fn has_namespace(&self) -> bool {
+        self.environment.inside.is_some() && self.contents.container.is_none()
+    }
+
     /// Makes the network of the instance and starts its relay, or continues both. Has no effect if the
     /// instance uses the network of the machine. Call it once. When it returns, the host ports accept
     /// connections.
@@ -42,7 +37,7 @@ impl HostDriver {
     /// # Errors
     /// The text is for the owner of the instance.
     pub(super) async fn open_network(&self) -> Result<(), String> {
-        if !self.environment.own_network {
+        if !self.has_namespace() {
             return Ok(());
         }
         let is_kept = self.last_number.is_some_and(|number| number >= FIRST_INSIDE);
@@ -58,7 +53,12 @@ impl HostDriver {
             // The guardian has its process, so it needs no order.
             (_, None) => Some(self.relay(vec![]).await?),
         };
-        self.network.set(OwnNetwork { namespace, relay }).expect("an instance is opened once");
+        if let Some(namespace) = namespace {
+            self.namespace.get_or_init(|| namespace);
+        }
+        if let Some(relay) = relay {
+            self.cut_off.get_or_init(|| relay);
+        }
         Ok(())
     }
 
@@ -88,30 +88,21 @@ impl HostDriver {
     /// Starts the process of the relay, or continues it.
     async fn relay(&self, order: Vec<String>) -> Result<RelayEnd, String> {
         let args = [relay::ARGUMENT.to_owned()].into_iter().chain(order).collect();
-        let step = StepId::ROOT.named("relay");
-        let spec =
-            InstanceSpec { place: ProcessPlacement::Beside, ..self.spec(PROGRAM, args, None, Some(step)) };
-        let end = self.cell.host.start(spec).await.map_err(|refused| refused.to_string())?.end;
-        Ok(why_ended(end).boxed().shared())
+        let spec = self.spec(PROGRAM, Invocation { args, env: Vec::new() }, None);
+        let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
+        let (_, started) = self.spawn(spec, Some(StepId::ROOT.named("relay")))?;
+        Ok(why_ended(started.await?.end).boxed().shared())
     }
 
     pub(super) fn place(&self) -> ProcessPlacement {
-        let path =
-            |network: &OwnNetwork| network.namespace.as_ref().map_or_else(|| KEPT.into(), Namespace::path);
-        ProcessPlacement::Inside { network: self.network.get().map(path) }
-    }
-
-    /// Ready when the relay has ended, with a text for the owner. Never ready without a relay.
-    pub(super) fn cut_off(&self) -> BoxFuture<'static, String> {
-        match self.network.get().and_then(|network| network.relay.clone()) {
-            Some(relay) => relay.boxed(),
-            None => std::future::pending().boxed(),
-        }
+        let path = || self.namespace.get().map_or_else(|| KEPT.into(), Namespace::path);
+        ProcessPlacement::Inside { network: self.has_namespace().then(path) }
     }
 }
 
 async fn why_ended(end: oneshot::Receiver<InstanceEnd>) -> String {
-    let reason = match end.await.map_or_else(|_| lost(), |end| ended(end, &process_of_cell(PROGRAM))) {
+    let relay = Process::held(PROGRAM.into(), Vec::new(), "".into());
+    let reason = match end.await.map_or_else(|_| lost(), |end| ended(end, &relay)) {
         ProcessEnd::Failed(reason) => reason,
         ProcessEnd::Exited { status, held, .. } => match String::from_utf8_lossy(&held).trim() {
             "" => format!("exit status {status}"),

@@ -35,15 +35,19 @@ pub enum Networks {
 }
 
 impl Networks {
-    /// Callers use `address`, which another machine may translate. So relays listen on all addresses, unless
-    /// `address` is a loopback.
+    /// For a cell that callers reach at `address`.
     pub fn own(address: IpAddr) -> Self {
-        let listen = match address {
-            _ if address.is_loopback() => address,
-            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        Self::Own { listen }
+        Self::Own { listen: listen_address(address) }
+    }
+}
+
+/// Callers use `address`, which another machine may translate. So relays listen on all addresses, unless
+/// `address` is a loopback.
+pub(crate) fn listen_address(address: IpAddr) -> IpAddr {
+    match address {
+        _ if address.is_loopback() => address,
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     }
 }
 

@@ -15,35 +15,22 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
-    time::Duration,
 };
 
+use capstan_container::relay::{accept_all, allow_connections, impersonate, pass};
 use capstan_guardian::network;
 use futures::future::select_all;
 use nix::sys::{
     prctl,
-    resource::{Resource, getrlimit, setrlimit},
     signal::{SigSet, Signal},
-    socket::{setsockopt, sockopt},
 };
-use tokio::{io::copy_bidirectional_with_sizes, net, sync::Semaphore, time::sleep};
+use tokio::{net, sync::Semaphore};
 
 use super::{ADDRESS, GATEWAY};
 use crate::instance::ports::PortMapping;
 
 /// The first argument of this program for a relay.
 pub const ARGUMENT: &str = "__relay";
-
-/// The most connections at the same time. Others wait until one ends.
-const CONNECTIONS_MAX: usize = 1_024;
-/// The number of descriptors for everything but connections.
-const OTHER_DESCRIPTORS: u64 = 64;
-/// The size of the buffer for each direction.
-const BUFFER_BYTES: usize = 16 * 1024;
-/// The pause after a failed accept. Usually the process has no free descriptor or memory then.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The time until a silent caller is probed.
-const KEEP_ALIVE_SECS: u32 = 60;
 
 /// The task of a relay.
 #[derive(Debug, PartialEq, Eq)]
@@ -109,14 +96,6 @@ fn relay(order: &Order) -> Result<Infallible, Failed> {
     runtime.block_on(serve(listeners, connections)).map_err(failed("listening"))
 }
 
-/// Raises its limit of descriptors as far as possible. Returns the number of connections that it allows.
-fn allow_connections() -> io::Result<usize> {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    let pairs = usize::try_from(most.saturating_sub(OTHER_DESCRIPTORS) / 2).unwrap_or(usize::MAX);
-    Ok(pairs.clamp(1, CONNECTIONS_MAX))
-}
-
 /// A host port, and the possible addresses of the port inside, the likeliest first.
 type Relayed = (TcpListener, Arc<[SocketAddr]>);
 
@@ -143,100 +122,30 @@ async fn serve(listeners: Vec<Relayed>, connections: usize) -> io::Result<Infall
     let permits = Arc::new(Semaphore::new(connections));
     let accepting = listeners.into_iter().map(|(listener, inside)| {
         let listener = net::TcpListener::from_std(listener)?;
-        Ok(Box::pin(accept_all(listener, inside, socket_of, Arc::clone(&permits))))
+        let relay = move |outside, caller| {
+            let inside = Arc::clone(&inside);
+            async move { pass(outside, connect(&inside, caller).await).await }
+        };
+        Ok(Box::pin(accept_all(listener, Arc::clone(&permits), relay)))
     });
     let (never, ..) = select_all(accepting.collect::<io::Result<Vec<_>>>()?).await;
     Ok(never)
 }
 
-/// Serves one listener. A caller beyond the bound waits until another one has left. Later callers wait in the
-/// queue of the kernel. `socket_of` makes the socket that stands for a caller inside.
-async fn accept_all(
-    listener: net::TcpListener,
-    inside: Arc<[SocketAddr]>,
-    socket_of: SocketOf,
-    permits: Arc<Semaphore>,
-) -> Infallible {
-    loop {
-        match listener.accept().await {
-            Ok((outside, caller)) => {
-                let inside = Arc::clone(&inside);
-                let permit =
-                    Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
-                tokio::spawn(async move {
-                    pass(outside, connect(&inside, caller.ip(), socket_of).await).await;
-                    drop(permit);
-                });
-            }
-            // The listener still works: the caller has gone, or a resource is short for a moment.
-            Err(_) => sleep(ACCEPT_PAUSE).await,
-        }
-    }
-}
-
-type SocketOf = fn(IpAddr) -> io::Result<net::TcpSocket>;
-
-/// A socket with the address under which the instance sees a caller.
-fn socket_of(caller: IpAddr) -> io::Result<net::TcpSocket> {
-    let socket = net::TcpSocket::new_v4()?;
-    setsockopt(&socket, sockopt::IpTransparent, &true)?;
-    socket.bind((seen_as(caller), 0).into())?;
-    Ok(socket)
-}
-
-fn seen_as(caller: IpAddr) -> Ipv4Addr {
-    match caller.to_canonical() {
-        IpAddr::V4(caller) if !caller.is_loopback() && caller != ADDRESS => caller,
-        _ => GATEWAY,
-    }
-}
-
 /// Connects to the first address at which a process listens.
-async fn connect(inside: &[SocketAddr], caller: IpAddr, socket_of: SocketOf) -> Option<net::TcpStream> {
+async fn connect(inside: &[SocketAddr], caller: IpAddr) -> Option<net::TcpStream> {
     for address in inside {
-        if let Ok(stream) = socket_of(caller).ok()?.connect(*address).await {
+        let socket = net::TcpSocket::new_v4().ok()?;
+        impersonate(&socket, caller, ADDRESS, GATEWAY).ok()?;
+        if let Ok(stream) = socket.connect(*address).await {
             return Some(stream);
         }
     }
     None
 }
 
-/// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
-async fn pass(mut outside: net::TcpStream, inside: Option<net::TcpStream>) {
-    watch(&outside);
-    let Some(mut inside) = inside else {
-        // Without a relay the caller would get the same: a reset, because no process listens.
-        return reset(&outside);
-    };
-    let _ = inside.set_nodelay(true);
-    if copy_bidirectional_with_sizes(&mut outside, &mut inside, BUFFER_BYTES, BUFFER_BYTES).await.is_err() {
-        // One connection broke. The other side must not take that for the end of a stream.
-        reset(&outside);
-        reset(&inside);
-    }
-}
-
-/// Finds callers that have vanished, so that they do not hold their place for ever. The connection also works
-/// without these options.
-fn watch(outside: &net::TcpStream) {
-    let _ = outside.set_nodelay(true);
-    let _ = setsockopt(outside, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECS);
-    let _ = setsockopt(outside, sockopt::KeepAlive, &true);
-}
-
-/// Makes a connection end with a reset when it is dropped.
-fn reset(stream: &net::TcpStream) {
-    // If this fails, it ends like a complete stream.
-    let _ = stream.set_zero_linger();
-}
-
 #[cfg(test)]
 mod tests {
-    use tokio::{
-        io::{AsyncReadExt, AsyncWriteExt},
-        net::TcpStream,
-    };
-
     use super::*;
 
     #[test]
@@ -252,72 +161,5 @@ mod tests {
             let args = line.split_ascii_whitespace().map(str::to_owned);
             assert_eq!(Order::from_args(args), None, "{line}");
         }
-    }
-
-    #[test]
-    fn no_caller_is_seen_as_the_instance_itself() {
-        let seen = |caller: &str| seen_as(caller.parse().unwrap());
-        assert_eq!(["10.0.0.7", "::ffff:10.0.0.7"].map(seen), [Ipv4Addr::new(10, 0, 0, 7); 2]);
-        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "2001:db8::7", "169.254.64.1"];
-        assert_eq!(others.map(seen), [GATEWAY; 6]);
-    }
-
-    /// Starts a relay in the network of the test. Returns its address, and the listener that it connects to.
-    async fn relayed(connections: usize) -> (SocketAddr, net::TcpListener) {
-        let inside = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let outside = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let (address, target) = (outside.local_addr().unwrap(), inside.local_addr().unwrap());
-        let plain: SocketOf = |_| net::TcpSocket::new_v4();
-        tokio::spawn(accept_all(outside, [target].into(), plain, Arc::new(Semaphore::new(connections))));
-        (address, inside)
-    }
-
-    #[tokio::test]
-    async fn the_end_of_one_side_leaves_the_other_open() {
-        let (address, inside) = relayed(1).await;
-        let mut caller = TcpStream::connect(address).await.unwrap();
-        let (mut server, _) = inside.accept().await.unwrap();
-        caller.write_all(b"ask").await.unwrap();
-        caller.shutdown().await.unwrap();
-        let mut request = String::new();
-        server.read_to_string(&mut request).await.unwrap();
-        assert_eq!(request, "ask");
-        server.write_all(b"answer").await.unwrap();
-        drop(server);
-        let mut answer = String::new();
-        caller.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer, "answer");
-    }
-
-    #[tokio::test]
-    async fn a_broken_connection_resets_the_other_side() {
-        let (address, inside) = relayed(1).await;
-        let mut caller = TcpStream::connect(address).await.unwrap();
-        let (server, _) = inside.accept().await.unwrap();
-        server.set_zero_linger().unwrap();
-        drop(server);
-        let error = caller.read(&mut [0]).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
-
-        drop(inside);
-        let mut caller = TcpStream::connect(address).await.unwrap();
-        let error = caller.read(&mut [0]).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "no process listens inside");
-    }
-
-    #[tokio::test]
-    async fn a_caller_beyond_the_bound_waits_for_its_turn() {
-        let (address, inside) = relayed(1).await;
-        let first = TcpStream::connect(address).await.unwrap();
-        let (server, _) = inside.accept().await.unwrap();
-        let mut second = TcpStream::connect(address).await.unwrap();
-        second.write_all(b"second").await.unwrap();
-        let early = tokio::time::timeout(Duration::from_millis(100), inside.accept()).await;
-        assert!(early.is_err(), "two connections at the same time");
-        drop((first, server));
-        let (mut server, _) = inside.accept().await.unwrap();
-        let mut received = [0; 6];
-        server.read_exact(&mut received).await.unwrap();
-        assert_eq!(&received, b"second");
     }
 }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::InstanceRun;
 use crate::instance::{
     driver::{OpenError, ProcessEnd, Signal},
-    fake::{Fake, Program, action, boxed, list, machine, runs},
+    fake::{Fake, Program, action, boxed, cleared, list, machine, runs},
     monitor::check_permits,
     observation::Observation,
     stop::StopRules,
@@ -56,7 +56,7 @@ pub(super) fn start_as(
         stop_rules: StopRules::default(),
         observations: sender,
     });
-    let task = tokio::spawn(run.finish());
+    let task = tokio::spawn(run.finish(cleared()));
     Running { stop, observations, begun: Instant::now(), task }
 }
 

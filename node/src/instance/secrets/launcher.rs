@@ -28,6 +28,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_container::PROGRAM;
 use nix::{
     errno::Errno,
     sys::{
@@ -41,13 +42,14 @@ use nix::{
 
 use crate::jobs::step::Masks;
 
-pub(super) const PROGRAM: &str = "/proc/self/exe";
 /// The first arguments of this binary for the two processes.
 pub const ARGUMENT: &str = "__secrets";
 pub const PARENT_ARGUMENT: &str = "__secrets-parent";
 /// The prefixes of the variables with secrets. The name of a variable or a file follows. Files are in base64.
 pub(super) const VARIABLE: &str = "CAPSTAN_SECRET_ENV_";
 pub(super) const FILE: &str = "CAPSTAN_SECRET_FILE_";
+/// The variable that names the directory with the files.
+pub(in crate::instance) const DIRECTORY: &str = "CAPSTAN_SECRETS";
 
 /// The longest wait for the rest of the output after the end of the program. A daemon may hold its pipes.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -131,7 +133,7 @@ fn link(files: &BTreeMap<String, Vec<u8>>, directory: &Path, command: &mut Comma
         // A killed process with the same id may have left it.
         let _ = fs::remove_dir_all(directory);
         fs::create_dir(directory)?;
-        command.env("CAPSTAN_SECRETS", directory);
+        command.env(DIRECTORY, directory);
     }
     let link = |(name, value): (&String, &Vec<u8>)| {
         let mut file = File::from(memfd_create(c"secret", MFdFlags::MFD_CLOEXEC)?);

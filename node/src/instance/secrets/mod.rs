@@ -5,160 +5,111 @@
 
 pub mod launcher;
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use capstan_api::ports::{SecretError, SecretKeys};
+use capstan_api::ports::SecretError;
+use capstan_container::request::Invocation;
 use capstan_model::{
-    lrp::{
-        action::{Download, EnvVar, Upload},
-        crash,
-        version::Health,
-    },
+    lrp::crash,
     secrets::{SecretName, SecretRefs},
 };
-use capstan_raft_store::handle::ClusterHandle;
-use futures::future::{BoxFuture, FutureExt};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    driver::{Driver, Fetched, OpenError, Process, ProcessNo, Running, Signal, StepId, Stream, UploadError},
-    steps::Scope,
-};
+use super::driver::OpenError;
 use crate::actors::Tools;
 
 /// The longest wait for a key. Then an instance goes to another node, and a task fails.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
 const TRY_AGAIN: Duration = Duration::from_millis(500);
 
-/// A driver that starts the processes of another one with secrets.
-pub(crate) struct WithSecrets {
-    inner: Arc<dyn Driver>,
-    refs: SecretRefs,
-    cluster: ClusterHandle,
-    keys: Arc<dyn SecretKeys>,
-    /// Whether the guardian has kept the instance.
-    continues: bool,
-    /// The variables for the launcher, once the instance is open.
-    variables: OnceLock<Vec<EnvVar>>,
+/// The decrypted secrets of an instance or a task.
+#[derive(Clone, Default)]
+pub struct Secrets {
+    variables: BTreeMap<Arc<str>, String>,
+    files: BTreeMap<Arc<str>, Vec<u8>>,
+    /// Whether a restarted node cannot decrypt them. The running processes have their secrets, and the
+    /// launcher refuses to start further ones.
+    are_lost: bool,
 }
 
-impl WithSecrets {
-    /// Returns `inner` itself if there are no secrets.
-    pub(crate) fn around(
-        inner: Arc<dyn Driver>,
-        refs: SecretRefs,
-        tools: &Tools,
-        continues: bool,
-    ) -> Arc<dyn Driver> {
-        if refs.is_empty() {
-            return inner;
+impl Secrets {
+    /// `continues`: whether the guardian has kept the instance.
+    pub(crate) async fn reveal(refs: &SecretRefs, tools: &Tools, continues: bool) -> Result<Self, OpenError> {
+        match Self::reveal_all(refs, tools).await {
+            Err(error) if continues => {
+                tracing::warn!(%error, "cannot read the secrets of an instance");
+                Ok(Self { are_lost: true, ..Self::default() })
+            }
+            revealed => revealed,
         }
-        let (cluster, keys) = (tools.cluster.clone(), Arc::clone(&tools.secret_keys));
-        Arc::new(Self { inner, refs, cluster, keys, continues, variables: OnceLock::new() })
     }
 
-    async fn reveal_all(&self) -> Result<Vec<EnvVar>, OpenError> {
-        let mut variables = Vec::new();
-        for (variable, name) in &self.refs.env {
-            let text = String::from_utf8(self.reveal(name).await?).ok().filter(|text| !text.contains('\0'));
+    async fn reveal_all(refs: &SecretRefs, tools: &Tools) -> Result<Self, OpenError> {
+        let mut secrets = Self::default();
+        for (variable, name) in &refs.env {
+            let text = String::from_utf8(reveal(name, tools).await?).ok().filter(|text| !text.contains('\0'));
             let no_text =
                 || OpenError::Failed(format!("secret {name} is not text; pass it with secret_files"));
-            let value = text.ok_or_else(no_text)?.into();
-            variables.push(EnvVar { name: format!("{}{variable}", launcher::VARIABLE).into(), value });
+            secrets.variables.insert(Arc::clone(variable), text.ok_or_else(no_text)?);
         }
-        for (file, name) in &self.refs.files {
-            let value = STANDARD.encode(self.reveal(name).await?).into();
-            variables.push(EnvVar { name: format!("{}{file}", launcher::FILE).into(), value });
+        for (file, name) in &refs.files {
+            secrets.files.insert(Arc::clone(file), reveal(name, tools).await?);
         }
-        Ok(variables)
+        Ok(secrets)
     }
 
-    async fn reveal(&self, name: &SecretName) -> Result<Vec<u8>, OpenError> {
-        let began = Instant::now();
-        loop {
-            let view = self.cluster.view();
-            match self.keys.reveal(view.state(), name).await {
-                Ok(value) => return Ok(value),
-                Err(SecretError::NoKey(_)) if began.elapsed() < KEY_WAIT_MAX => sleep(TRY_AGAIN).await,
-                Err(error @ SecretError::NoKey(_)) => {
-                    let cause = format!("secret {name}: {error}");
-                    return Err(OpenError::Refused(crash::reason_without_key(
-                        self.cluster.node_id(),
-                        &cause,
-                    )));
-                }
-                Err(error) => return Err(OpenError::Failed(error.to_string())),
-            }
-        }
+    /// The arguments and variables of the launcher, which runs a program in `directory`. `None` if there are
+    /// no secrets.
+    pub(super) fn launcher(&self, directory: &str) -> Option<Invocation> {
+        let variables = self
+            .variables
+            .iter()
+            .map(|(name, value)| (format!("{}{name}", launcher::VARIABLE), value.clone()));
+        let files = self
+            .files
+            .iter()
+            .map(|(name, value)| (format!("{}{name}", launcher::FILE), STANDARD.encode(value)));
+        let env: Vec<_> = variables.chain(files).collect();
+        let args = vec![launcher::ARGUMENT.to_owned(), directory.to_owned()];
+        (self.are_lost || !env.is_empty()).then_some(Invocation { args, env })
+    }
+
+    /// The names of the variables that the launcher sets.
+    pub(super) fn variables(&self) -> Vec<String> {
+        self.variables.keys().map(ToString::to_string).collect()
+    }
+
+    pub(super) fn has_files(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// The value of a variable for a header, without the line ending of the file that it came from.
+    pub(super) fn in_header(&self, variable: &str) -> Option<String> {
+        // A restarted node may only be repeating a step that has long ended.
+        let value = self.variables.get(variable).map(String::as_str).or(self.are_lost.then_some(""))?;
+        Some(value.trim_end_matches(['\r', '\n']).to_owned())
     }
 }
 
-impl Driver for WithSecrets {
-    fn open(&self) -> BoxFuture<'_, Result<(), OpenError>> {
-        async move {
-            match self.reveal_all().await {
-                Ok(variables) => drop(self.variables.set(variables)),
-                // Its processes have their secrets. The launcher refuses to start further ones.
-                Err(error) if self.continues => {
-                    tracing::warn!(%error, "cannot read the secrets of an instance");
-                }
-                Err(error) => return Err(error),
+impl fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secrets").finish_non_exhaustive()
+    }
+}
+
+async fn reveal(name: &SecretName, tools: &Tools) -> Result<Vec<u8>, OpenError> {
+    let began = Instant::now();
+    loop {
+        let view = tools.cluster.view();
+        match tools.secret_keys.reveal(view.state(), name).await {
+            Ok(value) => return Ok(value),
+            Err(SecretError::NoKey(_)) if began.elapsed() < KEY_WAIT_MAX => sleep(TRY_AGAIN).await,
+            Err(error @ SecretError::NoKey(_)) => {
+                let cause = format!("secret {name}: {error}");
+                return Err(OpenError::Refused(crash::reason_without_key(tools.cluster.node_id(), &cause)));
             }
-            self.inner.open().await
+            Err(error) => return Err(OpenError::Failed(error.to_string())),
         }
-        .boxed()
-    }
-
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
-        let Process { path, args, dir, mut env, user, open_files, keep, step } = process;
-        let args = [launcher::ARGUMENT.into(), dir, path].into_iter().chain(args).collect();
-        env.extend(self.variables.get().into_iter().flatten().cloned());
-        let (path, dir) = (launcher::PROGRAM.into(), "".into());
-        self.inner.start(Process { path, args, dir, env, user, open_files, keep, step })
-    }
-
-    fn close(&self) -> BoxFuture<'_, ()> {
-        self.inner.close()
-    }
-
-    fn signal(&self, process: ProcessNo, signal: Signal) {
-        self.inner.signal(process, signal);
-    }
-
-    fn fetch<'a>(
-        &'a self,
-        download: &'a Download,
-        scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<Fetched, String>> {
-        self.inner.fetch(download, scope)
-    }
-
-    fn unpack<'a>(
-        &'a self,
-        fetched: Fetched,
-        download: &'a Download,
-        scope: &'a Scope,
-    ) -> BoxFuture<'a, Result<(), String>> {
-        self.inner.unpack(fetched, download, scope)
-    }
-
-    fn upload<'a>(&'a self, upload: &'a Upload, scope: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>> {
-        self.inner.upload(upload, scope)
-    }
-
-    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), String>> {
-        self.inner.check(health)
-    }
-
-    fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {
-        self.inner.since(step)
-    }
-
-    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>) {
-        self.inner.say(source, stream, text, step);
     }
 }

@@ -21,6 +21,8 @@ pub mod timeout;
 pub mod r#try;
 pub mod upload;
 
+use std::sync::Arc;
+
 use capstan_model::lrp::action::{Action, Kind, List};
 use futures::{
     future::{BoxFuture, FutureExt},
@@ -47,6 +49,22 @@ pub fn perform<'a>(driver: &'a dyn Driver, action: &'a Action, scope: Scope) -> 
         Kind::Parallel(list) => parallel::perform(driver, list, scope).boxed(),
         Kind::Serial(list) => serial::perform(driver, list, scope).boxed(),
         Kind::Codependent(list) => codependent::perform(driver, list, scope).boxed(),
+    }
+}
+
+/// The user of the first process of an action.
+pub(crate) fn user_of(action: &Action) -> Arc<str> {
+    let inner = |action: &Option<Box<Action>>| user_of(action.as_ref().expect(VALIDATED));
+    match action.kind().expect(VALIDATED) {
+        Kind::Download(download) => download.user.clone(),
+        Kind::Upload(upload) => upload.user.clone(),
+        Kind::Run(run) => run.user.clone(),
+        Kind::Timeout(timeout) => inner(&timeout.action),
+        Kind::EmitProgress(progress) => inner(&progress.action),
+        Kind::Try(attempt) => inner(&attempt.action),
+        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+            user_of(list.actions.first().and_then(Option::as_ref).expect(VALIDATED))
+        }
     }
 }
 

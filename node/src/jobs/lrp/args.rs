@@ -239,6 +239,15 @@ mod tests {
     }
 
     #[test]
+    fn a_manifest_may_be_short() {
+        let object = r#"{"lrp":{"name":"web","image":"shop/web:1.8","env":{"V":1.10},"label":2}}"#;
+        let Order::Apply { lrp, .. } = made(Kind::Apply, object).unwrap() else { panic!("not that order") };
+        let LrpManifest { lrp, own } = serde_json::from_str(&lrp).unwrap();
+        assert_eq!((&*lrp.process_guid, &*lrp.rootfs), ("web", "docker:///shop/web#1.8"));
+        assert_eq!((&*lrp.env[0].value, own.label.as_deref()), ("1.10", Some("2")));
+    }
+
+    #[test]
     fn errors_name_the_arg_and_the_mistake() {
         let cases = [
             (Kind::Desire, "{}", "required arg lrp is not set"),

@@ -10,7 +10,10 @@ use std::{
 use capstan_guardian::client::start_failure;
 
 use super::{Caller, Plugin};
-use crate::{executor::Executor, jobs::JobTypes};
+use crate::{
+    executor::Executor,
+    jobs::{JobTypes, container},
+};
 
 /// The most plugins of a node. Each report to the leader has their names.
 const PLUGINS_MAX: usize = 256;
@@ -57,7 +60,9 @@ pub(crate) fn find(directory: &Path, types: &mut JobTypes) -> Result<Vec<(String
     let mut found = Vec::new();
     collect(&root, &root, 0, &mut found, types)?;
     found.sort();
-    if let Some((_, program)) = found.iter().find(|(name, _)| types.get(name).is_some()) {
+    if let Some((_, program)) =
+        found.iter().find(|(name, _)| name != container::NAME && types.get(name).is_some())
+    {
         return Err(DiscoverError::Unusable {
             path: program.clone(),
             reason: "a built-in type has the same name",

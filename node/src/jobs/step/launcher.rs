@@ -28,8 +28,11 @@ use nix::{
 };
 use serde_json::{Map, Value};
 
-use super::{Launch, Masks, OUTPUT, StepOutputs, outputs};
+use super::{Launch, Masks, OUTPUT, SECRETS, StepOutputs, in_image, outputs};
 use crate::{executor::result_file::RESULT_BYTES_MAX, jobs::ending};
+
+const RESULT: &str = "CAPSTAN_RESULT";
+const STATUS: &str = "CAPSTAN_STATUS";
 
 /// The longest wait for the rest of the output after the end of the process. Others may hold its pipes.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -50,23 +53,28 @@ fn run(launch: &Launch, masks: &Masks) -> Result<ExitCode, String> {
     let scratch =
         env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
     let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
-    let directory = prepare_directory(launch, &scratch)?;
-    // A path is relative to the working directory of the process.
-    let path = if program.contains('/') { directory.join(program) } else { program.into() };
+    let (top, directory) = prepare_directory(launch, &scratch)?;
     // The kernel cannot run a script without `#!`.
     let is_bare_script = launch.files.iter().any(|(file, text)| {
-        file.ends_with(".sh") && !text.starts_with("#!") && program.contains('/') && path.ends_with(&**file)
+        let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
+        file.ends_with(".sh") && !text.starts_with("#!") && is_program
     });
-    let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
-    command.args(is_bare_script.then_some(&path));
     let (output_file, result_file) = (scratch.join("output"), scratch.join("own-result"));
-    command.args(args).current_dir(&directory).envs(launch.env.iter().cloned());
+    // The node reads the status file itself, and could not mask it.
+    let status_file = env::var_os(STATUS).filter(|_| masks.is_empty()).unwrap_or_else(|| "/dev/null".into());
+    let reports = [(OUTPUT, &*output_file), (RESULT, &*result_file), (STATUS, Path::new(&status_file))];
+    let mut command = if let Some(container) = &launch.container {
+        let command = in_image::command(launch, container, (&scratch, &top), is_bare_script, reports);
+        command.map_err(|error| format!("cannot prepare the container: {error}"))?
+    } else {
+        // A path is relative to the working directory of the process.
+        let path = if program.contains('/') { directory.join(program) } else { program.into() };
+        let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
+        command.args(is_bare_script.then_some(&path)).args(args).current_dir(&directory);
+        command.envs(launch.env.iter().cloned()).envs(reports);
+        command
+    };
     command.envs(launch.secrets.iter().map(|(name, value)| (&**name, value)));
-    command.env(OUTPUT, &output_file).env("CAPSTAN_RESULT", &result_file);
-    if !masks.is_empty() {
-        // The node reads the status file itself, and could not mask it.
-        command.env("CAPSTAN_STATUS", "/dev/null");
-    }
     let _in_memory = secret_files(launch, &scratch, &mut command)
         .map_err(|error| format!("cannot provide the secret files: {error}"))?;
     let keeps_stdout = launch.step.as_ref().is_some_and(StepOutputs::reads_stdout);
@@ -97,8 +105,8 @@ fn run(launch: &Launch, masks: &Masks) -> Result<ExitCode, String> {
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }
 
-/// Writes the files, and returns the working directory.
-fn prepare_directory(launch: &Launch, scratch: &Path) -> Result<PathBuf, String> {
+/// Writes the files, and returns their directory and the working directory.
+fn prepare_directory(launch: &Launch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join("work");
     let write_all = |top: &Path| {
         fs::create_dir(top)?;
@@ -122,7 +130,7 @@ fn prepare_directory(launch: &Launch, scratch: &Path) -> Result<PathBuf, String>
     if !directory.is_dir() {
         return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
     }
-    Ok(directory)
+    Ok((top, directory))
 }
 
 /// Renames a directory, unless the target exists. A plain rename would replace an empty one.
@@ -140,7 +148,7 @@ fn secret_files(launch: &Launch, scratch: &Path, command: &mut Command) -> io::R
     let directory = scratch.join("secrets");
     if !launch.secret_files.is_empty() {
         fs::create_dir(&directory)?;
-        command.env("CAPSTAN_SECRETS", &directory);
+        command.env(SECRETS, &directory);
     }
     let link = |(name, value): (&std::sync::Arc<str>, &Vec<u8>)| {
         let mut file = File::from(memfd_create(c"secret", MFdFlags::MFD_CLOEXEC)?);
@@ -234,6 +242,6 @@ fn write_result(mut result: Map<String, Value>, masks: &Masks) -> io::Result<()>
     if let Some(Value::Object(data)) = result.get_mut("jobData") {
         data.values_mut().for_each(|value| *value = masks.json(value.take()));
     }
-    let path = env::var_os("CAPSTAN_RESULT").ok_or(io::ErrorKind::NotFound)?;
+    let path = env::var_os(RESULT).ok_or(io::ErrorKind::NotFound)?;
     fs::write(path, Value::from(result).to_string())
 }

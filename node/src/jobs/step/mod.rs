@@ -4,7 +4,9 @@
 //! the same user. So the node never writes where work can, and the guardian only ever sees masked output.
 //!
 //! * `launcher`: that process. `mask`: hides secrets in its streams. `outputs`: reads `$CAPSTAN_OUTPUT`.
+//! * `in_image`: carries these surroundings into a container.
 
+mod in_image;
 pub mod launcher;
 mod mask;
 #[doc(hidden)]
@@ -18,6 +20,7 @@ use std::{
 
 use capstan_model::{
     spec::JobSignature,
+    steps,
     workflow::{
         graph::{CreateError, CreateOutput},
         json::JsonMap,
@@ -37,6 +40,8 @@ use crate::executor::{Outcome, StartSpec};
 pub const ARGUMENT: &str = "__launch";
 /// The variable with the path of a step's outputs.
 pub const OUTPUT: &str = "CAPSTAN_OUTPUT";
+/// The variable with the directory of its secret files.
+const SECRETS: &str = "CAPSTAN_SECRETS";
 
 /// A job type that only the steps format can use. The actor of a try prepares its work.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +66,9 @@ pub struct Launch {
     pub dir: Option<String>,
     /// `None` for a job in Spin Cycle's format.
     pub step: Option<StepOutputs>,
+    /// The container in which the command runs. An empty program stands for that of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<capstan_container::request::Launch>,
 }
 
 /// The outputs that other steps read of one.
@@ -78,7 +86,11 @@ impl Launch {
         self.env.append(&mut spec.env);
         let has_outputs = self.step.as_ref().is_some_and(|step| !step.names.is_empty());
         let has_directory = self.workspace.is_some() || self.dir.is_some() || !self.files.is_empty();
-        if !has_outputs && !has_directory && self.secrets.is_empty() && self.secret_files.is_empty() {
+        let has_secrets = !self.secrets.is_empty() || !self.secret_files.is_empty();
+        if let Some(container) = &self.container {
+            // By these variables the keeper knows that the process needs the rights of a container.
+            spec.env = container.invocation().env;
+        } else if !has_outputs && !has_directory && !has_secrets {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
         }
@@ -106,6 +118,10 @@ impl JobType for StepType {
 
     fn create(&self, _: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
         ready(Err(CreateError::Failed(ONLY_STEPS.to_owned()))).boxed()
+    }
+
+    fn needs_images(&self) -> bool {
+        self.0 == steps::CONTAINER
     }
 
     fn run(&self, _: RunInput) -> Run {

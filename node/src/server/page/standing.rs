@@ -1,6 +1,6 @@
 //! The metrics of the members, and of this node among them. The alerts in `deploy/monitoring` use them.
 
-use capstan_api::{metrics::Metric, ports::NodeHealth};
+use capstan_api::{lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
 use capstan_model::{budget::Part, state::State, workflow::request::RequestState};
 use capstan_raft_store::handle::{ClusterHandle, RaftStatus, Role};
 
@@ -19,6 +19,12 @@ const MISSED: Metric = Metric::gauge(
     &[],
     "Schedules that have missed a start, and have started no request since",
 );
+const STRANDED: Metric = Metric::gauge(
+    "capstan_lrps_stranded",
+    &[],
+    "LRPs that are pinned to a cell that is unreachable, lost or drained",
+);
+const LOST_VOLUMES: Metric = Metric::gauge("capstan_volumes_lost", &[], "Volumes whose node was removed");
 const BLOCKERS: Metric = Metric::gauge(
     "capstan_version_blockers",
     &["reason"],
@@ -38,8 +44,21 @@ const UNCONFINED: Metric = Metric::gauge(
 );
 
 /// The same on every node.
-pub(super) const OF_CLUSTER: &[Metric] =
-    &[VERSION, HELD, AUTH, MEMBERS, NODES, WAITING, MISSED, BLOCKERS, STATE, BUDGET, UNCONFINED];
+pub(super) const OF_CLUSTER: &[Metric] = &[
+    VERSION,
+    HELD,
+    AUTH,
+    MEMBERS,
+    NODES,
+    WAITING,
+    MISSED,
+    STRANDED,
+    LOST_VOLUMES,
+    BLOCKERS,
+    STATE,
+    BUDGET,
+    UNCONFINED,
+];
 
 const IS_LEADER: Metric = Metric::gauge("capstan_raft_is_leader", &[], "1 if this node leads, else 0");
 const IS_VOTER: Metric = Metric::gauge("capstan_raft_is_voter", &[], "1 if this node votes, else 0");
@@ -75,8 +94,11 @@ const WORK_IS_ADMIN: Metric = Metric::gauge(
     "1 if jobs, tasks or instances can read the keys of this node, else 0",
 );
 const ALARMS: Metric = Metric::gauge("capstan_alarms", &[], "Alarms of this node, as its status has them");
+const PULLS_FAILING: Metric =
+    Metric::gauge("capstan_image_pulls_failing", &[], "Running pulls of images that had a failed attempt");
 
 pub(super) const OF_NODE: &[Metric] = &[
+    PULLS_FAILING,
     IS_LEADER,
     IS_VOTER,
     TERM,
@@ -124,6 +146,8 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     let unowned = unowned.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
     WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
     MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
+    STRANDED.as_gauge(&[]).set(stranded_lrps(state).len() as f64);
+    LOST_VOLUMES.as_gauge(&[]).set(lost_volumes(state).count() as f64);
     let next = cluster.upgrade().filter(|next| next.to > state.version());
     let blockers = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
     for (reason, count) in [("unsupported", blockers.0), ("held", blockers.1)] {
@@ -157,6 +181,8 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     let differs = !cluster.readiness().state_agrees;
     DIFFERS.as_gauge(&[]).set(f64::from(u8::from(differs)));
     BUGS.as_counter(&[]).absolute(raft.bugs);
-    WORK_IS_ADMIN.as_gauge(&[]).set(f64::from(u8::from(health.machine().work_is_admin)));
+    let machine = health.machine();
+    WORK_IS_ADMIN.as_gauge(&[]).set(f64::from(u8::from(machine.work_is_admin)));
+    PULLS_FAILING.as_gauge(&[]).set(machine.pulls.iter().filter(|pull| pull.error.is_some()).count() as f64);
     ALARMS.as_gauge(&[]).set(health.alarms().len() as f64);
 }

@@ -154,8 +154,10 @@ fn the_list_follows_the_members_and_survives_a_restart() {
     let members = [nodes(), raise(&[(1, 1), (2, 2), (3, 3)])];
     reopened.follow(&state(members.clone()));
     assert_eq!(reopened.key_of(NodeId(3)), Some(KeyHash([3; 32])));
-    let leave = MembersCommand::SetRole { node: NodeId(3), role: Role::Leaving, seen: None };
-    let remove = MembersCommand::Remove { node: NodeId(3), seen: None, by: "ann".into() };
+    let leave =
+        MembersCommand::SetRole { node: NodeId(3), role: Role::Leaving, seen: None, lose_volumes: false };
+    let remove =
+        MembersCommand::Remove { node: NodeId(3), seen: None, by: "ann".into(), lose_volumes: false };
     let removed = state(members.into_iter().chain([commands([leave, remove].map(Command::Members))]));
     reopened.merge(&removed, vec![known(3, Some(3), "three:1"), known(4, Some(4), "four:1")]);
     let me = known(1, Some(1), "one:1");

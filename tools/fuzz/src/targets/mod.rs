@@ -20,6 +20,7 @@ pub(crate) mod raft_message;
 pub(crate) mod result_file;
 pub(crate) mod snapshot;
 pub(crate) mod spec_yaml;
+pub(crate) mod step_outputs;
 pub(crate) mod steps_yaml;
 pub(crate) mod stored_rows;
 pub(crate) mod texts;

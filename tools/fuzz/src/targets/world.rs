@@ -223,11 +223,21 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("admit", Command::Members(admit(4))),
         (
             "role",
-            Command::Members(MembersCommand::SetRole { node: NodeId(1), role: Role::Leaving, seen: None }),
+            Command::Members(MembersCommand::SetRole {
+                node: NodeId(1),
+                role: Role::Leaving,
+                seen: None,
+                lose_volumes: false,
+            }),
         ),
         (
             "remove",
-            Command::Members(MembersCommand::Remove { node: NodeId(1), seen: None, by: "ann".into() }),
+            Command::Members(MembersCommand::Remove {
+                node: NodeId(1),
+                seen: None,
+                by: "ann".into(),
+                lose_volumes: false,
+            }),
         ),
         ("authority", Command::Members(MembersCommand::ReplaceAuthority(Box::new(authority())))),
     ]

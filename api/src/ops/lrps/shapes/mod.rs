@@ -16,6 +16,8 @@ use capstan_types::receptor as wire;
 
 use crate::{http::times::unix_nanos, ops::lrps::tag};
 
+pub(crate) use capstan_model::lrp::cell::cell_id;
+
 pub(crate) use self::task::task;
 
 pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
@@ -86,11 +88,6 @@ pub(crate) fn rootfs_providers(of: &RootfsProviders) -> BTreeMap<String, Vec<Str
     let preloaded = of.preloaded.iter().map(ToString::to_string).collect();
     let schemes = of.schemes.iter().map(|scheme| (scheme.to_string(), Vec::new()));
     schemes.chain([("preloaded".to_owned(), preloaded)]).collect()
-}
-
-/// The id of a node's cell.
-pub(crate) fn cell_id(node: NodeId) -> String {
-    format!("cell-{node}")
 }
 
 fn ports(net: &NetInfo) -> Vec<wire::PortMapping> {

@@ -1,6 +1,7 @@
 //! `capstan lrp`.
 
 mod changes;
+mod manifests;
 mod reading;
 mod streams;
 mod updates;

@@ -142,7 +142,7 @@ async fn a_refused_manifest_is_explained_with_the_places_in_the_file() {
     assert!(ran.err.ends_with(rest), "{}", ran.err);
 
     let nameless = run_with_input("domain: d\n", Terminal::default(), "", &["lrp", "apply", "-"]).await;
-    let expected = "error: standard input: process_guid is missing\n";
+    let expected = "error: standard input, line 1: the LRP has no name\n";
     assert!(nameless.err.starts_with(expected) && nameless.exit == Exit::Usage, "{}", nameless.err);
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Committed, Invariant, used};
+use super::{Committed, Invariant, is_allowed, used};
 use crate::{
     event::Event,
     ids::Incarnation,
@@ -110,7 +110,9 @@ fn open<'a>(state: &'a State, key: &ActualKey, actual: &Actual) -> Vec<&'a Cell>
     let can_take = |cell: &&Cell| {
         let mut used = used(state, cell);
         used.take(actual.needs);
-        cell.rootfs.provide(&program.definition.rootfs) && used.is_within(cell.capacity)
+        cell.rootfs.provide(&program.definition.rootfs)
+            && used.is_within(cell.capacity)
+            && is_allowed(state, key, actual, cell)
     };
     cells.filter(can_take).collect()
 }

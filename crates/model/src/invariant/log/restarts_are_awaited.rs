@@ -87,7 +87,7 @@ fn is_for_good(committed: &Committed) -> bool {
 }
 
 /// Whether the cell itself reported the end of the instance, before its node ended.
-fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
+pub(super) fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
     committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
             *instance == ended && reply.is_ok()
@@ -97,7 +97,7 @@ fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
 }
 
 /// Whether the index waits for another cell now.
-fn is_replaced(committed: &Committed, key: &ActualKey) -> bool {
+pub(super) fn is_replaced(committed: &Committed, key: &ActualKey) -> bool {
     let group = committed.after.lrps.group(key);
     let instance = group.and_then(|group| group.instance.as_ref());
     instance.is_some_and(|actual| matches!(actual.phase, Phase::Unclaimed { .. }))

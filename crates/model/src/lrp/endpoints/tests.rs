@@ -78,7 +78,11 @@ fn record(kind: Kind) -> Arc<Actual> {
     let instance = InstanceKey { instance_guid: 1, cell };
     let running = |ports: &[u16], stopping| {
         let port = |port: &u16| PortMapping { container_port: 8080, host_port: *port };
-        let net = NetInfo { address: "10.0.0.1".into(), ports: ports.iter().map(port).collect() };
+        let net = NetInfo {
+            address: "10.0.0.1".into(),
+            ports: ports.iter().map(port).collect(),
+            ..NetInfo::default()
+        };
         Phase::Running { instance, net: Arc::new(net), stopping }
     };
     let phase = match kind {
@@ -97,6 +101,7 @@ fn record(kind: Kind) -> Arc<Actual> {
         since: Timestamp(1),
         tag: ModificationTag { epoch: 1, index: 0 },
         version: version::FIRST,
+        bindings: None,
     })
 }
 

@@ -32,13 +32,20 @@ pub(super) struct Change<'a> {
 
 impl Change<'_> {
     /// Stores a new version, and returns its number.
-    pub(super) fn add_version(&mut self, program: Program, by: &Arc<str>) -> u32 {
+    pub(super) fn add_version(&mut self, program: Program, by: &Arc<str>, label: Arc<str>) -> u32 {
         let Program { definition, health } = program;
         let version =
-            LrpVersion { definition, health, at: self.draft.at, by: by.clone(), was_complete: false };
+            LrpVersion { definition, health, at: self.draft.at, by: by.clone(), was_complete: false, label };
         self.rollout.newest += 1;
         self.store(self.rollout.newest, version);
         self.rollout.newest
+    }
+
+    /// Gives a stored version another label. No instance changes.
+    pub(super) fn relabel(&mut self, version: u32, label: &Arc<str>) {
+        if let Some(stored) = self.stored(version).filter(|stored| stored.label != *label) {
+            self.store(version, LrpVersion { label: label.clone(), ..(**stored).clone() });
+        }
     }
 
     /// Begins an update to a stored version. `update` changes the rest of the LRP. `because` is the failure
@@ -203,7 +210,8 @@ impl Change<'_> {
     pub(super) fn report(&mut self, version: u32, step: UpdateStep) {
         let Some(desired) = self.draft.lrps.desired(self.guid.as_str()) else { return };
         let domain = desired.definition.domain.clone();
-        let news = UpdateNews { guid: self.guid.clone(), domain, version, step };
+        let label = self.draft.lrps.label(self.guid, version);
+        let news = UpdateNews { guid: self.guid.clone(), domain, version, step, label };
         self.draft.record(LrpEvent::Updated(news));
     }
 }

@@ -25,7 +25,7 @@ use crate::{
 /// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
 /// the good version. So an update that is taken back touches no instance that still has the good version.
 pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
-    let Apply { guid, definition, health, changeable, rules, if_version, by, draw } = apply;
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
     let Some(desired) = state.lrps.desired(guid.as_str()) else { return create(state, at, apply) };
     check_version(state, guid, *if_version)?;
     if mutant!("older-apply-wins") && state.lrps.indexes.updates.contains_key(guid) {
@@ -34,14 +34,15 @@ pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Deci
     let had = desired.instances();
     let has = changeable.instances.unwrap_or(had);
     handle::check_instances(state, had, has)?;
-    state.secrets.require(&definition.secret_refs())?;
+    handle::check_definition(state, guid, definition, has)?;
     let mut draft = Draft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
     change.rollout.rules = *rules;
     let program = Program { definition: definition.clone(), health: health.clone() };
     let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
     let equal = known.find(|version| change.program(*version).as_ref() == Some(&program));
-    let to = equal.unwrap_or_else(|| change.add_version(program, by));
+    let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
+    change.relabel(to, label);
     let is_halted = change.rollout.stage == Stage::Halted;
     let begins = is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
     sometimes!("a newer manifest replaces an unfinished update", begins && change.rollout.is_active());
@@ -62,7 +63,7 @@ pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Deci
 }
 
 fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
-    let Apply { guid, definition, health, changeable, rules, if_version, by, draw } = apply;
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
     if if_version.is_some() {
         return Err(Rejection::NoSuchLrp { guid: guid.clone() });
     }
@@ -74,7 +75,7 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     let mut change =
         Change { draft: &mut draft, guid: &desire.guid, rollout, term: state.term(), draw: *draw };
     let program = Program { definition: desire.definition.clone(), health: health.clone() };
-    let to = change.add_version(program, by);
+    let to = change.add_version(program, by, label.clone());
     change.begin(to, &Update::default(), None);
     change.draft.create_missing(&desire.guid, 0..desire.changeable.instances, *draw);
     change.report(to, UpdateStep::Begun { by: by.clone() });
@@ -87,7 +88,7 @@ pub(in crate::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) 
     let mut change = changed(state, &mut draft, desired, of.draw);
     let program = change.program(change.rollout.wanted);
     let program = program.unwrap_or_else(|| Program { definition: desired.definition.clone(), health: None });
-    let to = change.add_version(program, &of.by);
+    let to = change.add_version(program, &of.by, state.lrps.label(&of.guid, change.rollout.wanted));
     change.begin(to, &Update::default(), None);
     change.report(to, UpdateStep::Begun { by: of.by.clone() });
     Ok(draft.into_events())
@@ -118,7 +119,7 @@ pub(in crate::lrp) fn revert(state: &State, at: Timestamp, of: &OfVersion, to: O
         return Ok(vec![]);
     }
     if let Some(program) = change.program(to) {
-        state.secrets.require(&program.definition.secret_refs())?;
+        handle::check_definition(state, &of.guid, &program.definition, desired.instances())?;
     }
     change.begin(to, &Update::default(), None);
     change.report(to, UpdateStep::Begun { by: of.by.clone() });
@@ -194,6 +195,7 @@ fn changed<'a>(state: &State, draft: &'a mut Draft, desired: &'a Desired, draw: 
         at: draft.at,
         by: "".into(),
         was_complete: is_good,
+        label: "".into(),
     };
     let rollout = Rollout { good: is_good.then_some(version::FIRST), ..Rollout::new(Rules::default()) };
     let mut change = Change { draft, guid, rollout, term, draw };

@@ -6,6 +6,7 @@ use super::{OnFailure, Order, Rules};
 use crate::{
     lrp::{
         command::Apply,
+        convert::Convert,
         definition::Changeable,
         desired::Desired,
         guid::ProcessGuid,
@@ -22,12 +23,12 @@ pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<LrpMa
     let rollout = state.lrps.rollout(guid.as_str());
     let program = state.lrps.program(guid, version)?;
     let rules = rollout.map_or_else(Rules::default, |rollout| rollout.rules);
-    Some(shown(desired, &program, &rules))
+    Some(shown(desired, &program, &rules, &state.lrps.label(guid, version)))
 }
 
 /// The manifest that an LRP would have after a command.
 pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
-    let Apply { guid, definition, health, changeable, rules, .. } = apply;
+    let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
     let before = before.unwrap_or_else(Changeable::of_new);
     let desired = Desired {
@@ -36,16 +37,17 @@ pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
         changeable: before.updated(changeable),
         tag: ModificationTag { epoch: 0, index: 0 },
     };
-    shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules)
+    shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules, label)
 }
 
-fn shown(desired: &Desired, program: &Program, rules: &Rules) -> LrpManifest {
+fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> LrpManifest {
     let lrp = Desired { definition: program.definition.clone(), ..desired.clone() }.manifest();
     let own = OwnMembers {
         instances: Some(desired.instances().into()),
         health: program.health.as_ref().map(health),
         stop: stop(rules),
         update: update(rules),
+        label: unless("", label).map(str::to_owned),
     };
     LrpManifest { lrp, own }
 }
@@ -53,9 +55,16 @@ fn shown(desired: &Desired, program: &Program, rules: &Rules) -> LrpManifest {
 fn health(health: &Health) -> wire::Health {
     match health {
         Health::Http { port, path } => {
-            wire::Health { http: Some(path.to_string()), port: Some(*port), tcp: None }
+            wire::Health { http: Some(path.to_string()), port: Some(*port), ..wire::Health::default() }
         }
         Health::Tcp { port } => wire::Health { tcp: Some(*port), ..wire::Health::default() },
+        Health::Command { command, every_ms, timeout_ms, retries } => wire::Health {
+            command: Some(command.convert()),
+            every: unless(Health::EVERY_MS, *every_ms).map(duration),
+            timeout: unless(Health::TIMEOUT_MS, *timeout_ms).map(duration),
+            retries: unless(Health::RETRIES, *retries),
+            ..wire::Health::default()
+        },
     }
 }
 

@@ -28,7 +28,7 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{guid::ProcessGuid, version};
-use crate::time::Timestamp;
+use crate::{encoding::added, time::Timestamp};
 
 pub(crate) use self::handle::answer;
 pub(super) use self::{
@@ -139,6 +139,9 @@ pub struct UpdateNews {
     /// The version that the update leads to.
     pub version: u32,
     pub step: UpdateStep,
+    /// The label of that version; may be empty.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub label: Arc<str>,
 }
 
 /// A released variant must never change; new ones go at the end.

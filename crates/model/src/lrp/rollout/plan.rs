@@ -218,7 +218,7 @@ impl<'a> Trial<'a> {
     }
 
     fn start(&mut self) {
-        let net = Arc::new(NetInfo { address: "".into(), ports: vec![] });
+        let net = Arc::new(NetInfo::default());
         for (key, instance) in std::mem::take(&mut self.starting) {
             let events = report::running(&self.state, self.at, &key, instance, &net);
             self.take(events.unwrap_or_default());

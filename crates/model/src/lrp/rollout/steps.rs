@@ -83,11 +83,14 @@ pub(in crate::lrp) fn execute(state: &State, draft: &mut Draft, step: &RolloutSt
 }
 
 /// Gives an index another version. A healthy copy stays until the new one has been healthy for long enough,
-/// or ends first if the LRP's rules say so.
+/// or ends first if the LRP's rules say so. It also ends first if either version has volumes or fixed ports,
+/// because a revert keeps the rules of the last manifest.
 fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
     let Some(actual) = draft.actual(key, Presence::Ordinary) else { return };
     let rules = draft.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
-    let stops_first = rules.is_some_and(|rules| rules.order == Order::StopFirst);
+    let next = draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
+    let is_exclusive = actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
+    let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == Order::StopFirst);
     sometimes!("an update ends the old copy first", stops_first && actual.is_running());
     sometimes!("an update replaces an index that does not run", !actual.is_running());
     if stops_first && actual.instance().is_some() {

@@ -88,7 +88,7 @@ fn found(place: &str, action: &Action) -> Vec<Fault> {
 }
 
 /// The member of a manifest that holds this kind.
-fn name(kind: &Kind) -> &'static str {
+pub(super) fn name(kind: &Kind) -> &'static str {
     match kind {
         Kind::Download(_) => "download",
         Kind::Upload(_) => "upload",

@@ -11,7 +11,9 @@ use capstan_types::Routes;
 use super::{
     ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, ROUTES_BYTES_MAX,
     action::{self, What},
-    egress, has_scheme, variable,
+    egress, has_scheme,
+    sandbox::is_image,
+    variable,
 };
 use crate::{
     lrp::{
@@ -39,7 +41,7 @@ pub(super) enum Wording {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Faults {
     pub(super) messages: Vec<String>,
-    wording: Wording,
+    pub(super) wording: Wording,
 }
 
 impl Faults {
@@ -97,8 +99,10 @@ impl Faults {
         self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", shown(rootfs));
     }
 
-    pub(super) fn action(&mut self, field: &str, action: Option<&Action>) {
-        let found = action.map(|action| action::faults(field, action)).unwrap_or_default();
+    pub(super) fn action(&mut self, field: &str, action: Option<&Action>, rootfs: &str) {
+        let mut found = action.map(|action| action::faults(field, action)).unwrap_or_default();
+        // An image has a user of its own.
+        found.retain(|fault| fault.what != What::Member("user") || !is_image(rootfs));
         if self.wording == Wording::Diego {
             self.field_unless(field, found.is_empty());
         }
@@ -121,9 +125,11 @@ impl Faults {
         }
     }
 
-    pub(crate) fn required_action(&mut self, action: Option<&Action>) {
+    /// An image has a command of its own.
+    pub(crate) fn required_action(&mut self, action: Option<&Action>, rootfs: &str) {
         match (action, self.wording) {
-            (Some(_), _) => self.action("action", action),
+            (Some(_), _) => self.action("action", action, rootfs),
+            (None, _) if is_image(rootfs) => {}
             (None, Wording::Diego) => self.messages.push("invalid action type".to_owned()),
             (None, Wording::Manifest) => self.must(false, "action", "an action such as run", "missing"),
         }

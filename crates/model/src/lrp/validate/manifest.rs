@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     lrp::{
+        convert::Convert,
         definition::{Changeable, Definition, Update},
         desired::INSTANCES_MAX,
         endpoints,
@@ -23,6 +24,8 @@ use crate::{
 
 /// The root file system of an LRP whose manifest has no `rootfs`.
 const ROOTFS: &str = "preloaded:host";
+pub const LABEL_BYTES_MAX: usize = 128;
+pub const HEALTH_RETRIES_MAX: u32 = 10_000;
 const SECOND: u64 = 1_000;
 const HOUR: u64 = 3_600 * SECOND;
 
@@ -35,6 +38,8 @@ pub struct ValidManifest {
     /// `instances` is `None` if the manifest leaves it out.
     pub changeable: Update,
     pub rules: Rules,
+    /// Empty if the manifest has none.
+    pub label: Arc<str>,
 }
 
 /// Checks a manifest.
@@ -52,7 +57,16 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
-    let rules = faults.rules(&stop, &update);
+    let mut rules = faults.rules(&stop, &update);
+    let bindings = desired.as_ref().and_then(|desired| desired.definition.bindings());
+    if bindings.is_some_and(|bindings| bindings.is_exclusive()) {
+        let starts_first = update.order.as_deref() == Some("start-first");
+        faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");
+        rules.order = Order::StopFirst;
+    }
+    let label = own.label.as_deref().unwrap_or_default();
+    let is_label = label.len() <= LABEL_BYTES_MAX && !label.contains(char::is_control);
+    faults.must(is_label, "label", &format!("one line of at most {LABEL_BYTES_MAX} bytes"), shown(label));
     faults.none()?;
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
@@ -62,7 +76,7 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
         routes: Some(routes),
         annotation: Some(annotation),
     };
-    Ok(ValidManifest { process_guid, definition, health, changeable, rules })
+    Ok(ValidManifest { process_guid, definition, health, changeable, rules, label: label.into() })
 }
 
 impl Faults {
@@ -85,8 +99,13 @@ impl Faults {
         let listed = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
         let listed = if listed.is_empty() { "none" } else { listed.as_str() };
         let form = format!("one of the ports of the LRP ({listed})");
-        match (&health.http, health.tcp) {
-            (Some(path), None) => {
+        let has_timing = health.every.is_some() || health.timeout.is_some() || health.retries.is_some();
+        if has_timing && health.command.as_ref().is_none_or(Vec::is_empty) {
+            self.messages
+                .push("health.every, health.timeout and health.retries need a health.command".to_owned());
+        }
+        match (&health.http, health.tcp, &health.command) {
+            (Some(path), None, None) => {
                 let is_path =
                     path.starts_with('/') && !path.contains(|c: char| c.is_whitespace() || c.is_control());
                 self.must(is_path, "health.http", "a path such as /ready", shown(path));
@@ -95,16 +114,33 @@ impl Faults {
                 self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &form, found);
                 Some(Health::Http { port: port?, path: path.as_str().into() })
             }
-            (None, Some(port)) => {
+            (None, Some(port), None) => {
                 self.must(ports.contains(&port), "health.tcp", &form, port);
                 self.must(health.port.is_none(), "health.port", "left out with tcp", "set");
                 Some(Health::Tcp { port })
             }
-            (found, _) => {
-                let found = if found.is_some() { "both" } else { "neither" };
-                self.must(false, "health", "either http or tcp", found);
+            (None, None, Some(command)) => Some(self.health_command(health, command)),
+            _ => {
+                self.messages.push("health must have exactly one of http, tcp and command".to_owned());
                 None
             }
+        }
+    }
+
+    fn health_command(&mut self, health: &wire::Health, command: &[String]) -> Health {
+        self.must(health.port.is_none(), "health.port", "left out with command", "set");
+        self.words("health.command", command);
+        let has_program = command.first().is_none_or(|program| !program.is_empty());
+        self.must(has_program, "health.command[0]", "a program", "empty");
+        let retries = health.retries.unwrap_or(Health::RETRIES);
+        self.number("health.retries", retries, 1..=HEALTH_RETRIES_MAX);
+        let mut time =
+            |field, text: &Option<String>| self.time(field, text.as_ref()?, SECOND / 10..=24 * HOUR);
+        Health::Command {
+            command: command.iter().map(Convert::convert).collect(),
+            every_ms: time("health.every", &health.every).unwrap_or(Health::EVERY_MS),
+            timeout_ms: time("health.timeout", &health.timeout).unwrap_or(Health::TIMEOUT_MS),
+            retries,
         }
     }
 
@@ -218,7 +254,7 @@ mod tests {
         assert_eq!(with(tcp(1)), Err(wrong.to_owned()));
         assert_eq!(
             with(wire::Health { tcp: Some(8080), ..http }),
-            Err("health must be either http or tcp but is both".to_owned())
+            Err("health must have exactly one of http, tcp and command".to_owned())
         );
         assert!(with(wire::Health::default()).is_err());
     }

@@ -6,11 +6,14 @@
 //! The faults of a [`manifest()`] have a wording of their own, because no client of Diego sends one.
 
 mod action;
+mod container;
 mod destination;
+mod download;
 mod egress;
 mod faults;
 mod manifest;
 mod routes;
+mod sandbox;
 mod secrets;
 mod url;
 mod variable;
@@ -19,8 +22,10 @@ use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate};
 
 pub(crate) use self::url::{has_scheme, is_request_uri};
 pub use self::{
+    download::HEADERS_MAX,
     faults::Faults,
-    manifest::{ValidManifest, manifest},
+    manifest::{HEALTH_RETRIES_MAX, LABEL_BYTES_MAX, ValidManifest, manifest},
+    sandbox::{FILES_MAX, FIXED_PORTS_MAX, MANIFEST_BYTES_MAX, MOUNTS_MAX},
 };
 use self::{faults::Wording, routes::compacted};
 use super::{
@@ -63,9 +68,9 @@ fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> 
     faults.must(!lrp.domain.is_empty(), "domain", "the name of a group of LRPs", "missing");
     let process_guid = faults.guid("process_guid", &lrp.process_guid);
     faults.rootfs(&lrp.rootfs);
-    faults.action("setup", definition.setup.as_ref());
-    faults.required_action(lrp.action.is_some().then_some(&definition.action));
-    faults.action("monitor", definition.monitor.as_ref());
+    faults.action("setup", definition.setup.as_ref(), &lrp.rootfs);
+    faults.required_action(lrp.action.is_some().then_some(&definition.action), &lrp.rootfs);
+    faults.action("monitor", definition.monitor.as_ref(), &lrp.rootfs);
     let instances = faults.instances(lrp.instances);
     faults.cpu_weight(lrp.cpu_weight);
     faults.annotation(&lrp.annotation);
@@ -76,6 +81,13 @@ fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> 
     faults.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
     faults.env(&definition.env);
     faults.secrets(&lrp.secrets, &lrp.secret_files);
+    faults.sandbox_of_lrp(lrp, &definition);
+    let Definition { setup, action, monitor, .. } = &definition;
+    for (field, action) in
+        [("setup", setup.as_ref()), ("action", Some(action)), ("monitor", monitor.as_ref())]
+    {
+        faults.downloads(field, action, &lrp.secrets);
+    }
     let changeable =
         Changeable { instances, routes: compacted(&lrp.routes), annotation: lrp.annotation.convert() };
     Some(ValidDesired { process_guid: process_guid?, definition, changeable })

@@ -3,28 +3,26 @@
 use std::collections::BTreeMap;
 
 use super::faults::{Faults, Wording, shown};
-use crate::secrets::SecretName;
+use crate::secrets::{SECRETS_USED_MAX, SecretName};
 
-/// The most entries of each field, and the longest key in bytes.
-const ENTRIES_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 128;
 
 impl Faults {
     pub(crate) fn secrets(&mut self, env: &BTreeMap<String, String>, files: &BTreeMap<String, String>) {
         let mut found = Self::new(Wording::Manifest);
-        for key in env.keys().take(ENTRIES_MAX) {
+        for key in env.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_")
                 && !key.starts_with(|c: char| c.is_ascii_digit())
                 && !key.starts_with("CAPSTAN_");
             let form = "a variable such as DATABASE_URL that does not begin with CAPSTAN_";
             found.must(is_legal, "a key of secrets", form, shown(key));
         }
-        for key in files.keys().take(ENTRIES_MAX) {
+        for key in files.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_-.") && !key.starts_with(['.', '-']);
             found.must(is_legal, "a key of secret_files", "a file name such as tls.key", shown(key));
         }
         for (field, entries) in [("secrets", env), ("secret_files", files)] {
-            found.number(&format!("the size of {field}"), entries.len(), 0..=ENTRIES_MAX);
+            found.number(&format!("the size of {field}"), entries.len(), 0..=SECRETS_USED_MAX);
             // The string is not shown, because it may be the value instead of the name.
             let are_names = entries.values().all(|name| name.parse::<SecretName>().is_ok());
             found.must(

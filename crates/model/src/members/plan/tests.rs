@@ -18,6 +18,7 @@ use crate::{
     rows::RowSink,
     settings::Setting,
     time::Timestamp,
+    volumes::{Volume, VolumeEvent},
 };
 
 type Nodes = BTreeSet<NodeId>;
@@ -126,6 +127,13 @@ impl World {
 
     fn drained(mut self, node: u64) -> Self {
         self.record(NodeId(node), |record| record.draining = true);
+        self
+    }
+
+    fn with_volume(mut self, node: u64) -> Self {
+        let volume = Volume { node: NodeId(node), revision: 1, was_used: true, is_removing: false };
+        let event = VolumeEvent { name: "data".parse().unwrap(), now: Some(volume) };
+        self.state.volumes.evolve(&event, &mut RowSink::new(1));
         self
     }
 
@@ -366,6 +374,16 @@ fn a_new_node_replaces_a_dead_one() {
             World::new([1, 2], []).replaces(2, 1),
             Ok(Some(MembershipChange::HandLeadershipTo(NodeId(2)))),
         ),
+    ]);
+}
+
+#[test]
+fn only_an_operator_gives_up_a_node_with_volumes() {
+    let world = || World::new([1, 2, 4], [3]).silent(3, 2 * HOUR).with_volume(3);
+    check([
+        ("it is replaced", world().replaces(4, 3), Ok(None)),
+        ("it is silent for too long", world().set(Setting::ForgetAfterHours(2)), Ok(None)),
+        ("an operator has asked it to leave", world().role(3, Role::Leaving), forget(3)),
     ]);
 }
 

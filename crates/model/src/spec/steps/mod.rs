@@ -29,7 +29,7 @@ use super::{
 use crate::steps::{Action, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace};
 
 /// The keys of a file.
-pub const FILE_KEYS: [&str; 18] = [
+pub const FILE_KEYS: [&str; 20] = [
     "steps",
     "name",
     "description",
@@ -39,6 +39,8 @@ pub const FILE_KEYS: [&str; 18] = [
     "secret_files",
     "shell",
     "dir",
+    "image",
+    "network",
     "files",
     "workspace",
     "timeout",

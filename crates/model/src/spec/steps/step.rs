@@ -13,7 +13,10 @@ use crate::{
         strict::Fields,
         yaml::{Text, Tree, Value},
     },
-    steps::{Action, Data, Each, Environment, Expression, FINALLY, GUARDED, Retry, Step, Template},
+    steps::{
+        Action, Data, Each, Environment, Expression, FINALLY, GUARDED, JobImage, Retry, Scope, Step,
+        Template, check_network,
+    },
     workflow::job::runs_process,
 };
 
@@ -25,12 +28,13 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 16] = [
+pub const OPTION_KEYS: [&str; 19] = [
     "with",
     "needs",
     "if",
     "each",
     "parallel",
+    "fail_fast",
     "retry",
     "timeout",
     "lock",
@@ -41,9 +45,11 @@ pub const OPTION_KEYS: [&str; 16] = [
     "secret_files",
     "dir",
     "shell",
+    "image",
+    "network",
     "workspace",
 ];
-const HABITS: [(&[&str], &str); 14] = [
+const HABITS: [(&[&str], &str); 15] = [
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
     (&["script", "command", "cmd", "commands"], "write 'run'"),
     (&["when", "condition", "preconditions"], "write if: args.NAME == 'value'"),
@@ -52,6 +58,10 @@ const HABITS: [(&[&str], &str); 14] = [
         "write each: [a, b], and read \"$item\"",
     ),
     (&["retries", "retryStrategy", "retryPolicy"], "write retry: 3, or retry: {times: 3, wait: 5s}"),
+    (
+        &["until", "repeatPolicy"],
+        "let the script fail until it is so, and write retry: {times: 60, wait: 5s}",
+    ),
     (&["timeout-minutes", "activeDeadlineSeconds"], "write timeout: 10m"),
     (&["continue-on-error", "continueOn", "allow_failure"], "write continue_on_error: true"),
     (&["working-directory", "working_dir", "workingDir", "cwd"], "write 'dir'"),
@@ -59,7 +69,7 @@ const HABITS: [(&[&str], &str); 14] = [
     (&["name", "id", "description"], "the key of a step is its name; use a comment for more"),
     (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
     (&["runs-on", "where", "everywhere"], "steps run on any node; remove it"),
-    (&["image", "container"], "steps run on the machine itself, not in an image; remove it"),
+    (&["container"], "write image: NAME:TAG"),
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
 ];
 
@@ -145,10 +155,11 @@ impl StepsReader<'_, '_> {
         visible.conditions.extend(condition.clone());
         let parallel =
             fields.get("parallel").and_then(|tree| self.reader.count(tree, "parallel", 1, u32::MAX));
+        let runs_all = fields.get("fail_fast").is_some_and(|tree| !self.reader.flag(Some(tree), "fail_fast"));
         let each = items.map(|items| {
             let reads_item =
                 |condition: &mut Expression| condition.references().iter().any(|path| path[0] == "item");
-            Each { items, parallel, condition: condition.take_if(reads_item) }
+            Each { items, parallel, condition: condition.take_if(reads_item), runs_all }
         });
         let environment = self.environment(&fields, &mut visible);
         let (action, inner) = self.action(name, tree, &fields, &visible);
@@ -180,10 +191,12 @@ impl StepsReader<'_, '_> {
         let has_secrets = is_group || is_process && !job_type.starts_with("lrp/");
         for key in fields.keys() {
             let is_for = match &*key.value {
-                "parallel" if step.each.is_none() => "a step with 'each'",
+                "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
+                "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each'",
                 "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
                 "workspace" if !is_group => "a group, or the whole file",
                 "shell" if !is_script && !is_group => "a script",
+                "image" | "network" if !is_script && !is_program && !is_group => "'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
                 "secrets" if !has_secrets => "'run', 'http' and plugins",
                 "env" | "dir" | "secret_files" if !has_secrets || job_type == "http-request" => {
@@ -239,10 +252,29 @@ impl StepsReader<'_, '_> {
             }
             Some(shell)
         });
+        visible.has_image |= fields.get("image").is_some();
+        let mut named = |field: &str, check: fn(&str) -> Result<(), String>| {
+            let tree = fields.get(field)?;
+            let (before, name) = (self.reader.failures, self.template(tree, field, visible));
+            if self.reader.failures == before
+                && name.expressions().next().is_none()
+                && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))
+            {
+                self.reader.fail(Rule::P1, tree.at, problem);
+            }
+            Some(name)
+        };
+        let image = named("image", |image| JobImage::new(image, None).map(drop));
+        let network = named("network", check_network);
+        if let Some(tree) = fields.get("network").filter(|_| !visible.has_image) {
+            self.reader.fail(Rule::P1, tree.at, "only a container can join a network; add 'image' beside it");
+        }
         Environment {
             env,
             secrets,
             shell,
+            image,
+            network,
             dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
         }
     }
@@ -270,15 +302,7 @@ impl StepsReader<'_, '_> {
 
     fn condition(&mut self, tree: &Tree, visible: &Visible) -> Option<Expression> {
         let text = self.reader.text(tree, "if")?;
-        let parsed = match text.contains("${{") {
-            true => Template::parse(text.trim()).and_then(|template| {
-                template
-                    .only_expression()
-                    .cloned()
-                    .ok_or_else(|| "'if' is one expression; remove ${{ and }}".to_owned())
-            }),
-            false => Expression::parse(&text),
-        };
+        let parsed = Expression::parse_condition(&text);
         let condition = parsed.inspect_err(|reason| self.reader.fail(Rule::P3, tree.at, reason)).ok()?;
         for problem in visible.check(&condition, &self.names, &mut self.read) {
             self.reader.fail(Rule::P4, tree.at, problem);

@@ -33,6 +33,7 @@ pub(super) struct Visible {
     pub(super) strings: Arc<BTreeSet<Arc<str>>>,
     pub(super) steps: EndedSteps,
     pub(super) has_item: bool,
+    pub(super) has_image: bool,
     /// The variables of the secrets at this place.
     pub(super) secrets: BTreeSet<Arc<str>>,
     /// Whether `secrets.NAME` is allowed.

@@ -17,11 +17,12 @@ use crate::{
 /// The digits of the id of a request.
 const REQUEST_ID_LEN: usize = 20;
 /// The kinds of changes, by the permission that they need.
-const CHANGES: [(&str, &str); 7] = [
+const CHANGES: [(&str, &str); 8] = [
     ("requests:start", "Started, retried and approved requests"),
     ("requests:stop", "Stopped and paused requests"),
     ("variables:write", "Variables"),
     ("lrps:write", "Processes and tasks"),
+    ("lrps:exec", "Commands in instances"),
     ("cluster:write", "Drained nodes and settings"),
     ("specs:write", "Specs"),
     ("auth:admin", "Tokens, rules and members of the cluster"),

@@ -13,13 +13,14 @@ use crate::{
 };
 
 /// The roles with a fixed meaning, beside the admin roles.
-const ROLES: [(&str, &str); 8] = [
+const ROLES: [(&str, &str); 9] = [
     ("operator", "everything, except tokens, nodes, rules and specs"),
     ("reader", "see everything, and read metrics"),
     ("metrics", "read metrics"),
     ("endpoints", "read the lists of healthy endpoints, for proxies"),
     ("variables:write", "set and delete variables"),
     ("lrps:write", "change processes and tasks"),
+    ("lrps:exec", "run commands in instances"),
     ("cluster:write", "drain nodes, and change settings"),
     ("specs:write", "push specs, which say who may start requests"),
 ];

@@ -31,6 +31,8 @@ pub struct Drain {
     pub staying: Vec<Staying>,
     /// The number of all such instances.
     pub staying_count: u64,
+    /// The guids of the processes whose instances stay, because they are pinned to the node.
+    pub pinned: Vec<String>,
     pub tasks: u64,
 }
 
@@ -49,6 +51,9 @@ impl Drain {
         let (look, word, headline) = match (self.is_on, self.is_empty()) {
             (false, _) => (Look::Asks, "plan", format!("If node {node} is drained")),
             (true, false) => (Look::Again, "moves", format!("Node {node} hands over its work")),
+            (true, true) if !self.pinned.is_empty() => {
+                (Look::Asks, "pinned", format!("Node {node} is drained, and keeps only pinned instances"))
+            }
             (true, true) => (Look::Good, "empty", format!("Node {node} is drained, and has no work left")),
         };
         html! {
@@ -81,6 +86,7 @@ impl Drain {
         }
     }
 
+    /// Whether all work that can leave the node has left.
     fn is_empty(&self) -> bool {
         self.requests + self.tasks + self.moving() + self.staying_count == 0
     }
@@ -99,7 +105,7 @@ impl Drain {
         let more = self.staying_count.saturating_sub(self.staying.len() as u64);
         html! {
             ul {
-                @if self.is_empty() && !self.is_on { li { "It has no work." } }
+                @if self.is_empty() && self.pinned.is_empty() && !self.is_on { li { "It has no work." } }
                 @if requests > 0 {
                     li {
                         "To other nodes: " b { (count(requests, "request")) }
@@ -113,6 +119,15 @@ impl Drain {
                     }
                 }
                 @if self.tasks > 0 { li { "Here until they end: " b { (count(self.tasks, "task")) } "." } }
+                @if !self.pinned.is_empty() {
+                    li {
+                        "Pinned here, and down while the node is stopped:"
+                        @for guid in self.pinned.iter().take(NAMED_MAX) {
+                            " " a href={ "/ui/processes/" (guid) } { (guid) }
+                        }
+                        @if self.pinned.len() > NAMED_MAX { " and others" }
+                    }
+                }
                 @if self.bound_count > 0 {
                     li.bad {
                         "Without a place: " b { (count(self.bound_count, "request")) }

@@ -136,6 +136,7 @@ fn a_plan_says_what_would_move_and_what_would_find_no_place() {
             reason: "insufficient resources: memory".to_owned(),
         }],
         staying_count: 3,
+        pinned: vec!["db".to_owned()],
         tasks: 1,
     };
     let mut planned = shown(vec![view(1), view(2), view(3)]);
@@ -149,7 +150,8 @@ fn a_drained_node_shows_the_work_that_is_left() {
     change(&mut views, 2, |node| node.draining = true);
     let left = Drain { node: 2, is_on: true, requests: 1, ..Drain::default() };
     let empty = Drain { node: 3, is_on: true, ..Drain::default() };
-    compare(&page(&Cluster { drains: vec![left, empty], ..shown(views) }), "cluster-drained.html");
+    let pinned = Drain { node: 1, is_on: true, pinned: vec!["db".to_owned()], ..Drain::default() };
+    compare(&page(&Cluster { drains: vec![pinned, left, empty], ..shown(views) }), "cluster-drained.html");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use crate::{
     pages::{
         amounts::{count, free, number, size},
         cluster::seen::ObservedNode,
+        process::container::progress,
     },
     parts::{at, until},
 };
@@ -98,5 +99,6 @@ fn of_machine(machine: &Diagnosis, now: UtcTime) -> Vec<Fact> {
         };
         facts.push(("Backups", newest));
     }
+    facts.extend(machine.pulls.iter().map(|pull| ("Image", html! { (pull.image) (progress(pull, now)) })));
     facts
 }

@@ -6,7 +6,7 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::{Move, Process, indices_around, moment, moving, past::lane};
+use super::{Move, Process, container::progress, indices_around, moment, moving, past::lane};
 use crate::{
     page::{Block, Row},
     pages::amounts::{memory_mib, size, used},
@@ -61,6 +61,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let index = record.index;
     let id = format!("i-{index}{}", if record.evacuating { "-old" } else { "" });
     let (look, word) = match (record.placement_error.is_empty(), moves) {
+        _ if record.idle && !record.stopping => (Look::Idle, "has exited with 0"),
         (true, _) => state(record.state, record.evacuating, record.stopping),
         (false, Some(Move::Drain)) => (Look::Again, "finds no other cell"),
         (false, Some(Move::Update)) => (Look::Again, "finds no cell beside its old copy"),
@@ -75,6 +76,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
                     b { "Instance " (index) }
                 }
                 " " (word)
+                @if let Some(pull) = &record.pull { " " (progress(pull, shown.now)) }
             }
             @if let Some(update) = &shown.explanation.update {
                 td.usual[record.version == update.version] data-name="Version" { (record.version) }
@@ -112,15 +114,10 @@ pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> 
 /// Where an instance runs, and how others reach it.
 fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
     let Some(cell_id) = &record.cell_id else { return html! {} };
-    let cell = shown.cells.iter().find(|cell| cell.cell_id == *cell_id);
     let is_it = |actual: &&ActualLrp| actual.index == record.index && actual.evacuating == record.evacuating;
     let reachable = shown.reachable.iter().find(is_it);
     html! {
-        @if let Some(cell) = cell {
-            a href={ "/ui/nodes/" (cell.node) } { (cell_id) }
-        } @else {
-            (cell_id)
-        }
+        (shown.cell_link(cell_id))
         @if let Some(zone) = &record.zone { ", zone " (zone) }
         @if let Some(actual) = reachable {
             @for port in &actual.ports {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState};
 use maud::{Markup, html};
 
-use super::{Crashing, Move, Process, instances::replace, moment, moving, versions};
+use super::{Crashing, Move, Process, container, instances::replace, moment, moving, versions};
 use crate::parts::{Look, problem, since, until};
 
 pub(super) fn problems(shown: &Process) -> Markup {
@@ -19,6 +19,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
     let more = shown.crashing_count.saturating_sub(shown.crashing.len());
     html! {
         (versions::notice(shown))
+        (container::problems(shown))
         @for ((moves, reason), records) in unplaced { (without_cell(shown, moves, reason, &records)) }
         @for crashing in &shown.crashing { (crashes(shown, crashing)) }
         @if more > 0 { p.dim { (more) " more instances crash again and again." } }

@@ -1,6 +1,9 @@
 //! The cells, and whether each has room for one more instance.
 
-use capstan_types::cluster::{CellStatus, CellVerdict, ExplainedDesire, OneMore, Verdict};
+use capstan_types::{
+    Image,
+    cluster::{CellStatus, CellVerdict, ExplainedDesire, OneMore, Verdict},
+};
 use maud::{Markup, html};
 
 use super::{Process, waits_for_room};
@@ -16,7 +19,7 @@ pub(super) fn room(shown: &Process) -> Markup {
     let (Some(desired), Some(one_more)) = (&shown.explanation.desired, &shown.explanation.one_more) else {
         return html! {};
     };
-    let outcome = outcome(one_more);
+    let outcome = outcome(desired, one_more);
     html! {
         @if one_more.cells.is_empty() {
             h2 { (outcome) }
@@ -48,10 +51,13 @@ fn cells(shown: &Process, desired: &ExplainedDesire, verdicts: &[CellVerdict]) -
     }
 }
 
-fn outcome(one_more: &OneMore) -> String {
+fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
     match &one_more.cell_id {
         Some(cell_id) => format!("One more instance would run on {cell_id}"),
         None if one_more.cells.is_empty() => "No node is a cell, so instances cannot run".to_owned(),
+        None if desired.instances > 0 && desired.volumes.iter().any(|mount| !mount.name.is_empty()) => {
+            "A process with a volume has only one instance".to_owned()
+        }
         None => "No cell has room for one more instance".to_owned(),
     }
 }
@@ -63,12 +69,7 @@ fn row(shown: &Process, desired: &ExplainedDesire, verdict: &CellVerdict) -> Mar
     html! {
         tr {
             td {
-                (icon(look, word)) " "
-                @if let Some(cell) = cell {
-                    a href={ "/ui/nodes/" (cell.node) } { (verdict.cell_id) }
-                } @else {
-                    (verdict.cell_id)
-                }
+                (icon(look, word)) " " (shown.cell_link(&verdict.cell_id))
             }
             td data-name="Zone" { (verdict.zone) }
             td data-name="Instances here" { (verdict.instances) }
@@ -88,9 +89,14 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
             let lacks = verdict.lacks.iter().map(|resource| lack(resource, desired, cell));
             lacks.collect::<Vec<_>>().join("; ")
         }
+        Verdict::Rootfs if Image::from_rootfs(&desired.rootfs).is_some() => "runs no images".to_owned(),
         Verdict::Rootfs => format!("does not have {}", desired.rootfs),
         Verdict::Silent => "sends no heartbeats".to_owned(),
         Verdict::Evacuating => "its node is drained".to_owned(),
+        Verdict::Pinned => {
+            format!("the process is pinned to {}", desired.pinned_to.as_deref().unwrap_or("another cell"))
+        }
+        Verdict::Port => format!("an instance has {}", verdict.lacks.join(", ")),
         Verdict::Unknown => "takes no instance".to_owned(),
     }
 }

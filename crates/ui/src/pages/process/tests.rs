@@ -88,7 +88,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
             instances: u32::try_from(instances).unwrap(),
             rootfs: "preloaded:host".to_owned(),
             memory_mb: 64,
-            disk_mb: 0,
+            ..ExplainedDesire::default()
         }),
         records,
         one_more: Some(OneMore {

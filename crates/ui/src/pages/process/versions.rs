@@ -25,6 +25,7 @@ const MEMBER_CHARS_MAX: usize = 60;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     number: u32,
+    label: Option<String>,
     created_at: UtcTime,
     /// The caller who created it; empty without authentication.
     by: String,
@@ -51,10 +52,12 @@ impl Version {
     fn of(version: &LrpVersion, before: Option<&LrpVersion>) -> Self {
         let differences = before.map(|before| differences::of(&before.manifest, &version.manifest));
         let mut differences = differences.unwrap_or_default();
+        differences.retain(|difference| difference.member != "label");
         let more = differences.len().saturating_sub(DIFFERENCES_MAX);
         differences.truncate(DIFFERENCES_MAX);
         Self {
             number: version.version,
+            label: version.manifest.own.label.clone(),
             created_at: version.created_at,
             by: version.by.clone(),
             was_complete: version.complete,
@@ -137,7 +140,11 @@ fn row(shown: &Process, update: &LrpUpdate, version: &Version) -> Row {
     let id = format!("v-{number}");
     let markup = html! {
         tr id=(id) {
-            td { b { "Version " (number) } " " (version.state(update)) }
+            td {
+                b { "Version " (number) } " "
+                @if let Some(label) = &version.label { "(" (label) ") " }
+                (version.state(update))
+            }
             td data-name="Created" {
                 (at(version.created_at)) @if !version.by.is_empty() { " by " (version.by) }
             }
@@ -224,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_halted_update_shows_its_progress_to_readers_without_the_role() {
-        let failed = FailedVersion { version: 8, reason: "no cell has room".to_owned(), at: at(600) };
+        let failed =
+            FailedVersion { version: 8, label: None, reason: "no cell has room".to_owned(), at: at(600) };
         let mut shown = updated(LrpUpdate { failed: Some(failed), ..update(UpdateStage::Halted) });
         shown.refused = Some("it takes one of operator, lrps:write".to_owned());
         compare(&page(&shown), "process-halted.html");
@@ -273,11 +281,12 @@ mod tests {
 
     #[test]
     fn texts_of_versions_stay_text() {
-        let versions = vec![
+        let mut versions = vec![
             LrpVersion { by: ODD.to_owned(), ..version(8, ODD, &[(ODD, ODD)]) },
             version(7, "preloaded:host", &[("A", "1")]),
         ];
-        let mut shown = updated(reverted(ODD));
+        versions[0].manifest.own.label = Some(ODD.to_owned());
+        let mut shown = updated(LrpUpdate { label: Some(ODD.to_owned()), ..reverted(ODD) });
         let update = shown.explanation.update.clone().unwrap();
         shown.versions = Version::compared(&LrpVersions { process_guid: ODD.to_owned(), update, versions });
         compare(&page(&shown), "process-versions-odd.html");

@@ -1,24 +1,64 @@
-//! The manifest of an LRP with versions: the members of Diego's API, and those of Capstan beside them.
+//! Reads the kinds of manifests. Each has several wire types side by side: the short forms, Diego's fields, and
+//! for an LRP with versions those of Capstan.
 
 use capstan_client::{
     cluster::{LrpManifest, OwnMembers, member_names},
-    receptor::DesiredLrpCreate,
+    receptor::{DesiredLrpCreate, TaskCreate},
+    short::{InvalidShortForm, ShortForms},
 };
 use capstan_model::{
     spec::yaml::{Tree, Value},
     text_file::{Malformed, Position},
 };
+use serde::de::DeserializeOwned;
 
-use super::value;
+use super::{set::COMMAND_LINE, value};
 
 /// `text` is the manifest that `tree` was read from.
 ///
 /// # Errors
-/// Names the first member that is unknown or has the wrong type.
-pub(super) fn read(tree: &Tree, text: &str) -> Result<LrpManifest, Malformed> {
-    let own = value::read_among(tree, text, member_names::<DesiredLrpCreate>())?;
-    let lrp = value::read_among(tree, text, member_names::<OwnMembers>())?;
+/// Names the first field that is unknown, has the wrong type, or contradicts another.
+pub(super) fn lrp(tree: &Tree, text: &str) -> Result<DesiredLrpCreate, Malformed> {
+    expanded(tree, text, &[], ShortForms::expand_lrp)
+}
+
+pub(super) fn task(tree: &Tree, text: &str) -> Result<TaskCreate, Malformed> {
+    expanded(tree, text, &[], ShortForms::expand_task)
+}
+
+pub(super) fn versioned_lrp(tree: &Tree, text: &str) -> Result<LrpManifest, Malformed> {
+    let lrp = expanded(tree, text, member_names::<OwnMembers>(), ShortForms::expand_lrp)?;
+    let own = value::read(
+        tree,
+        text,
+        &[member_names::<ShortForms>(), member_names::<DesiredLrpCreate>()].concat(),
+    )?;
     Ok(LrpManifest { lrp, own })
+}
+
+fn expanded<T: DeserializeOwned>(
+    tree: &Tree,
+    text: &str,
+    others: &[&str],
+    expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
+) -> Result<T, Malformed> {
+    let short: ShortForms = value::read(tree, text, &[member_names::<T>(), others].concat())?;
+    let mut long = value::read(tree, text, &[member_names::<ShortForms>(), others].concat())?;
+    let place = |field: &str| {
+        let Value::Mapping(fields) = &tree.value else { return None };
+        let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
+        Some(if value.at == COMMAND_LINE { value.at } else { name.at })
+    };
+    // A template with an unset variable must not turn a container into a host process.
+    if let (None, at @ Some(_)) = (&short.image, place("image")) {
+        return Err(Malformed {
+            at,
+            reason: "image has no value; name an image, or remove the field".to_owned(),
+        });
+    }
+    expand(short, &mut long)
+        .map_err(|invalid| Malformed { at: place(invalid.field), reason: invalid.message })?;
+    Ok(long)
 }
 
 /// The members that a message names, such as `update.order`, with their places. The cluster checks the rules
@@ -73,7 +113,7 @@ mod tests {
 
     fn given(text: &str) -> Result<LrpManifest, String> {
         let tree: Tree = yaml::read(text).unwrap();
-        read(&tree, text).map_err(|error| error.to_string())
+        versioned_lrp(&tree, text).map_err(|error| error.to_string())
     }
 
     #[test]

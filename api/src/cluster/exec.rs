@@ -1,0 +1,133 @@
+//! Commands in running instances. The cell of the instance keeps the session; this node only forwards calls.
+
+use capstan_model::{
+    auth::{AuthCommand, Author, RecordExec},
+    command::Command,
+    ids::NodeId,
+    lrp::{
+        actual::{ActualKey, InstanceKey},
+        guid::ProcessGuid,
+    },
+    state::State,
+    versions::BUDGETS,
+};
+use capstan_raft_store::handle::Consistency;
+use capstan_types::{
+    cluster::{EXEC_BYTES_MAX, ExecInput, ExecRead, ExecStart, ExecStarted},
+    input::search::quoted,
+};
+use http::StatusCode;
+
+use crate::{
+    context::{
+        Context, auth,
+        ports::{ExecError, SessionKey},
+    },
+    http::{
+        error::{ApiError, InputError, lrps, requests},
+        json_body,
+        quote::excerpt,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
+    },
+};
+
+/// Nothing runs before the caller has the id, and it gets the id only after the audit log has the command. So a
+/// repeat after a lost response is harmless.
+pub(crate) async fn start(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let start: ExecStart = json_body::read(body)?;
+    check(&start)?;
+    let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+    if !view.state().allows(BUDGETS) {
+        return Err(InputError::Workflow(requests::Refusal::NeedsVersion { what: "exec".to_owned() }).into());
+    }
+    let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;
+    let (node, index) = (instance.cell.node, key.index);
+    let command = start.command.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
+    let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
+    let number = api.parts.exec.create(node, caller(head), instance.instance_guid, start).await?;
+    let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
+    let committed = api.parts.cluster.propose(record, auth::options_for(head, None, None)).await?;
+    committed.reply?;
+    let started = ExecStarted { session: format!("{node}-{number:032x}"), index };
+    Ok(at_index(response::json(StatusCode::CREATED, &started), committed.index))
+}
+
+pub(crate) async fn input(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let input: ExecInput = json_body::read(body)?;
+    if input.data.0.len() > EXEC_BYTES_MAX {
+        let reason = format!("data has more than {EXEC_BYTES_MAX} bytes: send it in parts");
+        return Err(InputError::Body { reason }.into());
+    }
+    let (node, session) = find(api, head, id)?;
+    Ok(response::json(StatusCode::OK, &api.parts.exec.write(node, session, input).await?))
+}
+
+pub(crate) async fn output(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let ExecRead { offset } = json_body::read(body)?;
+    let (node, session) = find(api, head, id)?;
+    Ok(response::json(StatusCode::OK, &api.parts.exec.read(node, session, offset).await?))
+}
+
+fn check(start: &ExecStart) -> Result<(), InputError> {
+    let mut strings = start.command.iter().chain(&start.user).chain(&start.term);
+    let reason = if start.command.first().is_none_or(String::is_empty) {
+        "command must begin with a program, such as [\"sh\"]"
+    } else if start.user.as_deref() == Some("") {
+        "user is empty: name a user, or leave the field out"
+    } else if strings.any(|string| string.contains('\0')) {
+        "command, user and term cannot contain a NUL character"
+    } else {
+        return Ok(());
+    };
+    Err(InputError::Body { reason: reason.to_owned() })
+}
+
+/// The instance at an index. Without one, the lowest that is healthy, or else the lowest that is starting.
+fn choose(state: &State, name: &str, index: Option<u32>) -> Result<(ActualKey, InstanceKey), ApiError> {
+    let unknown = || lrps::Refusal::NoSuchLrp { guid: excerpt(name) };
+    let guid: ProcessGuid = name.parse().map_err(|_| unknown())?;
+    let groups = state.lrps.groups_of(&guid).filter(|(key, _)| index.is_none_or(|index| index == key.index));
+    let placed = groups.filter_map(|(key, group)| {
+        let (_, actual) = group.resolved(None)?;
+        Some((!actual.is_running() || actual.stopping().is_some(), key, actual.instance()?))
+    });
+    match (placed.min_by_key(|(is_unhealthy, ..)| *is_unhealthy), index) {
+        (Some((_, key, instance)), _) => Ok((key.clone(), instance)),
+        (None, _) if state.lrps.desired(guid.as_str()).is_none() => Err(unknown().into()),
+        (None, Some(index)) => Err(ExecError::NotRunning(format!("{guid} at index {index}")).into()),
+        (None, None) => Err(ExecError::NotRunning(guid.to_string()).into()),
+    }
+}
+
+/// A malformed id is an unknown one.
+fn find(api: &Context, head: &Head<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
+    let parse = |(node, number): (&str, &str)| {
+        Some((NodeId(node.parse().ok()?), u128::from_str_radix(number, 16).ok()?))
+    };
+    let (node, number) = id.split_once('-').and_then(parse).ok_or(ExecError::NoSession)?;
+    let view = api.parts.cluster.view();
+    if !view.state().nodes.contains_key(&node) {
+        return Err(ExecError::NoSession);
+    }
+    Ok((node, SessionKey { number, caller: caller(head) }))
+}
+
+fn caller(head: &Head<'_>) -> Author {
+    head.by.map_or_else(Author::anonymous, |by| by.author(None))
+}

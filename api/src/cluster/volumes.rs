@@ -1,0 +1,99 @@
+//! `/cluster/v1/volumes`. These calls change only records. Cells create and delete the directories.
+
+use capstan_model::{
+    command::Command,
+    ids::NodeId,
+    lrp::cell::parse_cell_id,
+    rejection::Rejection,
+    volumes::{VolumeCommand, VolumeName},
+};
+use capstan_raft_store::handle::{Committed, Consistency, View};
+use capstan_types::cluster::{VolumeList, VolumeLocation};
+use http::StatusCode;
+
+use super::refused;
+use crate::{
+    context::{Context, auth, busy, read},
+    http::{
+        error::{ApiError, ArchiveError, InputError},
+        json_body,
+        quote::excerpt,
+        request::{Head, decode_segment},
+        response::{self, Response, at_index},
+    },
+    ops::volumes::shown,
+};
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    // There may be thousands of volumes, and the users of each are searched among the work of its cell.
+    let listed = busy::elsewhere(move || {
+        let state = view.state();
+        let volumes = state.volumes.iter().map(|(name, volume)| shown(state, name, volume)).collect();
+        at_index(response::json(StatusCode::OK, &VolumeList { volumes }), view.index())
+    });
+    Ok(listed.await.map_err(ArchiveError::from)?)
+}
+
+pub(crate) async fn get(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+    let name = volume_name(name)?;
+    Ok(entry(&read::view(&api.parts.cluster, head).await?, name))
+}
+
+pub(crate) async fn create(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    propose(api, head, body, VolumeCommand::Create { name: volume_name(name)?, node: location(body)? }).await
+}
+
+pub(crate) async fn relocate(
+    api: &Context,
+    head: &Head<'_>,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    propose(api, head, body, VolumeCommand::Move { name: volume_name(name)?, to: location(body)? }).await
+}
+
+pub(crate) async fn remove(api: &Context, head: &Head<'_>, name: &str) -> Result<Response, ApiError> {
+    propose(api, head, b"", VolumeCommand::Remove { name: volume_name(name)? }).await
+}
+
+/// Responds with the volume after the change, unless that is its removal.
+async fn propose(
+    api: &Context,
+    head: &Head<'_>,
+    body: &[u8],
+    command: VolumeCommand,
+) -> Result<Response, ApiError> {
+    let (name, is_removal) = (command.name().clone(), matches!(command, VolumeCommand::Remove { .. }));
+    let cluster = &api.parts.cluster;
+    let Committed { reply, index } =
+        cluster.propose(Command::Volume(command), auth::options(head, body)?).await?;
+    Ok(match reply {
+        Err(rejection) => refused(rejection, index),
+        Ok(_) if is_removal => at_index(response::empty(StatusCode::ACCEPTED), index),
+        Ok(_) => entry(&cluster.read(Consistency::AtLeast(index)).await?, name),
+    })
+}
+
+fn entry(view: &View, name: VolumeName) -> Response {
+    let state = view.state();
+    match state.volumes.get(name.as_str()) {
+        Some(volume) => at_index(response::json(StatusCode::OK, &shown(state, &name, volume)), view.index()),
+        None => refused(Rejection::NoSuchVolume { name }, view.index()),
+    }
+}
+
+fn volume_name(segment: &str) -> Result<VolumeName, InputError> {
+    Ok(decode_segment(segment)?.parse::<VolumeName>()?)
+}
+
+/// The node of the cell that a body names.
+fn location(body: &[u8]) -> Result<NodeId, InputError> {
+    let VolumeLocation { cell } = json_body::read(body)?;
+    parse_cell_id(&cell).ok_or_else(|| InputError::NoSuchCell { id: excerpt(&cell) })
+}

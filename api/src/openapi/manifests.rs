@@ -1,0 +1,68 @@
+//! Prints `docs/reference/manifests.md` from the schemas. `UPDATE_GOLDENFILES=1` updates the page.
+
+use std::{fmt::Write as _, io::Write as _};
+
+use capstan_types::TaskCreate;
+use goldenfile::Mint;
+use serde_json::Value;
+
+use super::{manifest_schema, with_short_forms};
+
+const HEAD: &str = "\
+# Manifests
+
+This page lists every field of [LRPs](#lrp), [tasks](#task) and their [actions](#action).
+[Long-running processes](../lrps.md) shows how to write a manifest. `capstan spec schema manifest` prints a JSON
+Schema for editors.
+
+* The commands and `PUT /cluster/v1/lrps/{process_guid}` take the short forms: `name`, `image`, `run`, `user`, and
+  `env` as a map. The domain is `default` unless you name one. Diego's API under `/v1` has neither short forms nor
+  these defaults.
+* `health`, `label`, `stop` and `update` need `capstan lrp apply`.
+";
+
+#[test]
+fn the_reference_of_manifests_is_current() {
+    let (lrp, task) = (manifest_schema(), with_short_forms::<TaskCreate>());
+    let mut types = lrp["$defs"].as_object().unwrap().clone();
+    types.extend(task["$defs"].as_object().unwrap().clone());
+    let mut page = format!("{HEAD}\n## LRP\n\n{}\n## Task\n\n{}", table(&lrp), table(&task));
+    for (name, schema) in &types {
+        write!(page, "\n## {name}\n\n{}\n\n{}", description(name, schema), table(schema)).unwrap();
+    }
+    let mut files = Mint::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
+    files.new_goldenfile("manifests.md").unwrap().write_all(page.as_bytes()).unwrap();
+}
+
+fn table(schema: &Value) -> String {
+    let mut table = "| field | type | meaning |\n|---|---|---|\n".to_owned();
+    for (name, field) in schema["properties"].as_object().unwrap() {
+        writeln!(table, "| `{name}` | {} | {} |", type_of(field), description(name, field)).unwrap();
+    }
+    table
+}
+
+/// In one line, and without the links of rustdoc.
+fn description(name: &str, schema: &Value) -> String {
+    let text = schema["description"].as_str().unwrap_or_else(|| panic!("{name} has no doc comment"));
+    text.split_whitespace().collect::<Vec<_>>().join(" ").replace("[`", "`").replace("`]", "`")
+}
+
+/// Leaves out null, which means the same as a missing field.
+fn type_of(schema: &Value) -> String {
+    if let Some(name) = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/")) {
+        return format!("[{name}](#{})", name.to_lowercase());
+    }
+    let named = |name: &Value| match name.as_str() {
+        Some("array") => format!("list of {}", type_of(&schema["items"])),
+        Some("object") => format!("map of {}", type_of(&schema["additionalProperties"])),
+        name => name.unwrap_or("any JSON").to_owned(),
+    };
+    let (mut types, or): (Vec<String>, _) = match (&schema["anyOf"], &schema["type"]) {
+        (Value::Array(schemas), _) => (schemas.iter().map(type_of).collect(), ", or "),
+        (_, Value::Array(names)) => (names.iter().map(named).collect(), "/"),
+        (_, name) => (vec![named(name)], ""),
+    };
+    types.retain(|name| !name.is_empty() && name != "null");
+    types.join(or)
+}

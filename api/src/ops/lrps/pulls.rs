@@ -1,0 +1,53 @@
+//! Finds the pulls that starting instances wait for. Each node lists its pulls in its status.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{actual::Phase, guid::ProcessGuid},
+    state::State,
+    versions::BUDGETS,
+};
+use capstan_types::{Image, cluster::ImagePull};
+use futures::future::join_all;
+
+use crate::context::Context;
+
+/// The pulls of an LRP by index. Waits for the nodes for about a second at most, and omits those that do not
+/// respond.
+pub(super) async fn awaited(api: &Context, guid: &str) -> BTreeMap<u32, ImagePull> {
+    let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
+    let starting = starting(api.parts.cluster.view().state(), &guid);
+    let nodes: BTreeSet<NodeId> = starting.iter().map(|(_, node, _)| *node).collect();
+    let asked = nodes.into_iter().map(|node| async move { (node, pulls_of(api, node).await) });
+    let by_node: BTreeMap<NodeId, Vec<ImagePull>> = join_all(asked).await.into_iter().collect();
+    let awaited = starting.into_iter().filter_map(|(index, node, image)| {
+        let pull = by_node.get(&node)?.iter().find(|pull| pull.image == image)?;
+        Some((index, pull.clone()))
+    });
+    awaited.collect()
+}
+
+/// The index, node and image of each container that a reachable cell is starting.
+fn starting(state: &State, guid: &ProcessGuid) -> Vec<(u32, NodeId, String)> {
+    // Nodes of older releases run no images.
+    if !state.allows(BUDGETS) {
+        return Vec::new();
+    }
+    let starting = state.lrps.groups_of(guid).filter_map(|(key, group)| {
+        let actual = group.instance.as_ref()?;
+        let Phase::Claimed { instance, .. } = &actual.phase else { return None };
+        state.lrps.cell_of(instance.cell).filter(|cell| !cell.silent)?;
+        let image = Image::from_rootfs(&state.lrps.program(guid, actual.version)?.definition.rootfs)?.ok()?;
+        Some((key.index, instance.cell.node, image.to_string()))
+    });
+    starting.collect()
+}
+
+async fn pulls_of(api: &Context, node: NodeId) -> Vec<ImagePull> {
+    if node == api.parts.cluster.node_id() {
+        return api.parts.health.machine().pulls;
+    }
+    let status = api.parts.other_nodes.status(node).await.ok();
+    status.and_then(|status| status.diagnosis).map(|facts| facts.pulls).unwrap_or_default()
+}

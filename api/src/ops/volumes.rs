@@ -1,0 +1,63 @@
+//! Volumes, and the work that is pinned to a cell.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{actual::Actual, cell::cell_id, guid::ProcessGuid},
+    state::State,
+    volumes::{self, Users, Volume, VolumeName},
+};
+use capstan_types::cluster::{VolumeEntry, VolumeState};
+
+pub(crate) fn shown(state: &State, name: &VolumeName, volume: &Volume) -> VolumeEntry {
+    let Users { lrps, tasks } = volumes::users(state, name);
+    VolumeEntry {
+        name: name.to_string(),
+        cell: cell_id(volume.node),
+        state: match volume {
+            _ if state.is_gone(volume.node) => VolumeState::Lost,
+            Volume { is_removing: true, .. } => VolumeState::Removing,
+            Volume { was_used: true, .. } => VolumeState::Used,
+            _ => VolumeState::New,
+        },
+        lrps: lrps.iter().map(ToString::to_string).collect(),
+        tasks: tasks.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// The guids of the LRPs whose instances stay on a node when it is drained, in order.
+pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
+    let mut guids: Vec<String> =
+        state.lrps.pinned_to(node).map(|record| record.key.guid.to_string()).collect();
+    guids.dedup();
+    guids
+}
+
+/// The volumes of removed nodes, by name.
+pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+    state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node))
+}
+
+/// The LRPs with an instance that is pinned to a cell that takes no work, each with the reason.
+pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
+    let is_closed =
+        |node: &NodeId| state.lrps.cell_on(*node).is_none_or(|cell| cell.silent || cell.evacuating);
+    let placed = state.nodes.keys().copied().filter(is_closed).flat_map(|node| state.lrps.pinned_to(node));
+    let records = placed.chain(state.lrps.unplaced());
+    records.filter_map(|record| Some((&record.key.guid, why_stranded(state, record.actual)?))).collect()
+}
+
+/// `None` unless the record is pinned to a cell that takes no work. A node that only restarts does not count.
+pub(crate) fn why_stranded(state: &State, actual: &Actual) -> Option<String> {
+    let node = volumes::pin(&state.volumes, actual.bindings.as_deref()?).ok()??;
+    let why = match state.lrps.cell_on(node) {
+        _ if state.is_gone(node) => "was removed",
+        None => "is down",
+        Some(cell) if state.lrps.is_away(cell.incarnation) => return None,
+        Some(cell) if cell.silent => "is unreachable",
+        Some(cell) if cell.evacuating => "is drained",
+        Some(_) => return None,
+    };
+    Some(format!("{} {why}", cell_id(node)))
+}

@@ -1,0 +1,156 @@
+//! `capstan compose down`: removes the services, each before those that it depends on.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::{CallError, Client, ReadOptions};
+use serde_json::json;
+
+use super::{
+    convert::secret_prefix,
+    deployed::{self, DeployedLrp},
+    load::Selection,
+};
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    lrp::wait::{self, Goal, Wait},
+    options::{CallOptions, Output},
+};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Down {
+    /// Also delete the volumes of the file with all their data, except external ones
+    #[arg(short, long)]
+    volumes: bool,
+    #[command(flatten)]
+    consent: Consent,
+    /// Time limit for the stop of each service
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = humantime::parse_duration)]
+    wait_max: Duration,
+}
+
+pub(super) async fn run(
+    down: &Down,
+    selection: &Selection,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, name) = (options.client()?, super::project_name(selection, console)?);
+    let (lrps, tasks) = (deployed::lrps(&client, &name).await?, deployed::tasks(&client, &name).await?);
+    let guids = lrps.iter().map(|deployed| &deployed.lrp.process_guid);
+    let removed: BTreeSet<String> =
+        guids.chain(tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect();
+    let mounted = lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| mount.name.clone());
+    let mut kept: BTreeSet<String> = mounted.filter(|name| !name.is_empty()).collect();
+    let doomed = if down.volumes {
+        confirmed_volumes(down, selection, &client, &removed, console).await?
+    } else {
+        vec![]
+    };
+
+    for (_, task) in &tasks {
+        if !deployed::has_ended(task) {
+            unless_gone(client.cancel_task(&task.manifest.task_guid).await)?;
+        }
+        unless_gone(client.delete_task(&task.manifest.task_guid).await)?;
+    }
+    remove(&client, &name, lrps, down.wait_max, console).await?;
+    for secret in client.secrets(ReadOptions::default()).await?.secrets {
+        if secret.name.starts_with(&secret_prefix(&name)) && secret.used_by.is_empty() {
+            unless_gone(client.delete_secret(&secret.name).await)?;
+        }
+    }
+    for volume in &doomed {
+        unless_gone(client.remove_volume(volume).await)?;
+        kept.remove(volume);
+    }
+
+    if options.output == Output::Json {
+        let shown =
+            json!({ "project": name, "removed": removed, "deleted_volumes": doomed, "kept_volumes": kept });
+        return Ok(console.json(&shown)?);
+    }
+    if removed.is_empty() {
+        console.note(&format!("{name} has no services"))?;
+    }
+    let results = [
+        ("removed", Vec::from_iter(removed)),
+        ("deleted volumes:", doomed),
+        ("kept volumes:", Vec::from_iter(kept)),
+    ];
+    for (result, names) in results.iter().filter(|(_, names)| !names.is_empty()) {
+        console.line(format!("{result} {}", names.join(", ")))?;
+    }
+    Ok(())
+}
+
+/// Asks before anything is removed.
+async fn confirmed_volumes(
+    down: &Down,
+    selection: &Selection,
+    client: &Client,
+    own: &BTreeSet<String>,
+    console: &mut Console,
+) -> Result<Vec<String>, Failure> {
+    let declared = super::read_project(selection, console)?.volumes;
+    let mut volumes = client.volumes().await?;
+    volumes.retain(|volume| declared.get(&volume.name).is_some_and(|declared| !declared.is_external));
+    for volume in &volumes {
+        if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !own.contains(*user)) {
+            let text = format!("the volume {} is also used by {other}", volume.name);
+            return Err(Failure::new(
+                Exit::Refused,
+                text,
+                "leave out --volumes, or declare the volume as external",
+            ));
+        }
+    }
+    let listed: Vec<_> = volumes.iter().map(|volume| format!("{} on {}", volume.name, volume.cell)).collect();
+    if !listed.is_empty() {
+        confirm::ask(
+            &format!("Delete the volumes {}, with all their data?", listed.join(", ")),
+            down.consent,
+            console,
+        )?;
+    }
+    Ok(volumes.into_iter().map(|volume| volume.name).collect())
+}
+
+/// Removes LRPs in waves, and waits until their instances have stopped.
+pub(super) async fn remove(
+    client: &Client,
+    project: &str,
+    mut lrps: Vec<DeployedLrp>,
+    wait_max: Duration,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    loop {
+        // This includes those of an interrupted run.
+        let (actual, desired) =
+            (client.actual_lrps(Some(project)).await?, client.desired_lrps(Some(project)).await?);
+        let mut stopping: BTreeSet<_> = actual.into_iter().map(|instance| instance.process_guid).collect();
+        stopping.retain(|guid| desired.iter().all(|lrp| lrp.manifest.process_guid != *guid));
+        for guid in stopping {
+            console.note(&format!("stopping {guid}"))?;
+            wait::until(Goal::Gone, client, &guid, Wait { no_wait: false, wait_max }, console).await?;
+        }
+        if lrps.is_empty() {
+            return Ok(());
+        }
+        let needed: BTreeSet<String> = lrps.iter().flat_map(|lrp| lrp.marker.depends_on.clone()).collect();
+        let is_free = |lrp: &DeployedLrp| !needed.contains(&lrp.marker.service);
+        // Markers of different runs of `up` can form a cycle.
+        let is_cycle = !lrps.iter().any(is_free);
+        let (wave, rest): (Vec<_>, Vec<_>) = lrps.into_iter().partition(|lrp| is_cycle || is_free(lrp));
+        for deployed in wave {
+            unless_gone(client.remove_lrp(&deployed.lrp.process_guid).await)?;
+        }
+        lrps = rest;
+    }
+}
+
+/// What is gone already need not be removed.
+pub(super) fn unless_gone(removed: Result<(), CallError>) -> Result<(), CallError> {
+    removed.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,159 @@
+//! `capstan compose`: runs the services of a compose file (compose-spec.io) as LRPs and tasks.
+//!
+//! `load` merges the files, `convert` makes manifests of them, `place` chooses cells, `plan` compares the
+//! result with the cluster, and only `up` and `down` change anything. The cluster stores no project: a project
+//! is a domain, and `deployed` keeps what later commands need in the annotations of its LRPs.
+
+mod convert;
+mod deployed;
+mod down;
+mod finding;
+mod load;
+mod logs;
+mod place;
+mod plan;
+mod ps;
+#[cfg(test)]
+mod tests;
+mod up;
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{Path, PathBuf},
+};
+
+use serde_json::{Value, json};
+
+use self::{
+    convert::Project,
+    finding::{Findings, Origin},
+    load::{Loader, LocalDisk, Selection, Variables},
+};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    manifest::yaml,
+    options::{CallOptions, Output},
+    text::quoted,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Compose {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(subcommand)]
+    command: ComposeCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum ComposeCommand {
+    /// Create or update the services, and wait until they are healthy
+    #[command(after_help = crate::EXIT_CODES)]
+    Up(up::Up),
+    /// Show the effect that `up` would have, and change nothing
+    Plan(plan::Wishes),
+    /// Remove the services; their volumes stay
+    #[command(after_help = crate::EXIT_CODES)]
+    Down(down::Down),
+    /// List the services with their states and addresses
+    Ps,
+    /// Show the output of services
+    Logs(logs::Logs),
+    /// Print the manifests of the services; needs no cluster
+    Convert,
+}
+
+impl Compose {
+    pub(crate) fn is_stream(&self) -> bool {
+        matches!(self.command, ComposeCommand::Logs(_))
+    }
+}
+
+pub(crate) async fn run(
+    compose: Compose,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let selection = &compose.selection;
+    match &compose.command {
+        ComposeCommand::Up(args) => up::run(args, selection, options, console).await,
+        ComposeCommand::Plan(wishes) => plan::run(*wishes, selection, options, console).await,
+        ComposeCommand::Down(args) => down::run(args, selection, options, console).await,
+        ComposeCommand::Ps => ps::run(&project_name(selection, console)?, options, console).await,
+        ComposeCommand::Logs(args) => {
+            logs::run(args, &project_name(selection, console)?, options, console).await
+        }
+        ComposeCommand::Convert => show(&read_project(selection, console)?, options.output, console),
+    }
+}
+
+fn local_loader(findings: &Findings) -> Result<Loader<'_>, Failure> {
+    let variables =
+        env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    Ok(Loader::new(&LocalDisk, findings, variables.collect(), &env::current_dir()?))
+}
+
+fn converted(mut loader: Loader<'_>, selection: &Selection) -> Project {
+    loader.load(selection).map(|document| convert::project(&loader, &document)).unwrap_or_default()
+}
+
+/// Reports all findings, and fails if one is an error.
+fn read_project(selection: &Selection, console: &mut Console) -> Result<Project, Failure> {
+    let findings = Findings::default();
+    let project = converted(local_loader(&findings)?, selection);
+    findings.report(console)?;
+    Ok(project)
+}
+
+/// A running project can be shown and removed although its files are gone or have errors.
+fn project_name(selection: &Selection, console: &mut Console) -> Result<String, Failure> {
+    let findings = Findings::default();
+    let name = match &selection.project_name {
+        Some(name) => findings.keep(load::checked_name(name, &Origin::of_file("--project-name", 0))),
+        None => local_loader(&findings)?.load(selection).map(|document| document.name),
+    };
+    if name.is_none() {
+        findings.report(console)?;
+    }
+    name.ok_or(Failure::Shown(Exit::Refused))
+}
+
+fn show(project: &Project, output: Output, console: &mut Console) -> Result<(), Failure> {
+    match output {
+        Output::Json => console.json(&as_json(project))?,
+        Output::Table => console.line(as_yaml(project).trim_end())?,
+    }
+    Ok(())
+}
+
+fn as_json(project: &Project) -> Value {
+    let services = || project.services.iter();
+    let lrps: Vec<_> =
+        services().filter(|service| !service.is_task).map(|service| &service.manifest).collect();
+    let tasks: Vec<_> = services().filter(|service| service.is_task).map(convert::Service::task).collect();
+    let (volumes, secrets) = (Vec::from_iter(project.volumes.keys()), Vec::from_iter(project.secrets.keys()));
+    json!({ "project": project.name, "volumes": volumes, "secrets": secrets, "lrps": lrps, "tasks": tasks })
+}
+
+/// The commands that must come first, and a document for each service in the order of their dependencies.
+fn as_yaml(project: &Project) -> String {
+    let cell = project.home.as_ref().map_or_else(|| "CELL".to_owned(), |(cell, _)| quoted(cell));
+    let volumes =
+        project.volumes.keys().map(|name| format!("# capstan volume create {name} --cell {cell}\n"));
+    let secrets = project.secrets.keys().map(|name| format!("# capstan secret put {name}\n"));
+    let documents = project.services.iter().map(|service| match service.is_task {
+        true => format!("---\n# a task, for capstan task create\n{}", yaml::of_task(&service.task())),
+        false => format!("---\n{}", yaml::of_lrp(&service.manifest)),
+    });
+    volumes.chain(secrets).chain(documents).collect()
+}
+
+/// Converts the project in `/project` from files in memory, by absolute path, for the fuzzer. Returns the
+/// manifests as `convert` prints them, unless there is an error, and the lines with the findings.
+pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<String>, Vec<String>) {
+    let findings = Findings::default();
+    let loader = Loader::new(files, &findings, Variables::new(), Path::new("/project"));
+    let project = converted(loader, &Selection::default());
+    ((!findings.has_errors()).then(|| as_yaml(&project)), findings.into_lines(|_, word| word.to_owned()))
+}

@@ -1,0 +1,149 @@
+//! Chooses the cells of a project's volumes, and of its single services with fixed ports.
+//!
+//! Unless the file says otherwise they share one *home cell*, so that their address is stable. Nothing that
+//! exists ever moves.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use capstan_client::cluster::{CellState, CellStatus, VolumeEntry, VolumeState};
+
+use super::{
+    convert::{Pin, Project, Service},
+    deployed::DeployedLrp,
+    finding::{Findings, Origin},
+};
+
+const ENABLE_IMAGES: &str = "capstan cell ls; docs/containers.md shows how to enable images on a cell";
+
+/// What the cluster has.
+pub(super) struct Survey {
+    pub(super) cells: Vec<CellStatus>,
+    pub(super) volumes: Vec<VolumeEntry>,
+    pub(super) lrps: Vec<DeployedLrp>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    /// The cell of each volume of the project.
+    pub(super) volumes: BTreeMap<String, String>,
+    /// Those that do not exist yet.
+    pub(super) new_volumes: BTreeMap<String, String>,
+}
+
+impl Survey {
+    pub(super) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {
+        self.lrps.iter().find(|deployed| deployed.lrp.process_guid == guid)
+    }
+
+    fn runs_images(&self, id: &str) -> bool {
+        self.cells.iter().any(|cell| cell.cell_id == id && cell.runs_images())
+    }
+
+    /// The cell to which an earlier `up` has pinned a service.
+    fn pin_of(&self, service: &Service) -> Option<&String> {
+        self.lrp(service.guid()).map(|deployed| &deployed.lrp.cell).filter(|cell| self.runs_images(cell))
+    }
+
+    fn emptiest_cell(&self) -> Option<&String> {
+        let open = self.cells.iter().filter(|cell| cell.state == CellState::Open && cell.runs_images());
+        let free_mb = |cell: &CellStatus| cell.capacity.memory_mb.saturating_sub(cell.used.memory_mb);
+        open.min_by_key(|cell| (Reverse(free_mb(cell)), cell.instances)).map(|cell| &cell.cell_id)
+    }
+}
+
+impl Placement {
+    pub(super) fn cell_of<'a>(&'a self, service: &'a Service) -> Option<&'a String> {
+        let pinned = Some(&service.manifest.lrp.cell).filter(|cell| !cell.is_empty());
+        pinned.or_else(|| service.volumes().find_map(|name| self.volumes.get(name)))
+    }
+
+    /// Puts each new volume on the cell of a service that mounts it. That may decide the cell of further services.
+    fn follow_services(&mut self, services: &[Service]) {
+        loop {
+            let next = services.iter().find_map(|service| {
+                let volume = service.volumes().find(|name| !self.volumes.contains_key(*name))?;
+                Some((volume.clone(), self.cell_of(service)?.clone()))
+            });
+            let Some((volume, cell)) = next else { return };
+            self.add(volume, cell);
+        }
+    }
+
+    fn add(&mut self, volume: String, cell: String) {
+        self.volumes.insert(volume.clone(), cell.clone());
+        self.new_volumes.insert(volume, cell);
+    }
+}
+
+/// Sets `cell` in the manifests of the services that only their fixed ports pin.
+pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings) -> Placement {
+    let mut placement = existing_volumes(project, survey, findings);
+    placement.follow_services(&project.services);
+    let unpinned = || project.services.iter().filter(|service| service.pin == Pin::Unset);
+    let chosen = project.home.as_ref().map(|(cell, _)| cell);
+    let earlier =
+        unpinned().find_map(|service| placement.cell_of(service).or_else(|| survey.pin_of(service)));
+    let home = chosen.or(earlier).or_else(|| survey.emptiest_cell()).cloned();
+    let Some(home) = home else {
+        let file = project.services.first().map_or("", |service| &*service.at.file);
+        findings.add(Origin::of_file(file, 0).error("no open cell runs images", ENABLE_IMAGES));
+        return placement;
+    };
+    for name in project.volumes.keys() {
+        if !placement.volumes.contains_key(name) {
+            placement.add(name.clone(), home.clone());
+        }
+    }
+    for service in &mut project.services {
+        let is_single =
+            service.pin == Pin::Unset && !service.has_replicas() && service.volumes().next().is_none();
+        if is_single && !service.manifest.lrp.publish.is_empty() {
+            service.manifest.lrp.cell = chosen.or_else(|| survey.pin_of(service)).unwrap_or(&home).clone();
+        }
+        let Some(cell) = placement.cell_of(service) else { continue };
+        let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
+        if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
+            let text = format!("must run on {cell}, but its volume {volume} is on {other}");
+            findings.add(service.at.error(text, "change x-capstan.cell, or see capstan volume move --help"));
+        }
+    }
+    let pins = project.services.iter().filter(|service| service.pin != Pin::Unset);
+    let named = pins.map(|service| (&service.manifest.lrp.cell, &service.at));
+    for (cell, at) in named.chain(project.home.as_ref().map(|(cell, at)| (cell, at))) {
+        if !cell.is_empty() && !survey.runs_images(cell) {
+            findings.add(at.error(format!("{cell} is not a cell that runs images"), ENABLE_IMAGES));
+        }
+    }
+    placement
+}
+
+fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> Placement {
+    let mut placement = Placement::default();
+    for (name, volume) in &project.volumes {
+        let existing = survey.volumes.iter().find(|existing| existing.name == *name);
+        let (text, next) = match existing.map(|existing| (existing.state, &existing.cell)) {
+            None if volume.is_external => (
+                "is external, but does not exist".to_owned(),
+                format!("capstan volume create {name} --cell CELL"),
+            ),
+            None => continue,
+            Some((VolumeState::Removing, cell)) => (
+                format!("is being deleted by {cell}"),
+                "wait until capstan volume ls no longer lists it".to_owned(),
+            ),
+            Some((VolumeState::Lost, cell)) => (
+                format!("was lost with {cell}"),
+                "restore it and use capstan volume move, or remove it".to_owned(),
+            ),
+            Some((_, cell)) => {
+                if project.home.as_ref().is_some_and(|(home, _)| home != cell) {
+                    findings.add(volume.at.note(format!("the volume {name} stays on {cell}")));
+                }
+                placement.volumes.insert(name.clone(), cell.clone());
+                continue;
+            }
+        };
+        findings.add(volume.at.error(format!("the volume {name} {text}"), next));
+    }
+    placement
+}

@@ -1,0 +1,120 @@
+//! `capstan compose ps`.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use capstan_client::{
+    Client,
+    receptor::{ActualLrp, ActualLrpState, Rollout, Task},
+};
+use capstan_model::lrp::publish::Publish;
+use serde::Serialize;
+
+use super::deployed::{self, DeployedLrp};
+use crate::{
+    console::{Console, Shade},
+    failure::Failure,
+    lrp::words::image,
+    options::{CallOptions, Output},
+    text::table::{Cell, Table},
+};
+
+#[derive(Debug, Serialize)]
+struct ServiceStatus {
+    service: String,
+    guid: String,
+    state: String,
+    #[serde(skip)]
+    shade: Shade,
+    cells: BTreeSet<String>,
+    rootfs: String,
+    /// Each is `ADDRESS:HOST_PORT->PORT`.
+    ports: BTreeSet<String>,
+}
+
+pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let client = options.client()?;
+    let actual = client.actual_lrps(Some(project)).await?;
+    let mut services = Vec::new();
+    for deployed in deployed::lrps(&client, project).await? {
+        services.push(of_lrp(deployed, &actual, &client).await?);
+    }
+    services.extend(deployed::tasks(&client, project).await?.into_iter().map(of_task));
+    services.sort_by(|one, other| one.service.cmp(&other.service));
+    if options.output == Output::Json {
+        return Ok(console.json(&services)?);
+    }
+    if services.is_empty() {
+        return Ok(console.note(&format!("{project} has no services"))?);
+    }
+    let listed =
+        |all: BTreeSet<String>| Cell::maybe((!all.is_empty()).then(|| Vec::from_iter(all).join(", ")));
+    let mut table = Table::new(&["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"]);
+    for ServiceStatus { service, state, shade, cells, rootfs, ports, .. } in services {
+        let state = Cell::text(state).shaded(shade);
+        table.row([Cell::text(service), state, listed(cells), Cell::maybe(image(&rootfs)), listed(ports)]);
+    }
+    Ok(console.line(table.draw(console))?)
+}
+
+async fn of_lrp(
+    deployed: DeployedLrp,
+    actual: &[ActualLrp],
+    client: &Client,
+) -> Result<ServiceStatus, Failure> {
+    let DeployedLrp { marker, lrp } = deployed;
+    let instances: Vec<_> =
+        actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
+    let rollout = Rollout::of(u32::try_from(lrp.instances).unwrap_or_default(), &instances);
+    let records = client.explain_lrp(&lrp.process_guid).await?.records;
+    let (state, shade) = match rollout {
+        Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),
+        _ if rollout.is_done() && records.iter().all(|record| record.idle) => {
+            ("exited 0".to_owned(), Shade::Plain)
+        }
+        Rollout { wanted: 1, .. } if rollout.is_done() => ("healthy".to_owned(), Shade::Good),
+        Rollout { wanted, .. } if rollout.is_done() => (format!("{wanted} healthy"), Shade::Good),
+        Rollout { crashed: 0, .. } => (rollout.to_string(), Shade::Busy),
+        _ => (rollout.to_string(), Shade::Bad),
+    };
+    let mut ports = BTreeSet::new();
+    for instance in instances.iter().filter(|instance| instance.state == ActualLrpState::Running) {
+        let shown = |address: Option<IpAddr>, host_port: u16, port: u16, protocol: &str| {
+            let address = address.filter(|address| !address.is_unspecified());
+            let address = address.map_or_else(|| instance.address.clone(), |address| address.to_string());
+            let address = if address.contains(':') { format!("[{address}]") } else { address };
+            format!("{address}:{host_port}->{port}{protocol}")
+        };
+        for fixed in lrp.publish.iter().filter_map(|port| port.parse::<Publish>().ok()) {
+            ports.insert(shown(
+                fixed.address,
+                fixed.host_port,
+                fixed.port,
+                if fixed.is_udp { "/udp" } else { "" },
+            ));
+        }
+        ports.extend(instance.ports.iter().map(|port| shown(None, port.host_port, port.container_port, "")));
+    }
+    let cells =
+        instances.into_iter().map(|instance| instance.cell_id).filter(|cell| !cell.is_empty()).collect();
+    Ok(ServiceStatus {
+        service: marker.service,
+        guid: lrp.process_guid,
+        state,
+        shade,
+        cells,
+        rootfs: lrp.rootfs,
+        ports,
+    })
+}
+
+fn of_task((service, task): (String, Task)) -> ServiceStatus {
+    let (state, shade) = match (deployed::has_ended(&task), task.failed) {
+        (true, true) => (format!("failed: {}", task.failure_reason), Shade::Bad),
+        (true, false) => ("exited 0".to_owned(), Shade::Plain),
+        (false, _) if task.cell_id.is_empty() => ("waits for a cell".to_owned(), Shade::Busy),
+        (false, _) => ("running".to_owned(), Shade::Busy),
+    };
+    let cells = [task.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
+    let (guid, rootfs) = (task.manifest.task_guid, task.manifest.rootfs);
+    ServiceStatus { service, guid, state, shade, cells, rootfs, ports: BTreeSet::new() }
+}

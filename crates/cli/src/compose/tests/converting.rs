@@ -1,0 +1,253 @@
+//! The manifests of services, and the findings about their keys.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use serde_json::{Value, json};
+
+use super::{Sample, sample};
+use crate::{failure::Exit, testing::run};
+
+/// A project whose service `web` has these keys, from line 4 on.
+fn web(keys: &str, others: &[(&str, &str)]) -> Sample {
+    sample(&format!("services:\n  web:\n    image: web\n    {keys}\n"), others)
+}
+
+#[test]
+fn keys_become_fields() {
+    let shell = |script| json!({ "command": ["/bin/sh", "-c", script], "every": "30s" });
+    let cases = [
+        (
+            r#"command: a "b c" 'd\e' f\ g "h\"i" '' x"y"z"#,
+            "/container/args",
+            json!(["a", "b c", "d\\e", "f g", "h\"i", "", "xyz"]),
+        ),
+        ("entrypoint: ''", "/container/entrypoint", json!([])),
+        ("user: 1000", "/container/user", json!("1000")),
+        ("read_only: 'true'", "/container/read_only", json!(true)),
+        ("stdin_open: true", "/container/stdin", json!(true)),
+        ("shm_size: 1.5gb", "/container/shm_mb", json!(1536)),
+        ("mem_limit: 1048577", "/memory_mb", json!(2)),
+        ("deploy: {resources: {limits: {memory: 64M}}}", "/memory_mb", json!(64)),
+        ("deploy: {replicas: 3}", "/instances", json!(3)),
+        ("ulimits: {core: -1}", "/container/ulimits/core", json!({ "soft": -1, "hard": -1 })),
+        (
+            "ulimits: {nofile: {soft: 1, hard: 2}}",
+            "/container/ulimits/nofile",
+            json!({ "soft": 1, "hard": 2 }),
+        ),
+        ("security_opt: ['no-new-privileges:true']", "/container/no_new_privileges", json!(true)),
+        ("stop_grace_period: 1m30s", "/stop/within", json!("1m30s")),
+        ("init: true", "/restart", json!("on-failure")),
+        ("restart: unless-stopped", "/restart", Value::Null),
+        ("ports: [80, '90-91', {target: 92}]", "/ports", json!([80, 90, 91, 92])),
+        (
+            "ports: [22:22, '127.0.0.1:8-9:80-81/udp', '[::1]:1:2', {target: 3, published: '4'}]",
+            "/publish",
+            json!(["22:22", "127.0.0.1:8:80/udp", "127.0.0.1:9:81/udp", "[::1]:1:2", "4:3"]),
+        ),
+        ("healthcheck: {test: a || b, start_period: 1m}", "/health", shell("a || b")),
+        ("healthcheck: {test: [CMD-SHELL, a $$B]}", "/health", shell("a $B")),
+        (
+            "healthcheck: {test: [CMD, a, 1], interval: 2s, timeout: 1s, retries: 9}",
+            "/health",
+            json!({ "command": ["a", "1"], "every": "2s", "timeout": "1s", "retries": 9 }),
+        ),
+        ("healthcheck: {test: [NONE], interval: 2s}", "/health", json!({ "command": [] })),
+        ("healthcheck: {disable: true}", "/health", json!({ "command": [] })),
+        ("healthcheck: {disable: false}", "/health", Value::Null),
+        (
+            "container_name: Shop_Web\n    networks: {default: {aliases: [www.shop]}}",
+            "/network",
+            json!({ "name": "shop", "names": ["web", "shop_web", "www.shop"] }),
+        ),
+        ("networks: [edge]\nnetworks: {edge: {external: true}}", "/network/name", json!("edge")),
+        ("x-capstan: {cell: cell-2}\n    x-other: 1", "/cell", json!("cell-2")),
+        ("volumes: [/data]", "/volumes/0/name", json!("shop-web-data")),
+        (
+            "volumes: ['d:/d:ro,z']\nvolumes: {d: {name: n}}",
+            "/volumes",
+            json!([{ "name": "n", "path": "/d", "read_only": true }]),
+        ),
+        ("volumes: [/etc/localtime:/etc/localtime]", "/volumes/0/host", json!("/etc/localtime")),
+        ("volumes: [/srv/a:/a]\nx-capstan: {folders: [/srv]}", "/volumes/0/host", json!("/srv/a")),
+        (
+            "volumes: [{type: tmpfs, target: /t, tmpfs: {size: 2m, mode: 01777}}]",
+            "/container/tmpfs/0",
+            json!("/t:size=2m,mode=1777"),
+        ),
+        (
+            "configs: [{source: c, target: /c.conf, mode: 0440}]\nconfigs: {c: {content: hi}}",
+            "/files",
+            json!([{ "path": "/c.conf", "text": "hi", "mode": "0440" }]),
+        ),
+    ];
+    for (keys, field, expected) in cases {
+        let found = web(keys, &[]);
+        assert_eq!(found.lines, [""; 0], "{keys}");
+        assert_eq!(found.manifest("web").pointer(field).unwrap_or(&Value::Null), &expected, "{keys}");
+    }
+}
+
+#[test]
+fn no_key_is_dropped_silently() {
+    let cases = [
+        ("logging: {driver: none}", "note", ".logging: has no effect"),
+        ("build: .", "note", ".build: has no effect; the cells pull the image"),
+        ("restart: no", "note", ".restart: Capstan restarts a service after each failure"),
+        ("command: a && b", "note", ".command: ends at &, as in Docker"),
+        ("healthcheck: {interval: 1s}", "note", ".healthcheck.interval: has no effect without test"),
+        ("deploy: {resources: {limits: {cpus: 1}}}", "note", ".deploy.resources.limits.cpus: has no effect"),
+        ("depends_on: {db: {required: false}}", "note", ".depends_on.db: db is not an active service"),
+        ("volumes: [./none:/a:ro]", "note", ".volumes[0]: none does not exist, so the directory is empty"),
+        ("build: .\n    pull_policy: never", "error", ".build: Capstan does not build images"),
+        ("privileged: true", "error", ".privileged: containers have no privileges on the cell"),
+        (
+            "enviroment: [A=1]",
+            "error",
+            ".enviroment: Capstan does not support this; did you mean environment?",
+        ),
+        ("deploy: {mode: global}", "error", ".deploy.mode: Capstan does not support this"),
+        (
+            "healthcheck: {test: a, intervall: 1s}",
+            "error",
+            ".healthcheck.intervall: Capstan does not support",
+        ),
+        (
+            "healthcheck: {test: [a]}",
+            "error",
+            ".healthcheck.test: must be a string, or a list that begins with",
+        ),
+        ("healthcheck: {test: a, timeout: 5}", "error", ".healthcheck.timeout: must be a duration such as"),
+        (
+            "networks: {default: {ipv4_address: 10.0.0.1}}",
+            "error",
+            ".networks.default.ipv4_address: containers",
+        ),
+        ("networks: [back]", "error", ".networks[0]: back is not declared"),
+        ("ports: ['70000:80']", "error", ".ports[0]: must be [ADDRESS:][HOST_PORT:]PORT[/udp]"),
+        ("ports: ['127.0.0.1::80']", "error", ".ports[0]: a port with an address or with UDP needs a fixed"),
+        ("ports: ['80-82:80']", "error", ".ports[0]: the two ranges differ in length"),
+        ("environment: [A: b]", "error", ".environment[0]: must be NAME=VALUE or NAME"),
+        ("env_file: none.env", "error", ".env_file: cannot read none.env"),
+        ("command: a 'b", "error", ".command: a quote is not closed"),
+        ("volumes: [data:/a]", "error", ".volumes[0]: data is not declared"),
+        ("volumes: [/srv:/a]", "error", ".volumes[0]: /srv is a path of the cell"),
+        ("volumes: [/run/docker.sock:/a]", "error", ".volumes[0]: cells have no Docker socket"),
+        ("volumes: [./a:/a:rshared]", "error", ".volumes[0]: Capstan does not support the option rshared"),
+        ("volumes: [{type: bind, source: ./a, target: /a}]", "error", ".volumes[0]: cannot read a"),
+        (
+            "volumes: [./a/b:/a, ./a-b:/b]",
+            "error",
+            ".volumes[1]: would share the volume shop-dir-a-b with a/b",
+        ),
+        ("depends_on: [db]", "error", ".depends_on[0]: there is no service db"),
+    ];
+    for (keys, level, expected) in cases {
+        let (lines, expected) =
+            (web(keys, &[]).lines, format!("{level}: compose.yaml:4: services.web{expected}"));
+        assert!(lines.iter().any(|line| line.starts_with(&expected)), "{keys}: {lines:#?}");
+    }
+}
+
+#[test]
+fn all_findings_come_at_once() {
+    let file = "version: '3'
+include: [other.yaml]
+services:
+  a: {build: ., depends_on: [b], networks: [edge]}
+  b: {image: b, depends_on: [c], ports: ['80:80'], cap_add: [FLY]}
+  c: {image: c, depends_on: [b], ports: ['80:81']}
+  d: {image: d, volumes: [/data], deploy: {replicas: 2}}
+  e: {}
+networks: {edge: {external: true}}
+";
+    let found = sample(file, &[]);
+    assert_eq!(found.notes(), ["compose.yaml:1: version: is obsolete, and has no effect"]);
+    assert_eq!(
+        found.errors(),
+        [
+            "compose.yaml:2: include: Capstan does not read include",
+            "compose.yaml:4: services.a.build: Capstan does not build images",
+            "compose.yaml:5: services.b: in its manifest, container.cap_add[0] must be a capability such as NET_ADMIN \
+             but is \"FLY\"",
+            "compose.yaml:6: services.c: b has the host port 80 too",
+            "compose.yaml:6: services.c.depends_on[0]: the services wait for each other: b → c → b",
+            "compose.yaml:7: services.d: mounts the volume shop-d-data, so it has one instance, on the volume's cell",
+            "compose.yaml:8: services.e: image is missing",
+            "compose.yaml:9: networks.edge: a project has one network, so an external one must be the only one",
+        ]
+    );
+}
+
+#[test]
+fn local_files_travel_in_the_manifest_and_writable_directories_become_volumes() {
+    let keys = "volumes: [./conf:/conf:ro, ./b.conf:/conf/b:ro, ./shared:/in:ro]
+  writer: {image: w, volumes: [/home/ann/shop/shared:/out, ./new:/new]}";
+    let files = [("conf/sub/a", "a\r\n"), ("conf/b", "hidden"), ("b.conf", "\0"), ("shared/seed", "s")];
+    let found = web(keys, &files);
+    let (reader, writer) = (found.manifest("web"), found.manifest("writer"));
+    assert_eq!(
+        reader["files"],
+        json!([{ "path": "/conf/b", "base64": "AA==" }, { "path": "/conf/sub/a", "text": "a\r\n" }, { "path": "/in/seed", "text": "s" }])
+    );
+    assert_eq!(reader["container"]["tmpfs"], json!(["/conf:mode=755,exec"]));
+    assert_eq!(reader["volumes"], json!([{ "name": "shop-dir-shared", "path": "/in", "read_only": true }]));
+    assert_eq!(
+        writer["volumes"],
+        json!([{ "name": "shop-dir-new", "path": "/new" }, { "name": "shop-dir-shared", "path": "/out" }])
+    );
+
+    // A database must not start on an empty volume instead of its directory.
+    let large = web("volumes: [./db:/db]", &[("db/1", &"x".repeat(200_000)), ("db/2", &"x".repeat(200_000))]);
+    assert_eq!(
+        large.errors(),
+        ["compose.yaml:4: services.web.volumes[0]: db/2 does not fit into the 256 KiB of a manifest"]
+    );
+}
+
+#[test]
+fn secrets_are_named_but_never_part_of_a_manifest() {
+    let keys = "secrets: [a, {source: b, target: /run/secrets/key}, c]
+secrets: {a: {file: a.txt}, b: {environment: B}, c: {external: true, name: shop/db}}";
+    let found = web(keys, &[("a.txt", "hunter2\n"), (".env", "B=hunter3")]);
+    let files = json!({ "a": "compose/shop/a", "key": "compose/shop/b", "c": "shop/db" });
+    assert_eq!(found.manifest("web")["secret_files"], files);
+    let values: Vec<_> = found.project.secrets.values().map(|secret| secret.value.as_deref()).collect();
+    assert_eq!(values, [Some(&b"hunter2\n"[..]), Some(&b"hunter3"[..]), None]);
+    assert!(!crate::compose::as_yaml(&found.project).contains("hunter"));
+}
+
+#[tokio::test]
+async fn convert_prints_services_in_their_order_and_calls_no_node() {
+    let file = "name: shop
+services:
+  web: {image: 'web:1', restart: always, depends_on: {migrate: {condition: service_completed_successfully}}}
+  migrate: {image: 'web:1', command: /migrate, depends_on: [db], volumes: ['./migrate:/migrate:ro']}
+  db: {image: 'postgres:16', restart: always, volumes: ['data:/data']}
+volumes: {data: }
+";
+    let dir = tempfile::tempdir().unwrap();
+    let (path, script) = (dir.path().join("shop.yaml"), dir.path().join("migrate"));
+    fs::write(&path, file).unwrap();
+    fs::write(&script, "#!/bin/sh\n").unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o750)).unwrap();
+    let ran = run("", &["compose", "convert", "-f", path.to_str().unwrap()]).await;
+    assert_eq!((ran.exit, &*ran.err), (Exit::Done, ""));
+    let outline: Vec<_> =
+        ran.out.lines().filter(|line| line.starts_with(['#', '-']) || line.starts_with("name:")).collect();
+    let task = "# a task, for capstan task create";
+    let volume = "# capstan volume create shop-data --cell CELL";
+    assert_eq!(
+        outline,
+        [volume, "---", "name: shop-db", "---", task, "name: shop-migrate", "---", "name: shop-web"]
+    );
+    assert!(ran.out.contains("mode: \"0755\""), "{}", ran.out);
+
+    // `-f` means `--follow` after `logs`.
+    for line in
+        [&["compose", "-f", "none.yaml", "logs", "-f"], &["compose", "logs", "-f", "--file", "none.yaml"]]
+    {
+        let ran = run("", line).await;
+        assert!(ran.exit == Exit::Refused && ran.err.starts_with("error: none.yaml: cannot read"), "{ran:?}");
+    }
+}

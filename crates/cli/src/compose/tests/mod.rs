@@ -1,0 +1,62 @@
+//! Tests without a cluster. `node/tests/cluster/compose.rs` runs the commands against one.
+
+mod converting;
+mod loading;
+mod placing;
+
+use std::{collections::BTreeMap, path::Path};
+
+use serde_json::{Value, json};
+
+use super::{
+    convert::Project,
+    finding::Findings,
+    load::{Loader, Selection},
+};
+
+/// A project in `/home/ann/shop`, and the lines of its findings.
+struct Sample {
+    project: Project,
+    lines: Vec<String>,
+}
+
+/// The first file is `compose.yaml`.
+fn sample(compose: &str, others: &[(&str, &str)]) -> Sample {
+    sample_with(&Selection::default(), &[], &[&[("compose.yaml", compose)], others].concat())
+}
+
+fn sample_with(selection: &Selection, env: &[(&str, &str)], files: &[(&str, &str)]) -> Sample {
+    let dir = Path::new("/home/ann/shop");
+    let path = |name: &str| super::load::joined(dir, Path::new(name));
+    let files: BTreeMap<_, _> =
+        files.iter().map(|(name, text)| (path(name), text.as_bytes().to_vec())).collect();
+    let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let findings = Findings::default();
+    let project = super::converted(Loader::new(&files, &findings, env, dir), selection);
+    Sample { project, lines: findings.into_lines(|_, word| word.to_owned()) }
+}
+
+impl Sample {
+    /// The manifest of a service, in a project without errors.
+    #[track_caller]
+    fn manifest(&self, name: &str) -> Value {
+        assert_eq!(self.errors(), [""; 0]);
+        let service = self.project.services.iter().find(|service| service.name == name).unwrap();
+        if service.is_task { json!(service.task()) } else { json!(service.manifest) }
+    }
+
+    #[track_caller]
+    fn env(&self, name: &str) -> Value {
+        let manifest = self.manifest(name);
+        let variables = manifest["env"].as_array().into_iter().flatten();
+        variables.map(|variable| (variable["name"].as_str().unwrap(), variable["value"].clone())).collect()
+    }
+
+    fn errors(&self) -> Vec<&str> {
+        self.lines.iter().filter_map(|line| line.strip_prefix("error: ")).collect()
+    }
+
+    fn notes(&self) -> Vec<&str> {
+        self.lines.iter().filter_map(|line| line.strip_prefix("note: ")).collect()
+    }
+}

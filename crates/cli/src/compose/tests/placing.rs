@@ -1,0 +1,107 @@
+//! The cells of volumes and fixed ports.
+
+use std::collections::BTreeMap;
+
+use capstan_client::cluster::{CellStatus, VolumeEntry, VolumeState};
+use serde_json::{Value, json};
+
+use super::{Findings, sample};
+use crate::compose::{
+    deployed::{DeployedLrp, Marker},
+    place::{Survey, place},
+};
+
+const FILE: &str = "services:
+  db: {image: i, volumes: ['data:/d']}
+  edge: {image: i, ports: ['80:80']}
+  many: {image: i, ports: ['81:81'], deploy: {replicas: 2}}
+  roams: {image: i, ports: ['82:82'], x-capstan: {cell: any}}
+  worker: {image: i}
+volumes: {data: , one: , two: }
+";
+
+/// `cell-2` is the emptiest of those that can take a container.
+fn cluster() -> Survey {
+    let cell = |node: u64, state: &str, scheme: &str, memory_mb: u64| -> CellStatus {
+        let capacity = |memory_mb: u64| json!({ "memory_mb": memory_mb, "disk_mb": 0, "containers": 0 });
+        let cell = json!({
+            "cell_id": format!("cell-{node}"), "node": node, "zone": "", "state": state, "capacity": capacity(memory_mb),
+            "used": capacity(0), "instances": 0, "tasks": 0, "rootfs_providers": { scheme: [] },
+        });
+        serde_json::from_value(cell).unwrap()
+    };
+    let cells = vec![
+        cell(1, "open", "docker", 1),
+        cell(2, "open", "docker", 2),
+        cell(3, "evacuating", "docker", 9),
+        cell(4, "open", "preloaded", 9),
+    ];
+    Survey { cells, volumes: vec![], lrps: vec![] }
+}
+
+fn with_volume(cell: &str, state: VolumeState) -> Survey {
+    let volume = VolumeEntry {
+        name: "shop-data".to_owned(),
+        cell: cell.to_owned(),
+        state,
+        lrps: vec![],
+        tasks: vec![],
+    };
+    Survey { volumes: vec![volume], ..cluster() }
+}
+
+/// The cells of the pinned services, or the first error.
+fn cells(later: &str, survey: &Survey) -> Value {
+    let (mut project, findings) =
+        (sample(FILE, &[("compose.override.yaml", later)]).project, Findings::default());
+    let placement = place(&mut project, survey, &findings);
+    let cells =
+        project.services.iter().filter_map(|service| Some((&service.name, placement.cell_of(service)?)));
+    let error =
+        findings.into_lines(|_, word| word.to_owned()).into_iter().find(|line| line.starts_with("error"));
+    error.map_or_else(|| json!(cells.collect::<BTreeMap<_, _>>()), Value::from)
+}
+
+#[test]
+fn volumes_and_single_fixed_ports_share_a_home_that_never_moves() {
+    assert_eq!(cells("", &cluster()), json!({ "db": "cell-2", "edge": "cell-2" }));
+    assert_eq!(cells("x-capstan: {cell: cell-1}", &cluster()), json!({ "db": "cell-1", "edge": "cell-1" }));
+    let mut survey = with_volume("cell-3", VolumeState::Used);
+    assert_eq!(cells("", &survey), json!({ "db": "cell-3", "edge": "cell-3" }));
+
+    let mut lrp = sample(FILE, &[]).project.services.swap_remove(1).manifest.lrp;
+    lrp.cell = "cell-1".to_owned();
+    survey.lrps.push(DeployedLrp { marker: Marker::default(), lrp });
+    assert_eq!(cells("", &survey), json!({ "db": "cell-3", "edge": "cell-1" }));
+}
+
+#[test]
+fn new_volumes_follow_a_pinned_service_through_all_that_share_them() {
+    let later = "services:
+  a: {image: i, volumes: ['two:/2', 'one:/1']}
+  b: {image: i, volumes: ['one:/1'], x-capstan: {cell: cell-1}}
+  db: {volumes: ['two:/2']}";
+    assert_eq!(
+        cells(later, &cluster()),
+        json!({ "a": "cell-1", "b": "cell-1", "db": "cell-1", "edge": "cell-1" })
+    );
+}
+
+#[test]
+fn impossible_cells_are_errors() {
+    let cases = [
+        (
+            "services: {db: {x-capstan: {cell: cell-1}}}",
+            with_volume("cell-2", VolumeState::Used),
+            "must run on cell-1, but its volume shop-data is on cell-2",
+        ),
+        ("", with_volume("cell-7", VolumeState::Lost), "the volume shop-data was lost with cell-7"),
+        ("volumes: {data: {external: true}}", cluster(), "the volume data is external, but does not exist"),
+        ("x-capstan: {cell: cell-4}", cluster(), "x-capstan.cell: cell-4 is not a cell that runs images"),
+        ("", Survey { cells: vec![], ..cluster() }, "no open cell runs images"),
+    ];
+    for (later, survey, expected) in cases {
+        let found = cells(later, &survey);
+        assert!(found.as_str().is_some_and(|error| error.ends_with(expected)), "{found}");
+    }
+}

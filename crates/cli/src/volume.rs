@@ -1,0 +1,207 @@
+//! `capstan volume`: directories on one cell that outlive instances.
+
+use capstan_client::{
+    CallError, Client,
+    cluster::{VolumeEntry, VolumeState},
+};
+use serde_json::json;
+
+use crate::{
+    confirm::{self, Consent},
+    console::{Console, Shade},
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::{
+        escape, quoted,
+        table::{Cell, Table},
+    },
+};
+
+#[derive(Debug, clap::Subcommand)]
+pub enum VolumeCommand {
+    /// Create a volume on a cell; LRPs and tasks that mount it run only there
+    Create(Location),
+    /// List volumes with their cells and users
+    Ls,
+    /// Delete a volume with all its data
+    Rm(Rm),
+    /// Record that a volume is on another cell now; copy its directory there first
+    Move(Location),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Location {
+    /// Name of the volume
+    name: String,
+    /// Id of the cell, such as cell-2
+    #[arg(long, value_name = "ID")]
+    cell: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Rm {
+    /// Name of the volume
+    name: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(crate) async fn run(
+    command: VolumeCommand,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, output) = (options.client()?, options.output);
+    match command {
+        VolumeCommand::Create(Location { name, cell }) => {
+            show(&client.create_volume(&name, &cell).await.map_err(about_volume)?, output, console)
+        }
+        VolumeCommand::Ls => list(&client.volumes().await?, output, console),
+        VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
+        VolumeCommand::Move(Location { name, cell }) => {
+            let moved = client.move_volume(&name, &cell).await.map_err(about_volume)?;
+            show(&moved, output, console)?;
+            if moved.state == VolumeState::Used {
+                console.note(
+                    "no data was copied; nothing starts with the volume unless that cell has its directory",
+                )?;
+            }
+            Ok(())
+        }
+    }
+}
+
+fn show(volume: &VolumeEntry, output: Output, console: &mut Console) -> Result<(), Failure> {
+    match output {
+        Output::Json => console.json(volume)?,
+        Output::Table => {
+            console.line(escape::line(&format!("volume {} is on {}", volume.name, volume.cell)))?
+        }
+    }
+    Ok(())
+}
+
+fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Result<(), Failure> {
+    match output {
+        Output::Json => console.json(&volumes)?,
+        Output::Table if volumes.is_empty() => {
+            console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?
+        }
+        Output::Table => {
+            let mut table = Table::new(&["NAME", "CELL", "STATE", "USED BY"]);
+            for volume in volumes {
+                let shade = if volume.state == VolumeState::Lost { Shade::Bad } else { Shade::Plain };
+                table.row([
+                    Cell::text(&volume.name),
+                    Cell::text(&volume.cell),
+                    Cell::text(volume.state.name()).shaded(shade),
+                    Cell::maybe(users(volume)),
+                ]);
+            }
+            console.line(table.draw(console))?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
+    let volume = client.volume(&rm.name).await.map_err(about_volume)?;
+    let (name, cell) = (escape::line(&volume.name), escape::line(&volume.cell));
+    // The cluster would refuse too, but only after the question.
+    if let Some(users) = users(&volume) {
+        let next = match volume.lrps.first() {
+            Some(guid) => {
+                format!("remove the volume from their manifests, or capstan lrp rm {}", quoted(guid))
+            }
+            None => "wait for the tasks, or end them with capstan task cancel".to_owned(),
+        };
+        return Err(Failure::new(Exit::Refused, format!("volume {name} is used by {users}"), next));
+    }
+    confirm::ask(&format!("Delete volume {name} on {cell}, with all its data?"), rm.consent, console)?;
+    client.remove_volume(&rm.name).await.map_err(about_volume)?;
+    match output {
+        Output::Json => console.json(&json!({ "name": volume.name }))?,
+        Output::Table if volume.state == VolumeState::Lost => {
+            console
+                .line(format!("removed volume {name}; its directory stays on the machine that was {cell}"))?;
+        }
+        Output::Table => console.line(format!("removed volume {name}; {cell} deletes its directory"))?,
+    }
+    Ok(())
+}
+
+fn users(volume: &VolumeEntry) -> Option<String> {
+    let tasks = volume.tasks.iter().map(|guid| format!("task {guid}"));
+    let users: Vec<String> = volume.lrps.iter().cloned().chain(tasks).collect();
+    (!users.is_empty()).then(|| users.join(", "))
+}
+
+fn about_volume(error: CallError) -> Failure {
+    let next = match error.code() {
+        Some("no_such_cell") => "capstan cell ls lists the cells",
+        Some(
+            "no_such_volume" | "volume_exists" | "volume_removing" | "volume_in_use" | "volume_unreachable",
+        ) => "capstan volume ls",
+        _ => return error.into(),
+    };
+    Failure::from(error).suggesting(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::{
+        console::Terminal,
+        testing::{Reply, node, ok, run, run_with_input},
+    };
+
+    fn volume(state: &str, lrps: &[&str], tasks: &[&str]) -> Value {
+        json!({"name": "data", "cell": "cell-2", "state": state, "lrps": lrps, "tasks": tasks})
+    }
+
+    #[tokio::test]
+    async fn volumes_are_created_listed_and_moved() {
+        let listed = json!({"volumes": [volume("used", &["db"], &["dump"])]});
+        let node = node(vec![
+            ok("PUT /cluster/v1/volumes/data ", volume("new", &[], &[]).to_string()),
+            ok("POST /cluster/v1/volumes/data/move ", volume("used", &[], &[]).to_string()),
+            ok("GET /cluster/v1/volumes ", listed.to_string()),
+        ])
+        .await;
+        let ran = run(&node, &["volume", "create", "data", "--cell", "cell-2"]).await;
+        assert_eq!((&*ran.out, &*ran.err), ("volume data is on cell-2\n", ""));
+        let ran = run(&node, &["volume", "ls"]).await;
+        assert_eq!(ran.out, "NAME  CELL    STATE  USED BY\ndata  cell-2  used   db, task dump\n");
+        let ran = run(&node, &["volume", "move", "data", "--cell", "cell-2"]).await;
+        assert!(ran.err.starts_with("no data was copied") && ran.exit == Exit::Done, "{ran:?}");
+    }
+
+    #[tokio::test]
+    async fn only_an_unused_volume_is_deleted_and_only_with_consent() {
+        let terminal = Terminal { input: true, err: true, ..Terminal::default() };
+        let cases: [(&[&str], _, _, &[&str], _, _); 5] = [
+            (&[], terminal, "y\n", &[], Exit::Done, "Delete volume data on cell-2, with all its data?"),
+            (&[], terminal, "\n", &[], Exit::Refused, "nothing was changed"),
+            (&[], Terminal::default(), "y\n", &[], Exit::Usage, "add --yes"),
+            (&[], Terminal::default(), "", &["--yes"], Exit::Done, ""),
+            (&["db"], terminal, "y\n", &["--yes"], Exit::Refused, "volume data is used by db"),
+        ];
+        for (lrps, terminal, input, flags, exit, message) in cases {
+            let node = node(vec![
+                ok("GET /cluster/v1/volumes/data ", volume("used", lrps, &[]).to_string()),
+                Reply {
+                    call: "DELETE /cluster/v1/volumes/data ",
+                    status: "204 No Content",
+                    body: String::new(),
+                },
+            ])
+            .await;
+            let ran =
+                run_with_input(input, terminal, &node, &[&["volume", "rm", "data"], flags].concat()).await;
+            assert!(ran.exit == exit && ran.err.contains(message), "{ran:?}");
+            assert_eq!(ran.out.starts_with("removed volume data"), exit == Exit::Done, "{ran:?}");
+        }
+    }
+}

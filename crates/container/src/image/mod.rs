@@ -1,0 +1,163 @@
+//! `capstan __image`: pulls, unpacks and deletes images.
+//!
+//! skopeo downloads an image, and [`unpack`] turns each layer into a directory for overlayfs. An image appears in
+//! the [`store`] whole or not at all. Any number of processes may use one store at the same time.
+
+mod config;
+mod pull;
+mod skopeo;
+mod store;
+mod unpack;
+
+use std::{
+    env,
+    fs::OpenOptions,
+    io::{self, BufRead, BufReader, ErrorKind, Write},
+    path::Path,
+    process::{Command, ExitCode, Stdio},
+};
+
+use capstan_types::Image;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+pub use self::{config::ImageConfig, store::LocalImage};
+use crate::{
+    PROGRAM,
+    request::{ImageRequest, Pulled, Store},
+    userns::enter_image_namespace,
+};
+
+/// The exit code if repeating the request will not help: an unknown image, a wrong login, a damaged layer.
+pub const EXIT_REFUSED: u8 = 1;
+/// The exit code if the registry is unavailable. A pull waits instead.
+pub const EXIT_TEMPORARY: u8 = 75;
+/// Begins a line of progress that says why the pull waits.
+pub const RETRY_PREFIX: &str = "retrying: ";
+/// Begins the message of a failure, which is the last on standard error.
+const FAILURE_PREFIX: &str = "cannot ";
+
+/// Why an image is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Temporary(String),
+    #[error("the disk of the images is full")]
+    DiskFull,
+}
+
+impl From<io::Error> for ImageError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::DiskFull,
+            _ => Self::Refused(error.to_string()),
+        }
+    }
+}
+
+/// Executes a request in this process, which must have only one thread.
+pub fn main(request: ImageRequest) -> ExitCode {
+    let (action, result) = match &request {
+        ImageRequest::Resolve { store, image } => (format!("resolve {image}"), resolve(store, image)),
+        ImageRequest::Pull { store, image, progress } => {
+            (format!("pull {image}"), pull(store, image, progress.as_deref()))
+        }
+        ImageRequest::Remove { dir } => (format!("remove {}", dir.display()), remove(dir)),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("{FAILURE_PREFIX}{action}: {error}");
+    ExitCode::from(if matches!(error, ImageError::Refused(_)) { EXIT_REFUSED } else { EXIT_TEMPORARY })
+}
+
+/// Returns an image, and keeps it from deletion. If it is missing or `reference` has no digest, a child process
+/// pulls it, and reports its progress on standard error. So call this before entering a user namespace.
+pub fn acquire(store: &Store, reference: &str) -> Result<LocalImage, ImageError> {
+    let mut image = parse(reference)?;
+    // Another pull may delete the image before this process has locked it.
+    loop {
+        if let Some(digest) = &image.digest
+            && let Some(local) = store.open(digest)?
+        {
+            return Ok(local);
+        }
+        image.digest = Some(pull_in_child(store, &image)?.digest);
+    }
+}
+
+fn pull_in_child(store: &Store, image: &Image) -> Result<Pulled, ImageError> {
+    let request = ImageRequest::Pull { store: store.clone(), image: image.to_string(), progress: None };
+    let invocation = request.invocation();
+    let mut command = Command::new(PROGRAM);
+    // The launcher's environment has the secrets of the container.
+    command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path))).envs(invocation.env);
+    command.args(invocation.args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    let mut failure: Option<String> = None;
+    for line in child.stderr.take().into_iter().flat_map(|stderr| BufReader::new(stderr).lines()) {
+        match (line?, &mut failure) {
+            (line, Some(failure)) => failure.extend(["\n", &line]),
+            (line, None) if line.starts_with(FAILURE_PREFIX) => failure = Some(line),
+            (line, None) => eprintln!("{line}"),
+        }
+    }
+    let output = child.wait_with_output()?;
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        ImageError::Refused(failure.unwrap_or_else(|| format!("cannot pull {image}: {}", output.status)))
+    })
+}
+
+fn parse(reference: &str) -> Result<Image, ImageError> {
+    let image = Image::from_rootfs(reference).unwrap_or_else(|| reference.parse());
+    image.map_err(|error| ImageError::Refused(error.to_string()))
+}
+
+fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
+    let image = parse(reference)?;
+    let digest = image.digest.clone().map_or_else(|| skopeo::resolve(store, &image), Ok)?;
+    Ok(writeln!(io::stdout(), "{digest}")?)
+}
+
+fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), ImageError> {
+    let progress: Box<dyn Write> = match progress {
+        Some(path) => Box::new(OpenOptions::new().append(true).open(path).map_err(at(path))?),
+        None => Box::new(io::stderr()),
+    };
+    let local = pull::Pull::new(store, parse(reference)?, progress).run()?;
+    let pulled = Pulled { digest: local.digest.clone(), health: local.config.health() };
+    Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&pulled).map_err(io::Error::from)?)?)
+}
+
+fn remove(dir: &Path) -> Result<(), ImageError> {
+    if dir.try_exists()? {
+        own_container_files()?;
+        store::remove_all(dir)?;
+    }
+    Ok(())
+}
+
+/// Gives this process the rights to make and delete files of any user of a container. Call it only once.
+fn own_container_files() -> io::Result<()> {
+    // Removing a tree takes a file descriptor for each level.
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+    enter_image_namespace()
+}
+
+/// Adds a path to an error, and keeps its kind.
+fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| {
+        let path = path.to_string_lossy().escape_debug().to_string();
+        io::Error::new(error.kind(), format!("{path:.300}: {error}"))
+    }
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}
+
+/// In hex.
+fn sha256(bytes: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,284 @@
+//! One pull: resolves the tag, downloads, unpacks, and repeats after temporary failures.
+
+use std::{
+    env::consts::ARCH,
+    fs::{self, File},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::symlink,
+    path::{self, Path},
+    thread,
+    time::{Duration, Instant},
+};
+
+use capstan_types::Image;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use super::{
+    ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, mib, own_container_files, sha256, skopeo,
+    store::{Layer, Record, Scratch, layer_bytes, remove_all},
+    unpack::unpack,
+};
+use crate::request::Store;
+
+/// As in Docker. The options of an overlay mount must fit into one page.
+const LAYERS_MAX: usize = 127;
+/// The wait between attempts doubles from a second up to this.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) struct Pull<'a> {
+    store: &'a Store,
+    image: Image,
+    progress: Box<dyn Write>,
+    /// Later attempts keep it, even if the tag moves.
+    digest: Option<String>,
+    /// Keeps complete blobs for the next attempt, and makes other pulls of this image wait.
+    scratch: Option<Scratch>,
+    owns_container_files: bool,
+}
+
+impl<'a> Pull<'a> {
+    pub(super) fn new(store: &'a Store, image: Image, progress: Box<dyn Write>) -> Self {
+        Self {
+            store,
+            digest: image.digest.clone(),
+            image,
+            progress,
+            scratch: None,
+            owns_container_files: false,
+        }
+    }
+
+    /// Ends only with an image or a refusal.
+    pub(super) fn run(mut self) -> Result<LocalImage, ImageError> {
+        let mut wait = Duration::from_secs(1);
+        loop {
+            let error = match self.attempt() {
+                Err(error @ (ImageError::Temporary(_) | ImageError::DiskFull)) => error,
+                result => return result,
+            };
+            if let Some(digest) = self.store.last_digest(&self.image)?
+                && let Some(local) = self.store.open(&digest)?
+            {
+                say(
+                    &mut self.progress,
+                    format!("using the last digest of {}, {digest}: {error}", self.image),
+                );
+                return Ok(local);
+            }
+            if matches!(error, ImageError::DiskFull) && self.owns_container_files {
+                self.scratch = None;
+                if let Err(error) = self.store.shrink(0) {
+                    say(&mut self.progress, format!("unused layers were not deleted: {error}"));
+                }
+            }
+            say(
+                &mut self.progress,
+                format!("{RETRY_PREFIX}{error}; the next attempt is in {} s", wait.as_secs()),
+            );
+            thread::sleep(wait);
+            wait = WAIT_MAX.min(wait * 2);
+        }
+    }
+
+    fn attempt(&mut self) -> Result<LocalImage, ImageError> {
+        let digest = self.digest.clone().map_or_else(|| skopeo::resolve(self.store, &self.image), Ok)?;
+        self.digest = Some(digest.clone());
+        let local = self.store.open(&digest)?.map_or_else(|| self.fetch(&digest), Ok)?;
+        if self.image.digest.is_none() {
+            self.store.remember_digest(&self.image, &digest)?;
+        }
+        Ok(local)
+    }
+
+    fn fetch(&mut self, digest: &str) -> Result<LocalImage, ImageError> {
+        if !self.owns_container_files {
+            own_container_files()?;
+            self.owns_container_files = true;
+        }
+        self.store.create()?;
+        let dir = match &self.scratch {
+            Some(scratch) => scratch.dir.clone(),
+            None => {
+                let name =
+                    sha256(format!("{}/{}@{digest}", self.image.registry, self.image.repository).as_bytes());
+                let waiting =
+                    || say(&mut self.progress, format!("waiting for another pull of {}", self.image));
+                self.scratch.insert(self.store.scratch(&name, waiting)?).dir.clone()
+            }
+        };
+        if let Some(local) = self.store.open(digest)? {
+            return Ok(local);
+        }
+        self.download(digest, &dir)?;
+        let record = read_download(&dir)?;
+        say(&mut self.progress, format!("unpacking {}", self.image));
+        let _in_use = self.add_layers(&record.layers, &dir)?;
+        self.store.write_record(digest, &record)?;
+        let local = self.store.open(digest)?.ok_or_else(deleted_meanwhile)?;
+        if let Err(error) = self.store.shrink(self.store.bytes_max) {
+            say(&mut self.progress, format!("unused layers were not deleted: {error}"));
+        }
+        Ok(local)
+    }
+
+    fn download(&mut self, digest: &str, dir: &Path) -> Result<(), ImageError> {
+        let (store, image, progress) = (self.store, &self.image, &mut self.progress);
+        say(progress, format!("pulling {image}"));
+        // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
+        let (layout, blobs) = (dir.join("layout"), dir.join("blobs/sha256"));
+        remove_all(&layout)?;
+        remove_all(&dir.join("unpacked"))?;
+        fs::create_dir_all(&blobs)?;
+        for layer in store.layer_dirs()? {
+            let link = blobs.join(layer.file_name().unwrap_or_default());
+            if link.symlink_metadata().is_err() {
+                symlink(path::absolute(layer.join("blob"))?, link)?;
+            }
+        }
+        let mut reported = Instant::now();
+        skopeo::download(store, image, digest, dir, || {
+            // In this order, a blob that moves meanwhile does not count twice.
+            let bytes = file_bytes(&blobs) + file_bytes(&layout);
+            if reported.elapsed() >= REPORT_EVERY {
+                say(progress, format!("pulling {image}: {}", mib(bytes)));
+                reported = Instant::now();
+            }
+            check_size(store, bytes).and_then(|()| store.check_room(0)).map(|()| bytes)
+        })
+    }
+
+    /// Unpacks the missing layers, and moves them into the store if all are sound.
+    fn add_layers(&self, layers: &[String], dir: &Path) -> Result<Vec<Layer>, ImageError> {
+        let store = self.store;
+        let (mut in_use, mut new, mut total) = (Vec::new(), Vec::new(), 0_u64);
+        for (_, hex) in layers.iter().enumerate().filter(|(index, hex)| !layers[..*index].contains(hex)) {
+            if let Some(layer) = Layer::open(&store.layer_dir(hex))? {
+                total = total.saturating_add(layer_bytes(&store.layer_dir(hex))?);
+                check_size(store, total)?;
+                in_use.push(layer);
+                continue;
+            }
+            let (blob, layer) = (dir.join("blobs/sha256").join(hex), dir.join("unpacked").join(hex));
+            if blob.is_symlink() {
+                return Err(deleted_meanwhile());
+            }
+            let before = total;
+            let mut charge = |bytes| {
+                total = total.saturating_add(bytes);
+                check_size(store, total).and_then(|()| store.check_room(bytes))
+            };
+            let name = format!("layer sha256:{hex:.12}");
+            let unpacked = File::open(&blob).and_then(|blob| unpack(blob, &layer.join("fs"), &mut charge));
+            unpacked.map_err(at(Path::new(&name)))?;
+            File::create(layer.join("blob"))?.set_len(blob.metadata()?.len())?;
+            fs::write(layer.join("bytes"), (total - before).to_string())?;
+            in_use.extend(Layer::open(&layer)?);
+            new.push((layer, store.layer_dir(hex)));
+        }
+        rustix::fs::syncfs(File::open(dir)?).map_err(io::Error::from)?;
+        for (from, to) in new {
+            match fs::rename(from, to) {
+                // The pull of another image has added this layer meanwhile.
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists) => {}
+                renamed => renamed?,
+            }
+        }
+        Ok(in_use)
+    }
+}
+
+/// A pull goes on if nobody can read its progress.
+fn say(progress: &mut impl Write, line: String) {
+    let _ = progress.write_all((line + "\n").as_bytes());
+}
+
+fn deleted_meanwhile() -> ImageError {
+    ImageError::Temporary("another pull deleted a layer to make room".into())
+}
+
+fn check_size(store: &Store, bytes: u64) -> io::Result<()> {
+    if bytes <= store.bytes_max {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("the image is larger than cell.images_max, {}", mib(store.bytes_max))))
+}
+
+/// The size of the regular files in `dir`, which skopeo is changing.
+fn file_bytes(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let files = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()));
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// Names a blob.
+#[derive(Deserialize)]
+struct Descriptor {
+    digest: String,
+}
+
+impl Descriptor {
+    fn hex(&self) -> io::Result<String> {
+        let hex =
+            self.digest.strip_prefix("sha256:").filter(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
+        hex.map(str::to_owned).ok_or_else(|| io::Error::other("the image has a digest that is not SHA-256"))
+    }
+}
+
+/// Reads the manifest and the configuration that skopeo has written, and checks that this machine can run them.
+fn read_download(dir: &Path) -> io::Result<Record> {
+    #[derive(Deserialize)]
+    struct Index {
+        manifests: (Descriptor,),
+    }
+    #[derive(Deserialize)]
+    struct Manifest {
+        config: Descriptor,
+        layers: Vec<Descriptor>,
+    }
+    #[derive(Deserialize)]
+    struct Configuration {
+        os: String,
+        architecture: String,
+        config: Option<Value>,
+    }
+    fn invalid(error: serde_json::Error) -> io::Error {
+        io::Error::other(format!("it is not a valid OCI or Docker image: {error}"))
+    }
+    fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+        serde_json::from_slice(&fs::read(path).map_err(at(path))?).map_err(invalid)
+    }
+
+    let blobs = dir.join("blobs/sha256");
+    let index: Index = read(&dir.join("layout/index.json"))?;
+    let manifest: Manifest = read(&blobs.join(index.manifests.0.hex()?))?;
+    let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
+    let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
+    if found != wanted {
+        let found = found.escape_debug().to_string();
+        return Err(io::Error::other(format!("the image is for {found:.50}, and this cell is {wanted}")));
+    }
+    let count = manifest.layers.len();
+    if !(1..=LAYERS_MAX).contains(&count) {
+        return Err(io::Error::other(format!(
+            "the image has {count} layers, and may have 1 to {LAYERS_MAX}"
+        )));
+    }
+    let config = config.unwrap_or_else(|| json!({}));
+    ImageConfig::deserialize(&config).map_err(invalid)?;
+    Ok(Record { layers: manifest.layers.iter().map(Descriptor::hex).collect::<io::Result<_>>()?, config })
+}
+
+/// The name that images use for this machine's architecture.
+fn go_architecture() -> &'static str {
+    match ARCH {
+        "x86_64" => "amd64",
+        "x86" => "386",
+        "aarch64" => "arm64",
+        "powerpc64" => "ppc64le",
+        "loongarch64" => "loong64",
+        same => same,
+    }
+}

@@ -1,0 +1,89 @@
+//! The calls of crun. The working directory is the bundle.
+
+use std::{
+    fs, io,
+    os::{
+        fd::OwnedFd,
+        unix::{net::UnixListener, process::CommandExt},
+    },
+    process::Command,
+};
+
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::mounts::BUNDLE;
+use crate::{
+    channel::receive_fd,
+    failure::{Context, EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND},
+    tools,
+};
+
+const ID: &str = "container";
+const LOG: &str = "crun.log";
+const PID_FILE: &str = "crun.pid";
+const CONSOLE: &str = "console.sock";
+
+/// The new process, or an exit code. crun has then written the reason to the standard error of the program.
+pub(super) type Spawned = Result<Pid, u8>;
+
+fn crun(verb: &str) -> io::Result<Command> {
+    let mut crun = tools::command("crun")?;
+    // The guardian owns the cgroup.
+    crun.arg(format!("--root={BUNDLE}/state")).args(["--cgroup-manager=disabled", "--log", LOG, verb]);
+    // It appends.
+    let _ = fs::remove_file(LOG);
+    Ok(crun)
+}
+
+/// Creates the container of `config.json`. Its process becomes a child of this one, and waits for [`start`].
+pub(super) fn create(pipes: [OwnedFd; 3]) -> io::Result<Spawned> {
+    // A user may have only 200 keyrings. The seccomp profile hides ours.
+    spawn(crun("create")?.arg("--no-new-keyring"), pipes)
+}
+
+pub(super) fn start() -> io::Result<()> {
+    tools::finish(crun("start")?.arg(ID).spawn(), "start the container")
+}
+
+/// Unlike nix, crun knows real-time signals and names without `SIG`.
+pub(super) fn kill(signal: &str) -> io::Result<()> {
+    tools::finish(crun("kill")?.args(["--", ID, signal]).spawn(), "send the stop signal")
+}
+
+/// Starts a further process, which becomes a child of this one. Also returns its terminal, if it has one.
+pub(super) fn exec(process: &Value, pipes: [OwnedFd; 3]) -> io::Result<(Spawned, Option<OwnedFd>)> {
+    // With arguments instead of this file, crun 1.8 would run the program as root.
+    fs::write("process.json", process.to_string())?;
+    let mut exec = crun("exec")?;
+    // The program stays in this new group.
+    exec.args(["--detach", "--process", "process.json"]).process_group(0);
+    if process["terminal"] != true {
+        return Ok((spawn(&mut exec, pipes)?, None));
+    }
+    let _ = fs::remove_file(CONSOLE);
+    let console = UnixListener::bind(CONSOLE)?;
+    console.set_nonblocking(true)?;
+    let spawned = spawn(exec.args(["--tty", "--console-socket", CONSOLE]), pipes)?;
+    let terminal = spawned.ok().map(|_| receive_fd(&console.accept()?.0)).transpose();
+    Ok((spawned, terminal.cannot("get the terminal")?))
+}
+
+fn spawn(crun: &mut Command, [stdin, stdout, stderr]: [OwnedFd; 3]) -> io::Result<Spawned> {
+    crun.args(["--pid-file", PID_FILE, ID]).stdin(stdin).stdout(stdout).stderr(stderr);
+    let status = crun.status().cannot("run crun")?;
+    if status.success() {
+        return fs::read_to_string(PID_FILE)?
+            .trim()
+            .parse()
+            .map(Pid::from_raw)
+            .map(Ok)
+            .map_err(io::Error::other);
+    }
+    match fs::read_to_string(LOG).unwrap_or_default() {
+        log if log.is_empty() => Err(io::Error::other(format!("crun failed: {status}"))),
+        log if log.contains("executable file") && log.contains("not found") => Ok(Err(EXIT_NOT_FOUND)),
+        log if log.contains("executable") => Ok(Err(EXIT_NOT_EXECUTABLE)),
+        _ => Ok(Err(EXIT_FAILED)),
+    }
+}

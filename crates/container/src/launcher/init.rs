@@ -1,0 +1,71 @@
+//! The second stage of a launcher: process 1 of the namespace around the container.
+
+use std::{
+    fs,
+    io::{self, Write},
+    os::{fd::AsFd, unix::net::UnixStream},
+    process,
+};
+
+use nix::{
+    sys::{
+        prctl,
+        signal::Signal,
+        signalfd::{SfdFlags, SignalFd},
+    },
+    unistd::dup2_stdin,
+};
+
+use super::{Plan, crun, mounts, oci, process::Template, signals, supervisor::Supervisor};
+use crate::{
+    channel::{receive, receive_fd},
+    network, relay,
+    streams::Streams,
+};
+
+/// Standard input is a socket to the first stage. Returns the exit code.
+pub(crate) fn second_stage() -> io::Result<u8> {
+    if process::id() != 1 {
+        return Err(io::Error::other("this command is for capstan's own use"));
+    }
+    prctl::set_name(c"capstan-init")?;
+    prctl::set_pdeathsig(Signal::SIGKILL)?;
+    let mut channel = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // This fails if the first stage died before the signal was set.
+    channel.write_all(b"!")?;
+    // The container inherits the raised limit.
+    let connections = relay::allow_connections()?;
+    let plan: Plan = receive(&channel)?;
+    dup2_stdin(receive_fd(&channel)?)?;
+    let entrance = receive_fd(&channel)?.into();
+    let listeners =
+        network::tcp_ports(&plan.launch).map(|(_, inside)| Ok((receive_fd(&channel)?.into(), inside)));
+    let listeners = listeners.collect::<io::Result<_>>()?;
+
+    let template = Template::new(&plan.launch)?;
+    let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
+    let binds = mounts::prepare(&plan, &identity)?;
+    let process = template.process(&identity, &plan.command, &[], None)?;
+    fs::write(
+        "config.json",
+        oci::config(&plan.launch, process, binds, template.capabilities())?.to_string(),
+    )?;
+
+    let mut streams = Streams::new()?;
+    let (silence, _kept_open) = io::pipe()?;
+    let pipes =
+        if plan.launch.container.stdin { streams.pipes(silence) } else { streams.pipes(io::stdin()) }?;
+    let container = match crun::create(pipes)? {
+        Ok(container) => container,
+        Err(code) => return Ok(code),
+    };
+    let slirp = network::start(&plan.launch, container, listeners, connections)?;
+
+    let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+    let stop_signal = match plan.launch.container.stop_signal.to_ascii_uppercase() {
+        name if name.is_empty() || plan.launch.idle => "SIGTERM".to_owned(),
+        name => name,
+    };
+    drop(plan);
+    Supervisor { container, slirp, template, stop_signal, signals, entrance }.run()
+}

@@ -1,0 +1,266 @@
+//! `capstan __container`, the launcher: runs one container (ADR 40).
+//!
+//! This module is its first stage. It does what needs the rights of the machine, enters a user namespace, and
+//! starts the second stage ([`init`]) as process 1 of a new pid namespace. The kernel kills that stage with
+//! this one, and everything in the namespace with that stage. All mounts end with them.
+
+mod crun;
+mod init;
+mod mounts;
+mod oci;
+mod process;
+mod seccomp;
+mod shared;
+mod supervisor;
+
+use std::{
+    env,
+    fs::{self, DirBuilder},
+    io,
+    os::{
+        fd::OwnedFd,
+        unix::{
+            fs::DirBuilderExt,
+            net::{UnixListener, UnixStream},
+            process::{CommandExt, ExitStatusExt},
+        },
+    },
+    path::{Path, PathBuf},
+    process::{Child, Command},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_types::Container;
+use nix::{
+    sched::{CloneFlags, unshare},
+    sys::{
+        prctl,
+        signal::{SigSet, Signal, kill},
+    },
+    unistd::Pid,
+};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::init::second_stage;
+use self::shared::Loan;
+use crate::{
+    channel::{send, send_fd},
+    enter,
+    failure::{Context, EXIT_FAILED, report},
+    image::{self, ImageConfig},
+    invocation::{PROGRAM, SECOND_STAGE},
+    network,
+    request::{BindSource, FileContent, Launch, Store},
+    tools, userns,
+};
+
+/// The path of catatonit in a container.
+const INIT: &str = "/dev/init";
+
+/// The task of the second stage.
+#[derive(Serialize, Deserialize)]
+struct Plan {
+    /// With the defaults of the image, and the inherited variables.
+    launch: Launch,
+    /// Process 1 of the container.
+    command: Vec<String>,
+    /// The lowest first.
+    layers: Vec<PathBuf>,
+    /// The files of [`BindSource::CopyOf`].
+    copies: Vec<FileContent>,
+}
+
+/// Returns the exit code.
+pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
+    // This signal restarts a node. `pkill -USR1 capstan` sends it here too.
+    SigSet::from(Signal::SIGUSR1).thread_block()?;
+    let entrance = enter::listen(&launch.dir)?;
+    // No layer is deleted while this value exists.
+    let image =
+        image::acquire(&launch.store, &launch.image).map_err(|error| io::Error::other(error.to_string()))?;
+    for path in &image.config.volumes {
+        if !launch.mounts.iter().any(|mount| Path::new(path).starts_with(&mount.path)) {
+            report(format_args!(
+                "warning: the image keeps data in {path}, which is lost without a volume there"
+            ));
+        }
+    }
+    run(&Plan::new(launch, &image.config, image.layers.clone())?, entrance)
+}
+
+/// Runs catatonit in an empty image.
+pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
+    tools::find("skopeo")?;
+    let entrance = enter::listen(&dir)?;
+    let layer = dir.join("empty");
+    DirBuilder::new().recursive(true).mode(0o755).create(&layer)?;
+    let launch = Launch {
+        store: Store { dir: dir.clone(), bytes_max: 0, insecure_registries: Vec::new(), auth_file: None },
+        image: String::new(),
+        dir,
+        name: "trial".into(),
+        container: Container::default(),
+        idle: true,
+        env: Vec::new(),
+        inherit: Vec::new(),
+        mounts: Vec::new(),
+        files: Vec::new(),
+        ports: Vec::new(),
+        network: None,
+        cluster_dns: None,
+        link_local: false,
+    };
+    let command = vec![INIT.into(), "--version".into()];
+    run(&Plan { launch, command, layers: vec![layer], copies: Vec::new() }, entrance)
+}
+
+impl Plan {
+    fn new(mut launch: Launch, image: &ImageConfig, layers: Vec<PathBuf>) -> io::Result<Self> {
+        let container = &mut launch.container;
+        for (field, default) in [
+            (&mut container.user, &image.user),
+            (&mut container.dir, &image.working_dir),
+            (&mut container.stop_signal, &image.stop_signal),
+        ] {
+            if field.is_empty() {
+                field.clone_from(default);
+            }
+        }
+        let command = if launch.idle { vec![INIT.into(), "-P".into()] } else { command(container, image)? };
+
+        let of_image = image.env.iter().filter_map(|variable| variable.split_once('='));
+        launch.env.splice(..0, of_image.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let variable = |name: &str| {
+            env::var(name).map_err(|error| match error {
+                // The error would show the value.
+                env::VarError::NotUnicode(_) => io::Error::other(format!("the variable {name} is not UTF-8")),
+                env::VarError::NotPresent => io::Error::other(format!("the variable {name} is not set")),
+            })
+        };
+        for name in &launch.inherit {
+            launch.env.push((name.clone(), variable(name)?));
+        }
+        let mut copies = Vec::new();
+        for mount in &launch.mounts {
+            if let BindSource::CopyOf(name) = &mount.source {
+                let files = read_files(&variable(name)?, &mount.path);
+                copies.extend(files.cannot(format_args!("copy the files for {}", mount.path))?);
+            }
+        }
+        Ok(Self { launch, command, layers, copies })
+    }
+
+    /// The directory on disk for the changes to the root file system.
+    fn changes(&self) -> PathBuf {
+        self.launch.dir.join("changes")
+    }
+}
+
+/// Combines the command as Docker does.
+fn command(container: &Container, image: &ImageConfig) -> io::Result<Vec<String>> {
+    let (entrypoint, args) = match &container.entrypoint {
+        Some(entrypoint) => (entrypoint, &[][..]),
+        None => (&image.entrypoint, &*image.cmd),
+    };
+    let command = [entrypoint, container.args.as_deref().unwrap_or(args)].concat();
+    if command.is_empty() {
+        return Err(io::Error::other("the image has no command: set container.entrypoint or container.args"));
+    }
+    let init = container.init.then(|| [INIT.to_owned(), "--".to_owned()]);
+    Ok(init.into_iter().flatten().chain(command).collect())
+}
+
+/// The files of a directory, as all users of a container see them below `path`.
+fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
+    let read = |entry: fs::DirEntry| {
+        let path = format!("{path}/{}", entry.file_name().display());
+        Ok(FileContent { path, base64: STANDARD.encode(fs::read(entry.path())?), mode: 0o444 })
+    };
+    fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
+}
+
+fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
+    // Without this, lists of processes show "exe".
+    prctl::set_name(c"capstan-launch")?;
+    // In the namespace, this process loses its right to low ports.
+    let listeners = network::listen(&plan.launch)?;
+    userns::enter_launcher_namespace()?;
+    let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
+        BindSource::Shared(dir) => Some(Loan::new(dir).cannot(format_args!("share {}", dir.display()))),
+        _ => None,
+    });
+    let _loans = loans.collect::<io::Result<Vec<_>>>()?;
+
+    signals().thread_block()?;
+    unshare(CloneFlags::CLONE_NEWPID).cannot("create a pid namespace")?;
+    let (channel, other_end) = UnixStream::pair()?;
+    let stage = Command::new(PROGRAM)
+        .arg0("capstan")
+        .arg(SECOND_STAGE)
+        .env_clear()
+        .envs(env::var_os("PATH").map(|path| ("PATH", path)))
+        .stdin(OwnedFd::from(other_end))
+        // Keepers signal the whole group, and slirp4netns must outlive a stop.
+        .process_group(0)
+        .spawn()
+        .cannot("start the second stage")?;
+    send(&channel, plan)?;
+    send_fd(&channel, io::stdin())?;
+    send_fd(&channel, entrance)?;
+    listeners.into_iter().try_for_each(|listener| send_fd(&channel, listener))?;
+
+    let code = wait(stage);
+    // The node removes the directory anyway, but may need another process for these files.
+    let _ = fs::remove_dir_all(plan.changes());
+    code
+}
+
+/// Both stages block these, and read them when they are ready. SIGTERM and SIGINT stop the container.
+fn signals() -> SigSet {
+    // slirp4netns inherits the mask, and so survives that nobody reads its warnings.
+    SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGCHLD, Signal::SIGPIPE])
+}
+
+fn wait(mut stage: Child) -> io::Result<u8> {
+    loop {
+        if let Some(status) = stage.try_wait()? {
+            return Ok(exit_code(status.code(), status.signal()));
+        }
+        if let Signal::SIGTERM | Signal::SIGINT = signals().wait()? {
+            kill(pid_of(&stage), Signal::SIGTERM)?;
+        }
+    }
+}
+
+pub(crate) fn pid_of(child: &Child) -> Pid {
+    Pid::from_raw(child.id().cast_signed())
+}
+
+/// The status of a process as a shell shows it.
+fn exit_code(code: Option<i32>, signal: Option<i32>) -> u8 {
+    code.or(signal.map(|signal| 128 + signal)).and_then(|code| code.try_into().ok()).unwrap_or(EXIT_FAILED)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_entrypoint_replaces_the_whole_command_of_the_image() {
+        let image = from_value(json!({"Entrypoint": ["entry"], "Cmd": ["cmd"]})).unwrap();
+        let cases = [
+            (json!({}), Some("entry cmd")),
+            (json!({"args": ["a"], "init": true}), Some("/dev/init -- entry a")),
+            (json!({"args": []}), Some("entry")),
+            (json!({"entrypoint": ["e"]}), Some("e")),
+            (json!({"entrypoint": [], "args": ["a"]}), Some("a")),
+            (json!({"entrypoint": []}), None),
+        ];
+        for (container, expected) in cases {
+            let found = command(&from_value(container).unwrap(), &image).ok();
+            assert_eq!(found.map(|words| words.join(" ")).as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The `process` of the OCI runtime specification: user, variables, capabilities and limits.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use rustix::{fs::OFlags, thread::CapabilitySet};
+use serde_json::{Value, json};
+
+use super::{mounts::open_in_root, shared};
+use crate::{
+    enter::Identity,
+    failure::{Context, report},
+    request::{BindSource, Launch},
+    userns::IDS,
+};
+
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Those of Docker, but not `NET_RAW`: packet sockets would bypass the rules of the network.
+const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE \
+                                  SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+/// The most bytes that are read of `/etc/passwd` and `/etc/group`.
+const ACCOUNTS_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+const RESOURCES: [Resource; 16] = {
+    use Resource::*;
+    [
+        RLIMIT_AS,
+        RLIMIT_CORE,
+        RLIMIT_CPU,
+        RLIMIT_DATA,
+        RLIMIT_FSIZE,
+        RLIMIT_LOCKS,
+        RLIMIT_MEMLOCK,
+        RLIMIT_MSGQUEUE,
+        RLIMIT_NICE,
+        RLIMIT_NOFILE,
+        RLIMIT_NPROC,
+        RLIMIT_RSS,
+        RLIMIT_RTPRIO,
+        RLIMIT_RTTIME,
+        RLIMIT_SIGPENDING,
+        RLIMIT_STACK,
+    ]
+};
+
+/// What all processes of a container have in common.
+pub(super) struct Template {
+    user: String,
+    dir: PathBuf,
+    env: Vec<(String, String)>,
+    capabilities: Vec<String>,
+    no_new_privileges: bool,
+    /// Soft and hard, by their names in C.
+    limits: BTreeMap<String, (u64, u64)>,
+    has_shared_dir: bool,
+}
+
+impl Template {
+    pub(super) fn new(launch: &Launch) -> io::Result<Self> {
+        let container = &launch.container;
+        let mut limits = BTreeMap::new();
+        for (name, limit) in &container.ulimits {
+            let constant = format!("RLIMIT_{}", name.to_ascii_uppercase());
+            let resource = RESOURCES.into_iter().find(|resource| format!("{resource:?}") == constant);
+            let resource = resource.ok_or_else(|| io::Error::other(format!("there is no ulimit {name}")))?;
+            let [soft, hard] =
+                [limit.soft, limit.hard].map(|value| value.try_into().unwrap_or(RLIM_INFINITY));
+            let (_, most) = getrlimit(resource)?;
+            if hard > most {
+                report(format_args!(
+                    "warning: the ulimit {name} is lowered to {most}, the limit of this cell"
+                ));
+            }
+            limits.insert(constant, (soft.min(most), hard.min(most)));
+        }
+        let usual = [("PATH", DEFAULT_PATH), ("HOSTNAME", launch.hostname())];
+        let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Ok(Self {
+            user: container.user.clone(),
+            dir: Path::new("/").join(&container.dir),
+            env: usual.chain(launch.env.iter().cloned()).collect(),
+            capabilities: capabilities(&container.cap_add, &container.cap_drop)?,
+            no_new_privileges: container.no_new_privileges,
+            limits,
+            has_shared_dir: launch.mounts.iter().any(|mount| matches!(mount.source, BindSource::Shared(_))),
+        })
+    }
+
+    /// With the prefix `CAP_`.
+    pub(super) fn capabilities(&self) -> &[String] {
+        &self.capabilities
+    }
+
+    /// Looks a user up in the file system `root`. An empty `user` or `dir` is that of the container.
+    pub(super) fn identify(&self, root: &File, user: &str, dir: &str) -> io::Result<Identity> {
+        let user = if user.is_empty() { &self.user } else { user };
+        let mut identity = find_user(user, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)?;
+        identity.groups.extend(self.has_shared_dir.then_some(shared::GROUP));
+        identity.dir = self.dir.join(dir).components().collect();
+        Ok(identity)
+    }
+
+    pub(super) fn process(
+        &self,
+        identity: &Identity,
+        command: &[String],
+        env: &[(String, String)],
+        open_files: Option<u64>,
+    ) -> io::Result<Value> {
+        let mut variables = BTreeMap::from([("HOME", &*identity.home)]);
+        variables.extend(self.env.iter().chain(env).map(|(name, value)| (&**name, &**value)));
+        let mut limits = self.limits.clone();
+        if let Some(open_files) = open_files {
+            let open_files = open_files.min(getrlimit(Resource::RLIMIT_NOFILE)?.1);
+            limits.insert("RLIMIT_NOFILE".to_owned(), (open_files, open_files));
+        }
+        let limits =
+            limits.iter().map(|(name, (soft, hard))| json!({"type": name, "soft": soft, "hard": hard}));
+        let all = &self.capabilities;
+        Ok(json!({
+            "args": command,
+            "cwd": identity.dir,
+            "env": Vec::from_iter(variables.iter().map(|(name, value)| format!("{name}={value}"))),
+            "user": {"uid": identity.uid, "gid": identity.gid, "additionalGids": identity.groups},
+            "capabilities": {"bounding": all, "effective": all, "permitted": all},
+            "noNewPrivileges": self.no_new_privileges,
+            "rlimits": Vec::from_iter(limits),
+        }))
+    }
+}
+
+/// As in Docker, a name overrides `ALL`, and an added name overrides a dropped one.
+fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<String>> {
+    fn parse(names: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<(CapabilitySet, bool)> {
+        names.into_iter().try_fold((CapabilitySet::empty(), false), |(set, has_all), name| {
+            match name.as_ref().to_ascii_uppercase().trim_start_matches("CAP_") {
+                "ALL" => Ok((set, true)),
+                name => match CapabilitySet::from_name(name) {
+                    Some(capability) => Ok((set | capability, has_all)),
+                    None => Err(io::Error::other(format!("there is no capability {name}"))),
+                },
+            }
+        })
+    }
+    let ((added, adds_all), (dropped, drops_all)) = (parse(add)?, parse(drop)?);
+    let base = match (adds_all, drops_all) {
+        (true, _) => CapabilitySet::all(),
+        (false, true) => CapabilitySet::empty(),
+        (false, false) => parse(USUAL_CAPABILITIES.split_whitespace())?.0,
+    };
+    Ok(base.difference(dropped).union(added).iter_names().map(|(name, _)| format!("CAP_{name}")).collect())
+}
+
+/// A missing file is empty, and so is a FIFO or a device in its place.
+fn read(root: &File, path: &str) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(file) = open_in_root(root, path, OFlags::NONBLOCK | OFlags::NOCTTY)?
+        && file.metadata()?.is_file()
+    {
+        file.take(ACCOUNTS_BYTES_MAX).read_to_end(&mut bytes).cannot(format_args!("read {path}"))?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Resolves `USER` or `USER:GROUP`. An id needs no entry; see passwd(5) and group(5).
+fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
+    fn entries(file: &str, fields: usize) -> impl Iterator<Item = Vec<&str>> {
+        file.lines().map(|line| Vec::from_iter(line.split(':'))).filter(move |entry| entry.len() >= fields)
+    }
+    let id = |kind: &str, name: &str| {
+        let id = name.parse().ok().filter(|id| *id < IDS);
+        id.ok_or_else(|| io::Error::other(format!("the container has no {kind} {name}")))
+    };
+    let (user, group_name) = spec.split_once(':').unwrap_or((spec, ""));
+    let user = if user.is_empty() { "0" } else { user };
+    let account = entries(passwd, 6).find(|entry| entry[0] == user || entry[2] == user);
+    let (name, uid, gid, home) = match &account {
+        Some(entry) => (Some(entry[0]), entry[2], entry[3], entry[5]),
+        None if user == "root" => (None, "0", "0", "/"),
+        None => (None, user, "0", "/"),
+    };
+    let (gid, groups) = if group_name.is_empty() {
+        let memberships =
+            entries(group, 4).filter(|entry| entry[3].split(',').any(|member| Some(member) == name));
+        (gid, memberships.filter_map(|entry| id("group", entry[2]).ok()).collect())
+    } else {
+        (
+            entries(group, 3).find(|entry| entry[0] == group_name).map_or(group_name, |entry| entry[2]),
+            Vec::new(),
+        )
+    };
+    let (uid, gid) = (id("user", uid)?, id("group", gid)?);
+    let groups = [gid].into_iter().chain(groups.into_iter().filter(|group| *group != gid)).collect();
+    Ok(Identity { uid, gid, groups, home: home.to_owned(), dir: PathBuf::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_are_found_by_name_or_id() {
+        let passwd =
+            "broken\nroot:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\nbig:x:70000:0::/:";
+        let group = "staff:x:50:other,app\nempty:x:51:\napp:x:1001:app";
+        let cases = [
+            ("", "0:0 [0] /root"),
+            ("app", "1000:1001 [1001, 50] /home/app"),
+            ("1000:empty", "1000:51 [51] /home/app"),
+            ("7", "7:0 [0] /"),
+            ("7:8", "7:8 [8] /"),
+            ("nobody", "the container has no user nobody"),
+            ("app:wheel", "the container has no group wheel"),
+            ("big", "the container has no user 70000"),
+        ];
+        for (spec, expected) in cases {
+            let found = match find_user(spec, passwd, group) {
+                Ok(user) => format!("{}:{} {:?} {}", user.uid, user.gid, user.groups, user.home),
+                Err(error) => error.to_string(),
+            };
+            assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn named_capabilities_override_all() {
+        let of = |add: &str, drop: &str| {
+            let [add, drop] =
+                [add, drop].map(|names| Vec::from_iter(names.split_whitespace().map(String::from)));
+            capabilities(&add, &drop).map(|names| names.join(" "))
+        };
+        assert_eq!(of("cap_net_admin CHOWN", "ALL").unwrap(), "CAP_CHOWN CAP_NET_ADMIN");
+        let all = of("ALL", "KILL").unwrap();
+        assert!(all.contains("CAP_SYS_ADMIN") && !all.contains("CAP_KILL"), "{all}");
+        assert_eq!(of("", "KILL").unwrap().split(' ').count(), 12);
+        assert_eq!(of("FLY", "").unwrap_err().to_string(), "there is no capability FLY");
+    }
+}

@@ -1,0 +1,163 @@
+//! Starts a created container and waits for its end. Meanwhile it serves the callers of [`crate::enter`].
+//!
+//! One thread starts and reaps all processes, so no process id is used again while this module knows it.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read},
+    os::{
+        fd::AsFd,
+        unix::net::{UnixListener, UnixStream},
+    },
+    time::Duration,
+};
+
+use nix::{
+    sys::{
+        signal::{Signal, kill, killpg},
+        signalfd::SignalFd,
+    },
+    unistd::{Pid, getpgid, getsid},
+};
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    io::retry_on_intr,
+    process::{WaitOptions, wait},
+};
+use serde_json::json;
+
+use super::{crun, exit_code, process::Template};
+use crate::{
+    channel::{receive, receive_fd, send, send_fd},
+    enter::{Call, Identity, Reply},
+    failure::report,
+    request::Enter,
+};
+
+/// The longest wait for the call on a new connection.
+const CALL_WAIT: Duration = Duration::from_secs(10);
+
+pub(super) struct Supervisor {
+    pub(super) container: Pid,
+    pub(super) slirp: Pid,
+    pub(super) template: Template,
+    pub(super) stop_signal: String,
+    pub(super) signals: SignalFd,
+    pub(super) entrance: UnixListener,
+}
+
+impl Supervisor {
+    /// Returns the exit code of the container.
+    pub(super) fn run(self) -> io::Result<u8> {
+        // Process 1 would miss the signal, because it has no handler yet.
+        if self.must_stop()? {
+            return Ok(exit_code(None, Some(Signal::SIGTERM as i32)));
+        }
+        crun::start()?;
+        let mut callers = BTreeMap::<Pid, UnixStream>::new();
+        loop {
+            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+                let pid = Pid::from_raw(pid.as_raw_pid());
+                let code = exit_code(status.exit_status(), status.terminating_signal());
+                if pid == self.container {
+                    return Ok(code);
+                } else if pid == self.slirp {
+                    return Err(io::Error::other(format!("slirp4netns exited with {code}")));
+                } else if let Some(caller) = callers.remove(&pid) {
+                    // The caller may be gone.
+                    let _ = send(&caller, &Reply::Exited(code));
+                }
+            }
+
+            let sources = [self.signals.as_fd(), self.entrance.as_fd()].into_iter();
+            let sources = sources.chain(callers.values().map(AsFd::as_fd));
+            let mut sources: Vec<_> = sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+            retry_on_intr(|| poll(&mut sources, None))?;
+            let ready: Vec<bool> = sources.iter().map(|source| !source.revents().is_empty()).collect();
+
+            let mut has_spoken = ready[2..].iter();
+            callers.retain(|program, caller| has_spoken.next() != Some(&true) || obey(*program, caller));
+            if self.must_stop()?
+                && let Err(error) = crun::kill(&self.stop_signal)
+            {
+                report(error);
+                kill(self.container, Signal::SIGTERM)?;
+            }
+            if ready[1]
+                && let Ok((caller, _)) = self.entrance.accept()
+            {
+                match self.serve(&caller) {
+                    Ok(program) => callers.extend(program.map(|program| (program, caller))),
+                    Err(error) => drop(send(&caller, &Reply::Refused(error.to_string()))),
+                }
+            }
+        }
+    }
+
+    /// Reads all pending signals.
+    fn must_stop(&self) -> io::Result<bool> {
+        let mut must_stop = false;
+        while let Some(signal) = self.signals.read_signal()? {
+            must_stop |= signal.ssi_signo == Signal::SIGTERM as u32;
+        }
+        Ok(must_stop)
+    }
+
+    /// Returns the program that it started, if any.
+    fn serve(&self, caller: &UnixStream) -> io::Result<Option<Pid>> {
+        caller.set_read_timeout(Some(CALL_WAIT))?;
+        send(caller, &Reply::Ready)?;
+        let (enter, size) = match receive(caller)? {
+            Call::Run { enter, size } => (enter, size),
+            Call::Join(enter) => {
+                send(caller, &Reply::Joined(self.identify(&enter)?))?;
+                send_fd(caller, self.open("ns/user")?)?;
+                return send_fd(caller, self.open("ns/mnt")?).map(|()| None);
+            }
+        };
+        let pipes = [receive_fd(caller)?, receive_fd(caller)?, receive_fd(caller)?];
+        let identity = self.identify(&enter)?;
+        let mut process = self.template.process(&identity, &enter.command, &enter.env, enter.open_files)?;
+        if let Some((height, width)) = size {
+            process["terminal"] = true.into();
+            process["consoleSize"] = json!({"height": height, "width": width});
+        }
+        match crun::exec(&process, pipes)? {
+            (Ok(program), terminal) => {
+                // If the caller is gone, the next poll shows it, and the program is killed.
+                let _ = send(caller, &Reply::Started);
+                let _ = terminal.map(|terminal| send_fd(caller, terminal));
+                Ok(Some(program))
+            }
+            (Err(code), _) => send(caller, &Reply::Exited(code)).map(|()| None),
+        }
+    }
+
+    fn identify(&self, enter: &Enter) -> io::Result<Identity> {
+        self.template.identify(&self.open("root")?, &enter.user, &enter.workdir)
+    }
+
+    fn open(&self, name: &str) -> io::Result<File> {
+        File::open(format!("/proc/{}/{name}", self.container))
+    }
+}
+
+/// Passes on a signal of the caller, or kills the program if the caller is gone. Returns whether it is there.
+fn obey(program: Pid, mut caller: &UnixStream) -> bool {
+    let mut number = [0];
+    let is_there = caller.read_exact(&mut number).is_ok();
+    let signal = if is_there { Signal::try_from(i32::from(number[0])) } else { Ok(Signal::SIGKILL) };
+    // These calls fail only for processes that have ended.
+    let _ = signal.and_then(|signal| killpg(getpgid(Some(program))?, signal));
+    if !is_there {
+        // The jobs of a shell with a terminal have groups of their own.
+        let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
+        for pid in names.filter_map(|name| name.to_str()?.parse().ok()).map(Pid::from_raw) {
+            if getsid(Some(pid)) == Ok(program) {
+                let _ = kill(pid, Signal::SIGKILL);
+            }
+        }
+    }
+    is_there
+}

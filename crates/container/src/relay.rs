@@ -1,0 +1,192 @@
+//! Relays TCP connections into another network namespace.
+
+use std::{
+    convert::Infallible,
+    io,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Duration,
+};
+
+use nix::sys::{
+    resource::{Resource, getrlimit, setrlimit},
+    socket::{setsockopt, sockopt},
+};
+use tokio::{
+    io::copy_bidirectional_with_sizes,
+    net::{TcpListener, TcpSocket, TcpStream},
+    sync::Semaphore,
+    time::sleep,
+};
+
+/// The most connections at the same time. Others wait until one ends.
+const CONNECTIONS_MAX: usize = 1_024;
+/// The number of descriptors for everything but connections.
+const OTHER_DESCRIPTORS: u64 = 64;
+/// The size of the buffer for each direction.
+const BUFFER_BYTES: usize = 16 * 1024;
+/// The pause after a failed accept. Usually the process has no free descriptor or memory then.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The idle time until a peer is probed.
+const KEEP_ALIVE_SECS: u32 = 60;
+
+/// Raises the limit of descriptors as far as possible. Returns the number of connections that it allows.
+///
+/// # Errors
+/// The limit cannot be changed.
+pub fn allow_connections() -> io::Result<usize> {
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let pairs = usize::try_from(most.saturating_sub(OTHER_DESCRIPTORS) / 2).unwrap_or(usize::MAX);
+    Ok(pairs.clamp(1, CONNECTIONS_MAX))
+}
+
+/// Serves each caller in a task. A caller without a permit waits until another one has left. Later callers
+/// wait in the queue of the kernel.
+pub async fn accept_all<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    permits: Arc<Semaphore>,
+    serve: impl Fn(TcpStream, IpAddr) -> F,
+) -> Infallible {
+    loop {
+        match listener.accept().await {
+            Ok((stream, caller)) => {
+                let permit = Arc::clone(&permits).acquire_owned().await;
+                let serving = serve(stream, caller.ip());
+                tokio::spawn(async move {
+                    serving.await;
+                    drop(permit);
+                });
+            }
+            // The listener still works: the caller has gone, or a resource is short for a moment.
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+/// Binds a socket to the address of a caller (`IP_TRANSPARENT`), because many servers trust 127.0.0.1. Callers
+/// on loopback, over IPv6 or with the server's `own` address appear as `gateway`.
+///
+/// # Errors
+/// This process does not administer the socket's network namespace, or no port is free.
+pub fn impersonate(socket: &TcpSocket, caller: IpAddr, own: Ipv4Addr, gateway: Ipv4Addr) -> io::Result<()> {
+    setsockopt(socket, sockopt::IpTransparent, &true)?;
+    socket.bind((seen_as(caller, own).unwrap_or(gateway), 0).into())
+}
+
+fn seen_as(caller: IpAddr, own: Ipv4Addr) -> Option<Ipv4Addr> {
+    match caller.to_canonical() {
+        IpAddr::V4(caller) if !caller.is_loopback() && caller != own => Some(caller),
+        _ => None,
+    }
+}
+
+/// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other.
+pub async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
+    let Some(mut inside) = inside else {
+        // Without a relay the caller would get the same: a reset, because no process listens.
+        return reset(&outside);
+    };
+    watch(&outside);
+    watch(&inside);
+    if copy_bidirectional_with_sizes(&mut outside, &mut inside, BUFFER_BYTES, BUFFER_BYTES).await.is_err() {
+        // One connection broke. The other side must not take that for the end of a stream.
+        reset(&outside);
+        reset(&inside);
+    }
+}
+
+/// Finds peers that have vanished, so that they do not hold their place for ever. The connection also works
+/// without these options.
+fn watch(stream: &TcpStream) {
+    let _ = stream.set_nodelay(true);
+    let _ = setsockopt(stream, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECS);
+    let _ = setsockopt(stream, sockopt::KeepAlive, &true);
+}
+
+/// Makes a connection end with a reset when it is dropped.
+fn reset(stream: &TcpStream) {
+    // If this fails, it ends like a complete stream.
+    let _ = stream.set_zero_linger();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[test]
+    fn no_caller_is_seen_as_the_server_itself() {
+        let seen = |caller: &str| seen_as(caller.parse().unwrap(), Ipv4Addr::new(10, 0, 0, 1));
+        assert_eq!(["10.0.0.7", "::ffff:10.0.0.7"].map(seen), [Some(Ipv4Addr::new(10, 0, 0, 7)); 2]);
+        let others = ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1", "2001:db8::7", "10.0.0.1"];
+        assert_eq!(others.map(seen), [None; 6]);
+    }
+
+    /// Starts a relay in the network of the test. Returns its address, and the listener that it connects to.
+    async fn relayed(connections: usize) -> (SocketAddr, TcpListener) {
+        let inside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let outside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let (address, target) = (outside.local_addr().unwrap(), inside.local_addr().unwrap());
+        tokio::spawn(accept_all(
+            outside,
+            Arc::new(Semaphore::new(connections)),
+            move |caller, _| async move {
+                pass(caller, TcpStream::connect(target).await.ok()).await;
+            },
+        ));
+        (address, inside)
+    }
+
+    #[tokio::test]
+    async fn the_end_of_one_side_leaves_the_other_open() {
+        let (address, inside) = relayed(1).await;
+        let mut caller = TcpStream::connect(address).await.unwrap();
+        let (mut server, _) = inside.accept().await.unwrap();
+        caller.write_all(b"ask").await.unwrap();
+        caller.shutdown().await.unwrap();
+        let mut request = String::new();
+        server.read_to_string(&mut request).await.unwrap();
+        assert_eq!(request, "ask");
+        server.write_all(b"response").await.unwrap();
+        drop(server);
+        let mut response = String::new();
+        caller.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response, "response");
+    }
+
+    #[tokio::test]
+    async fn a_broken_connection_resets_the_other_side() {
+        let (address, inside) = relayed(1).await;
+        let mut caller = TcpStream::connect(address).await.unwrap();
+        let (server, _) = inside.accept().await.unwrap();
+        server.set_zero_linger().unwrap();
+        drop(server);
+        let error = caller.read(&mut [0]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+
+        drop(inside);
+        let mut caller = TcpStream::connect(address).await.unwrap();
+        let error = caller.read(&mut [0]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "no process listens inside");
+    }
+
+    #[tokio::test]
+    async fn a_caller_beyond_the_bound_waits_for_its_turn() {
+        let (address, inside) = relayed(1).await;
+        let first = TcpStream::connect(address).await.unwrap();
+        let (server, _) = inside.accept().await.unwrap();
+        let mut second = TcpStream::connect(address).await.unwrap();
+        second.write_all(b"second").await.unwrap();
+        let early = tokio::time::timeout(Duration::from_millis(100), inside.accept()).await;
+        assert!(early.is_err(), "two connections at the same time");
+        drop((first, server));
+        let (mut server, _) = inside.accept().await.unwrap();
+        let mut received = [0; 6];
+        server.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"second");
+    }
+}

@@ -1,0 +1,163 @@
+//! What a node asks of the processes of this crate.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+use capstan_types::Container;
+use serde::{Deserialize, Serialize};
+
+/// The arguments and variables with which the `capstan` binary executes a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Invocation {
+    pub args: Vec<String>,
+    pub env: Vec<(String, String)>,
+}
+
+/// The images of a cell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// A directory that the work user owns.
+    pub dir: PathBuf,
+    /// Above this size, the layers that were unused longest are deleted.
+    pub bytes_max: u64,
+    /// Registries (`HOST:PORT`) that speak plain HTTP or have no valid certificate. Loopback always may.
+    pub insecure_registries: Vec<String>,
+    /// Logins, in the format of `containers-auth.json`.
+    pub auth_file: Option<PathBuf>,
+}
+
+/// `capstan __image`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageRequest {
+    /// Prints the digest of a tag.
+    Resolve { store: Store, image: String },
+    /// Pulls and unpacks an image unless it is present. Appends its progress to the existing file `progress`,
+    /// or else to standard error. Standard output is a [`Pulled`] in JSON.
+    Pull { store: Store, image: String, progress: Option<PathBuf> },
+    /// Removes a directory with files that containers own.
+    Remove { dir: PathBuf },
+}
+
+/// An image that is ready to run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pulled {
+    pub digest: String,
+    pub health: Option<ImageHealth>,
+}
+
+/// The `HEALTHCHECK` of an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageHealth {
+    pub command: Vec<String>,
+    pub every_ms: u64,
+    pub timeout_ms: u64,
+    pub retries: u32,
+}
+
+/// `capstan __container`: runs one container, and exits with its status.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Launch {
+    pub store: Store,
+    /// A reference. The launcher pulls the image if it has no digest or is missing.
+    pub image: String,
+    /// A directory for this container alone. The launcher creates it.
+    pub dir: PathBuf,
+    /// The default host name.
+    pub name: String,
+    pub container: Container,
+    /// Whether process 1 only waits, and all programs start through [`Enter`].
+    pub idle: bool,
+    /// Variables beside those of the image.
+    pub env: Vec<(String, String)>,
+    /// Variables that the container takes from the launcher's environment. Secrets arrive this way, and reach
+    /// no disk.
+    pub inherit: Vec<String>,
+    pub mounts: Vec<Bind>,
+    pub files: Vec<FileContent>,
+    pub ports: Vec<Port>,
+    pub network: Option<Membership>,
+    /// The node's DNS server and its domain.
+    pub cluster_dns: Option<(SocketAddr, String)>,
+    /// Whether the container may call link-local addresses.
+    pub link_local: bool,
+}
+
+/// A path of the cell that appears in the container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bind {
+    pub source: BindSource,
+    pub path: String,
+    pub read_only: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BindSource {
+    /// An existing directory. If it is empty, it first gets the image's files and owner at that path.
+    Volume(PathBuf),
+    /// An existing path. Its owners stay as they are.
+    Host(PathBuf),
+    /// The directory that this variable of the launcher names. The container gets a copy in memory.
+    CopyOf(String),
+    /// A directory of the work user, which the container's user may use until the container ends.
+    Shared(PathBuf),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileContent {
+    pub path: String,
+    pub base64: String,
+    pub mode: u32,
+}
+
+/// A port of the cell that leads into the container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    pub listen: SocketAddr,
+    pub inside: u16,
+    pub udp: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// Holds a [`NetworkFile`] in JSON. The node replaces it by rename.
+    pub file: PathBuf,
+    /// Names that lead to the container itself.
+    pub names: Vec<String>,
+    /// Where other members connect. Tasks and jobs have no door.
+    pub door: Option<Door>,
+}
+
+/// A host port that leads to every TCP port of a container, for callers with the ticket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Door {
+    pub address: IpAddr,
+    pub port: u16,
+    pub ticket: [u8; 16],
+}
+
+/// The members of a network. Launchers outlive upgrades, so a released version never changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NetworkFile {
+    /// The doors of the healthy instances, by host name. A name may have none.
+    V1 { names: BTreeMap<String, Vec<Door>> },
+}
+
+/// `capstan __enter`: runs a program in a running container, and exits with its status. It passes on standard
+/// streams and signals, and kills the program when it ends itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Enter {
+    /// [`Launch::dir`]. If the container is still starting, this waits for it.
+    pub dir: PathBuf,
+    pub command: Vec<String>,
+    /// Empty for those of the container.
+    pub user: String,
+    pub workdir: String,
+    /// Variables beside those of the container.
+    pub env: Vec<(String, String)>,
+    pub open_files: Option<u64>,
+    /// Whether standard input is a terminal. The program then gets a terminal that follows its size.
+    pub terminal: bool,
+}

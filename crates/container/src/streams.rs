@@ -1,0 +1,114 @@
+//! The standard streams of a program in a container.
+//!
+//! A container gets only pipes. crun gives the streams to the container's user, and would do so with
+//! `/dev/null` or a file of the machine too. So threads copy the streams that are no pipes.
+
+use std::{
+    fs::File,
+    io::{self, PipeReader, PipeWriter, Read, Write},
+    os::fd::{AsFd, OwnedFd},
+    thread::{self, JoinHandle},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, poll},
+    fs::{FsWord, Mode, fchmod, fstatfs},
+    io::retry_on_intr,
+};
+
+/// The file system of pipes without a name; see statfs(2).
+const PIPEFS_MAGIC: FsWord = 0x5049_5045;
+/// Lets each user of a container open a pipe again, as `/dev/stdout`.
+const FOR_ALL: Mode = Mode::from_raw_mode(0o666);
+const BUFFER_BYTES: usize = 16 * 1024;
+/// The largest pipe. Output beyond this after the end of a program comes from a daemon.
+const REST_BYTES: usize = 1024 * 1024;
+
+/// Dropping it waits until all output so far is copied.
+pub(crate) struct Streams {
+    /// Nothing is written: it closes when the program has ended.
+    running: Option<PipeWriter>,
+    ended: PipeReader,
+    copiers: Vec<JoinHandle<()>>,
+}
+
+impl Streams {
+    pub(crate) fn new() -> io::Result<Self> {
+        let (ended, running) = io::pipe()?;
+        Ok(Self { running: Some(running), ended, copiers: Vec::new() })
+    }
+
+    /// The three pipes for a program. Its output goes to that of this process.
+    pub(crate) fn pipes(&mut self, input: impl AsFd) -> io::Result<[OwnedFd; 3]> {
+        let input = match shareable(&input)? {
+            Ok(pipe) => pipe,
+            Err(other) => {
+                let (reader, writer) = open_pipe()?;
+                copy_input(other, writer.into())?;
+                reader.into()
+            }
+        };
+        Ok([input, self.output(io::stdout())?, self.output(io::stderr())?])
+    }
+
+    fn output(&mut self, stream: impl AsFd) -> io::Result<OwnedFd> {
+        shareable(stream)?.or_else(|other| {
+            let (reader, writer) = open_pipe()?;
+            self.copy_output(reader.into(), other)?;
+            Ok(writer.into())
+        })
+    }
+
+    pub(crate) fn copy_output(&mut self, from: OwnedFd, to: OwnedFd) -> io::Result<()> {
+        let (mut from, mut to, ended) = (File::from(from), File::from(to), self.ended.try_clone()?);
+        self.copiers.push(thread::Builder::new().spawn(move || {
+            let mut rest = REST_BYTES;
+            while rest > 0 {
+                // In this order, `from` has the last output once `ended` is ready.
+                let mut ready = [PollFd::new(&ended, PollFlags::IN), PollFd::new(&from, PollFlags::IN)];
+                let _ = retry_on_intr(|| poll(&mut ready, None));
+                let [has_ended, has_output] = ready.map(|fd| !fd.revents().is_empty());
+                let Some(count) = has_output.then(|| copy_some(&mut from, &mut to)).flatten() else { return };
+                if has_ended {
+                    rest = rest.saturating_sub(count);
+                }
+            }
+        })?);
+        Ok(())
+    }
+}
+
+impl Drop for Streams {
+    fn drop(&mut self) {
+        self.running = None;
+        for copier in self.copiers.drain(..) {
+            let _ = copier.join();
+        }
+    }
+}
+
+/// Copies until the input or this process ends.
+pub(crate) fn copy_input(from: OwnedFd, to: OwnedFd) -> io::Result<()> {
+    let (mut from, mut to) = (File::from(from), File::from(to));
+    thread::Builder::new().spawn(move || while copy_some(&mut from, &mut to).is_some() {}).map(drop)
+}
+
+/// `None` once either side is closed.
+fn copy_some(from: &mut File, to: &mut File) -> Option<usize> {
+    let mut buffer = [0; BUFFER_BYTES];
+    let count = from.read(&mut buffer).ok().filter(|count| *count > 0)?;
+    to.write_all(&buffer[..count]).ok().map(|()| count)
+}
+
+/// A copy of the descriptor: `Ok` if it is a pipe, which then is open [`FOR_ALL`].
+fn shareable(stream: impl AsFd) -> io::Result<Result<OwnedFd, OwnedFd>> {
+    let fd = stream.as_fd().try_clone_to_owned()?;
+    let is_shareable = fstatfs(&fd)?.f_type == PIPEFS_MAGIC && fchmod(&fd, FOR_ALL).is_ok();
+    Ok(if is_shareable { Ok(fd) } else { Err(fd) })
+}
+
+fn open_pipe() -> io::Result<(PipeReader, PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    fchmod(&reader, FOR_ALL)?;
+    Ok((reader, writer))
+}

@@ -1,0 +1,39 @@
+//! The programs of the machine that containers need.
+
+use std::{
+    env, io,
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+use crate::failure::{Context, with_remedy};
+
+/// Searched after `PATH`, which lacks `sbin` for most users.
+const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+pub(crate) const INSTALL: &str = "install the package capstan-containers, or crun, skopeo, slirp4netns, uidmap, \
+                                  nftables, iproute2 and catatonit";
+
+pub(crate) fn find(name: &str) -> io::Result<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let dirs = env::split_paths(&path).filter(|dir| dir.is_absolute()).chain(env::split_paths(SYSTEM_PATH));
+    let found = dirs.map(|dir| dir.join(name)).find(|file| file.is_file());
+    found.ok_or_else(|| with_remedy(format_args!("{name} is not installed"), INSTALL))
+}
+
+/// A command that sees no secret, and whose errors [`finish`] reports.
+pub(crate) fn command(name: &str) -> io::Result<Command> {
+    let mut command = Command::new(find(name)?);
+    command.env_clear().stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    Ok(command)
+}
+
+/// Waits for the success of a [`command`].
+pub(crate) fn finish(child: io::Result<Child>, attempt: &str) -> io::Result<()> {
+    let output = child.and_then(Child::wait_with_output).cannot(attempt)?;
+    match String::from_utf8_lossy(&output.stderr).trim() {
+        _ if output.status.success() => Ok(()),
+        "" => Err(io::Error::other(output.status.to_string())).cannot(attempt),
+        reason => Err(io::Error::other(reason)).cannot(attempt),
+    }
+}

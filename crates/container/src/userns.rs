@@ -1,0 +1,116 @@
+//! User namespaces over the subordinate ids of this user; see user_namespaces(7) and subuid(5).
+//!
+//! All images and containers of a cell share one range of ids. The user itself is not in that range, so no
+//! container can read its files.
+
+use std::{
+    fs,
+    io::{self, Write},
+    process::{self, Child, Stdio},
+};
+
+use nix::{
+    sched::{CloneFlags, unshare},
+    sys::prctl,
+    unistd::{User, getegid, geteuid},
+};
+
+use crate::{
+    failure::{Context, with_remedy},
+    tools,
+};
+
+/// The number of user ids, and of group ids, in a container.
+pub(crate) const IDS: u32 = 65_536;
+/// The id of a container's root in the namespace of its launcher.
+pub(crate) const CONTAINER_ROOT: u32 = 1;
+/// The range of root if it has no entry. Neither useradd nor systemd assigns these ids.
+const DEFAULT_START: u32 = 1_900_000_000;
+
+/// Moves this process into a namespace in which files have the owners that containers see. The process has
+/// the id [`IDS`] there, and all capabilities until it executes a program. It must have only one thread.
+pub(crate) fn enter_image_namespace() -> io::Result<()> {
+    enter(IDS, 0)
+}
+
+/// The same, but this process is root, and the range begins at [`CONTAINER_ROOT`].
+pub(crate) fn enter_launcher_namespace() -> io::Result<()> {
+    enter(0, CONTAINER_ROOT)
+}
+
+/// `own` and `first` are the new ids of this process and of the start of the range.
+fn enter(own: u32, first: u32) -> io::Result<()> {
+    let mut writers = Vec::new();
+    for (kind, id) in [("uid", geteuid().as_raw()), ("gid", getegid().as_raw())] {
+        writers.push(start_writer(kind, [[own, id, 1], [first, range_start(kind)?, IDS]])?);
+    }
+    unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
+        let remedy = "allow user namespaces: see the sysctl user.max_user_namespaces, AppArmor, and \
+                      RestrictNamespaces in the guardian's unit";
+        with_remedy(error, remedy)
+    })?;
+    for writer in &mut writers {
+        writer.stdin.take().expect("it is piped").write_all(b"\n")?;
+    }
+    let written = writers.into_iter().try_for_each(|writer| tools::finish(Ok(writer), "map the id range"));
+    written.map_err(|error| match prctl::get_no_new_privs() {
+        Ok(true) => {
+            with_remedy(error, "install capstan-containers, and run systemctl restart capstan-guardian")
+        }
+        _ => with_remedy(error, "check that newuidmap and newgidmap are setuid root"),
+    })
+}
+
+/// Starts a process that stays outside the namespace, as the kernel demands. It writes the map after a line on
+/// its standard input.
+fn start_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
+    let mut shell = tools::command("sh")?;
+    if geteuid().is_root() {
+        let file = format!("/proc/{}/{kind}_map", process::id());
+        shell.args(["-c", r#"read -r _ && printf '%s %s %s\n' "$@" >"$0""#, &file]);
+    } else {
+        let program = tools::find(&format!("new{kind}map"))?;
+        shell.args(["-c", r#"read -r _ && exec "$0" "$@""#]).arg(program).arg(process::id().to_string());
+    }
+    shell.args(map.as_flattened().iter().map(u32::to_string)).stdin(Stdio::piped()).spawn().cannot("run sh")
+}
+
+fn range_start(kind: &str) -> io::Result<u32> {
+    let (uid, file) = (geteuid(), format!("/etc/sub{kind}"));
+    let name = User::from_uid(uid)?.map_or_else(|| uid.to_string(), |user| user.name);
+    let entries = match fs::read_to_string(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read.cannot(format_args!("read {file}"))?,
+    };
+    let start = find_range(&entries, [&name, &uid.to_string()]).or(uid.is_root().then_some(DEFAULT_START));
+    start.ok_or_else(|| {
+        let free = format!("{DEFAULT_START}-{}", DEFAULT_START + IDS - 1);
+        with_remedy(
+            format_args!("the user {name} has no range of {IDS} ids in {file}"),
+            format_args!("usermod --add-sub{kind}s {free} {name}"),
+        )
+    })
+}
+
+/// The start of the first range of a user that is large enough.
+fn find_range(entries: &str, names: [&str; 2]) -> Option<u32> {
+    entries.lines().find_map(|line| match line.trim().split(':').collect::<Vec<_>>()[..] {
+        [name, start, count] if names.contains(&name) && count.parse::<u32>().ok()? >= IDS => {
+            start.parse().ok()
+        }
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_range_that_is_large_enough_counts() {
+        let entries =
+            "# note\nother:100000:65536\nwork:200000:1000\nwork:x:65536\n990:300000:65536\nwork:4:65536";
+        assert_eq!(find_range(entries, ["work", "990"]), Some(300_000));
+        assert_eq!(find_range(entries, ["wor", "99"]), None);
+    }
+}

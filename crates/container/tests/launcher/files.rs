@@ -1,0 +1,112 @@
+//! Volumes, files and directories of the cell.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_container::request::{Bind, BindSource, FileContent};
+use capstan_fixtures::FIRST_ID;
+use nix::sys::signal::Signal;
+
+use super::cell::{Cell, NOBODY, ROOT, bind, stdout};
+
+fn file(path: &str, text: &str) -> FileContent {
+    FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o600 }
+}
+
+#[test]
+fn a_volume_gets_the_files_of_the_image_and_of_the_manifest() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let (data, fresh, secrets) = (cell.dir("data"), cell.dir("fresh"), cell.dir("secrets"));
+    fs::write(secrets.join("key"), "secret\n").unwrap();
+    let run = |conf: &str, script: &str| {
+        let mut launch = cell.launch("box", script);
+        launch.container.user = "app".into();
+        launch.container.tmpfs = vec!["/data/memory".into()];
+        launch.mounts = vec![
+            bind(BindSource::Volume(data.clone()), "/data"),
+            bind(BindSource::Volume(fresh.clone()), "/not/in/image"),
+            bind(BindSource::CopyOf("SECRETS".into()), "/data/secrets"),
+        ];
+        launch.files =
+            vec![file("/data/etc/conf", conf), file("/data/memory/a", "a\n"), file("/etc/b", "b\n")];
+        cell.command(launch.invocation()).env("SECRETS", &secrets).output().unwrap()
+    };
+    let script =
+        "cd /data; cat seed etc/conf memory/a /etc/b secrets/key && echo edited >etc/conf && rm seed &&
+        touch /not/in/image/new";
+    assert_eq!(stdout(run("one\n", script)), "seed\none\na\nb\nsecret\n");
+    assert_eq!(fs::metadata(&data).unwrap().uid(), FIRST_ID + 1000);
+    assert_eq!(fs::read(data.join("secrets/key")).unwrap(), b"", "a secret reached the disk");
+    assert_eq!(stdout(run("one\n", "cat /data/etc/conf; test ! -e /data/seed")), "edited\n");
+    assert_eq!(stdout(run("two\n", "cat /data/etc/conf")), "two\n");
+
+    fs::remove_dir_all(data.join("etc")).unwrap();
+    symlink(&fresh, data.join("etc")).unwrap();
+    let refused = run("three\n", "true");
+    assert!(String::from_utf8(refused.stderr).unwrap().contains("etc is a symlink"));
+    assert!(refused.status.code() == Some(125) && !fresh.join("conf").exists());
+}
+
+#[test]
+fn root_in_a_container_cannot_read_the_files_of_the_cell() {
+    for user in [ROOT, NOBODY] {
+        let Some(cell) = Cell::new(user) else { return };
+        let (host, own, other) = (cell.dir("host"), cell.dir("own"), cell.dir("other"));
+        fs::set_permissions(&host, Permissions::from_mode(0o777)).unwrap();
+        for (name, mode) in [("key", 0o660), ("public", 0o644)] {
+            fs::write(host.join(name), "text").unwrap();
+            chown(host.join(name), Some(user), Some(user)).unwrap();
+            fs::set_permissions(host.join(name), Permissions::from_mode(mode)).unwrap();
+        }
+        let mut neighbour = cell.launch("neighbour", "");
+        neighbour.mounts = vec![bind(BindSource::Volume(other.clone()), "/data")];
+        let _neighbour = cell.start(&neighbour);
+        let mut launch = cell.launch("box", "");
+        launch.mounts = vec![
+            Bind { read_only: true, ..bind(BindSource::Host(host), "/host") },
+            bind(BindSource::Volume(own), "/data"),
+        ];
+        let _launcher = cell.start(&launch);
+        let script = format!(
+            "for file in /host/public /data/seed /host/key /data/../other/seed {}/seed; do
+                cat $file >/dev/null 2>&1 && echo $file
+            done; touch /host/new 2>/dev/null || stat -c %u /host/key",
+            other.display()
+        );
+        assert!(other.join("seed").exists());
+        assert_eq!(cell.run("box", &script), "/host/public\n/data/seed\n65534\n");
+    }
+}
+
+#[test]
+fn the_last_container_hands_a_shared_directory_back() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let shared = cell.dir("shared");
+    // As in the directory of a job, the group is that of the node.
+    fs::write(shared.join("status"), "").unwrap();
+    fs::set_permissions(shared.join("status"), Permissions::from_mode(0o640)).unwrap();
+    for path in [shared.clone(), shared.join("status")] {
+        chown(path, Some(NOBODY), Some(54_321)).unwrap();
+    }
+    let launchers = [("first", "app"), ("second", "root")].map(|(name, user)| {
+        let mut launch = cell.launch(name, "");
+        launch.container.user = user.into();
+        launch.mounts = vec![bind(BindSource::Shared(shared.clone()), "/capstan")];
+        let launcher = cell.start(&launch);
+        cell.run(name, "cd /capstan && mkdir -p new && whoami >>status && whoami >>new/file");
+        launcher
+    });
+    for (mut launcher, owner) in launchers.into_iter().zip([FIRST_ID + 1000, NOBODY]) {
+        launcher.signal(Signal::SIGTERM);
+        assert_eq!(launcher.end().0, Some(0));
+        assert_eq!(fs::metadata(shared.join("new/file")).unwrap().uid(), owner);
+    }
+    for file in ["status", "new/file"] {
+        assert_eq!(fs::read_to_string(shared.join(file)).unwrap(), "app\nroot\n");
+    }
+    let status = fs::metadata(shared.join("status")).unwrap();
+    assert_eq!((status.gid(), status.mode() & 0o007), (54_321, 0));
+}

@@ -1,0 +1,166 @@
+//! Containers from their start to their end.
+
+mod cell;
+mod enter;
+mod files;
+mod network;
+
+use std::{fs, net::TcpListener, os::unix::fs::MetadataExt, process::Command};
+
+use capstan_container::{
+    request::{Launch, Port},
+    trial,
+};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use serde_json::{from_value, json};
+
+use self::cell::{Cell, NOBODY, ROOT, shell, stdout, until};
+
+#[test]
+fn a_container_gets_its_settings_with_and_without_root() {
+    for user in [ROOT, NOBODY] {
+        let Some(cell) = Cell::new(user) else { return };
+        let script = r#"echo $$ $(cat) $(hostname) $(id) $PWD $HOME $PLAIN $SECRET ${OTHER-none} $(ulimit -Sn) >/dev/stdout
+            grep -E '^(SigBlk|CapBnd|NoNewPrivs|Seccomp):' /proc/self/status | xargs
+            unshare -U true 2>/dev/null || echo no nested namespace
+            touch /home/app/new 2>/dev/null || echo read-only
+            df -k /dev/shm /scratch | awk 'NR > 1 { print $2 }' | xargs
+            cp /bin/busybox /scratch/true && /scratch/true && exit 7"#;
+        let container = json!({
+            "args": shell(script), "user": "app", "dir": "/new/dir", "read_only": true, "shm_mb": 3,
+            "tmpfs": ["/scratch:size=8m,mode=1777,exec"], "cap_drop": ["ALL"], "cap_add": ["KILL"],
+            "no_new_privileges": true, "ulimits": {"nofile": {"soft": 99, "hard": -1}},
+        });
+        let launch = Launch {
+            container: from_value(container).unwrap(),
+            env: vec![("PLAIN".into(), "plain".into())],
+            inherit: vec!["SECRET".into()],
+            ..cell.launch("box", script)
+        };
+        fs::write(cell.at("input"), "input\n").unwrap();
+        let mut command = cell.command(launch.invocation());
+        command.env("SECRET", "s").env("OTHER", "o").stdin(fs::File::open(cell.at("input")).unwrap());
+        let output = command.output().unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        let expected = "1 input box uid=1000(app) gid=1000(app) groups=50(staff),1000(app) /new/dir /home/app plain s none 99\n\
+                        SigBlk: 0000000000000000 CapBnd: 0000000000000020 NoNewPrivs: 1 Seccomp: 2\n\
+                        no nested namespace\nread-only\n3072 8192\n";
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{stderr}");
+        assert_eq!(output.status.code(), Some(7), "{stderr}");
+        assert!(stderr.contains("the ulimit nofile is lowered"), "{stderr}");
+        assert_eq!(fs::read_dir(cell.at("box")).unwrap().count(), 1, "only the socket stays");
+        assert_eq!(fs::metadata(cell.at("input")).unwrap().uid(), 0, "crun took the standard input");
+    }
+}
+
+#[test]
+fn a_stop_sends_the_stop_signal_and_keeps_the_network() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let script = "trap 'ip -o link show eth0 | cut -d: -f2; exit 3' USR2; echo ready; read -r never";
+    let mut launch = cell.launch("box", script);
+    (launch.container.stop_signal, launch.container.stdin) = ("SIGUSR2".into(), true);
+    let mut launcher = cell.start(&launch);
+    assert_eq!(launcher.line(), "ready");
+    for signal in [Signal::SIGUSR1, Signal::SIGTERM] {
+        kill(Pid::from_raw(-launcher.pid().as_raw()), signal).unwrap();
+    }
+    assert_eq!(launcher.end(), (Some(3), " eth0\n".into()));
+
+    // This image stops with SIGKILL.
+    let mut launch = Launch { image: cell.registry.image("web"), ..cell.launch("web", "unused") };
+    launch.container.args = None;
+    let mut launcher = cell.start(&launch);
+    assert_eq!(cell.run("web", "echo $(whoami) $PWD $GREETING"), "app /www hello\n");
+    launcher.signal(Signal::SIGTERM);
+    assert_eq!(launcher.end().0, Some(137));
+}
+
+/// A process and all below it, with their names.
+fn tree(pid: Pid) -> Vec<(Pid, String)> {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let children = read(&format!("task/{pid}/children"));
+    let below = children.split_whitespace().flat_map(|child| tree(Pid::from_raw(child.parse().unwrap())));
+    [(pid, read("comm").trim().to_owned())].into_iter().chain(below).collect()
+}
+
+fn is_alive(pid: Pid) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+#[test]
+fn nothing_is_left_whichever_process_is_killed() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let mounts = || fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
+    let before = mounts();
+    let victims = [
+        ("capstan-launch", None),
+        ("capstan-init", Some(137)),
+        ("slirp4netns", Some(125)),
+        ("sh", Some(137)),
+    ];
+    for (victim, code) in victims {
+        // Each launcher finds the files and the port of the one before it.
+        let mut launch = cell.launch("box", "setsid sleep 600 & mkdir /used; echo $?; wait");
+        launch.ports = vec![Port { listen: "127.0.0.1:8000".parse().unwrap(), inside: 80, udp: false }];
+        let mut launcher = cell.spawn(launch.invocation());
+        assert_eq!(launcher.line(), "0");
+        let mut entered = cell.spawn(cell.enter("box", "echo in; exec sleep 600").invocation());
+        assert_eq!(entered.line(), "in");
+        let processes = until("the end of crun", || Some(tree(launcher.pid())).filter(|all| all.len() == 6));
+        kill(processes.iter().find(|(_, name)| name == victim).unwrap().0, Signal::SIGKILL).unwrap();
+        assert_eq!(launcher.end().0, code, "{victim}");
+        assert_ne!(entered.end().0, Some(0), "{victim}");
+        until("the end of all processes", || processes.iter().all(|(pid, _)| !is_alive(*pid)).then_some(()));
+        assert_eq!(mounts(), before);
+    }
+}
+
+#[test]
+fn a_failed_start_names_its_reason() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let taken = TcpListener::bind("127.0.0.1:8000").unwrap();
+    let with = |container| Launch { container: from_value(container).unwrap(), ..cell.launch("box", "true") };
+    let port = Port { listen: taken.local_addr().unwrap(), inside: 80, udp: false };
+    let cases = [
+        (with(json!({"entrypoint": ["missing"]})), 127, "`missing` not found"),
+        (with(json!({"entrypoint": ["/etc/passwd"]})), 126, "executable"),
+        (with(json!({"user": "missing"})), 125, "the container has no user missing"),
+        (with(json!({"tmpfs": ["/t:size=much"]})), 125, "mount `tmpfs`"),
+        (Launch { ports: vec![port], ..with(json!({})) }, 125, "cannot listen on 127.0.0.1:8000"),
+        (Launch { inherit: vec!["GONE".into()], ..with(json!({})) }, 125, "the variable GONE is not set"),
+    ];
+    for (launch, code, reason) in cases {
+        let failure = cell.failure(launch.invocation());
+        assert!(failure.0 == code && failure.1.contains(reason), "{reason}: {failure:?}");
+    }
+    let failure = cell.failure(cell.enter("box", "true").invocation());
+    assert_eq!(failure, (125, "the container is not running\n".into()));
+}
+
+#[test]
+fn the_trial_names_what_the_machine_lacks() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let attempt = || cell.command(trial(cell.at("trial"))).output().unwrap();
+    stdout(attempt());
+    // These changes are in the mount namespace of the test.
+    let damages = [
+        ("chmod 600 /dev/net/tun", "next: give /dev/net/tun the mode 0666"),
+        ("mount --bind /dev/null /etc/subgid", "next: usermod --add-subgids 1900000000-1900065535 nobody"),
+        ("mount --bind /dev/null $(command -v newuidmap)", "newuidmap is not installed\nnext: install"),
+    ];
+    for (damage, remedy) in damages {
+        assert!(Command::new("sh").args(["-c", damage]).status().unwrap().success());
+        let (code, reason) = cell.failure(trial(cell.at("trial")));
+        assert!(code == 125 && reason.contains(remedy), "{reason}");
+    }
+}
+
+#[test]
+fn root_needs_no_range_of_its_own() {
+    let Some(cell) = Cell::new(ROOT) else { return };
+    assert!(Command::new("mount").args(["--bind", "/dev/null", "/etc/subuid"]).status().unwrap().success());
+    stdout(cell.command(trial(cell.at("trial"))).output().unwrap());
+}

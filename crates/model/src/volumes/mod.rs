@@ -1,0 +1,215 @@
+//! Volumes: directories on one cell that outlive instances and tasks.
+//!
+//! State has only a record of each. A volume *pins* the work that mounts it: no other cell may run that work.
+//! So a partition creates no second writer, and no lease is needed. `docs/adr/0041-pins.md` has the reasons.
+
+mod handle;
+
+use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub use self::handle::{VolumeCommand, VolumeEvent};
+pub(crate) use self::handle::{check_none_on, handle, require};
+use crate::{
+    ids::NodeId,
+    lrp::{bindings::Bindings, guid::Guid},
+    rejection::Rejection,
+    rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    state::State,
+};
+
+pub const VOLUMES_MAX: usize = 10_000;
+pub const VOLUME_NAME_BYTES_MAX: usize = 128;
+
+/// Such as `shop-data`. It is safe as the name of a directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+pub struct VolumeName(Arc<str>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a volume's name has 1 to {VOLUME_NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ . - and begins with a letter or digit"
+)]
+pub struct InvalidVolumeName;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    /// The node whose cell has the directory.
+    pub node: NodeId,
+    /// The log index at which it was created or last moved. Reports name it, so that a late one cannot change
+    /// a later volume of the same name.
+    pub revision: u64,
+    /// Whether a cell has created the directory. From then on, a missing directory is an error.
+    pub was_used: bool,
+    /// Whether its cell has to delete the directory. Nothing else allows that.
+    pub is_removing: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Volumes {
+    by_name: OrdMap<VolumeName, Volume>,
+}
+
+/// The work that mounts a volume, or may do so.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users {
+    /// Also LRPs whose last instance is stopping, or whose update may return to a version with the volume.
+    pub lrps: BTreeSet<Guid>,
+    /// Tasks that have not ended.
+    pub tasks: BTreeSet<Guid>,
+}
+
+impl Volumes {
+    pub fn get(&self, name: &str) -> Option<&Volume> {
+        self.by_name.get(name)
+    }
+
+    /// Ordered by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+        self.by_name.iter()
+    }
+
+    /// The volumes of a node, ordered by name. Reads all volumes.
+    pub fn on_node(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+        self.iter().filter(move |(_, volume)| volume.node == node)
+    }
+
+    /// The volumes that would be lost with a node.
+    pub fn kept_on(&self, node: NodeId) -> impl Iterator<Item = &VolumeName> {
+        self.on_node(node).filter(|(_, volume)| !volume.is_removing).map(|(name, _)| name)
+    }
+
+    /// Whether no volume has changed between two states. Compares only pointers.
+    pub fn is_unchanged(&self, before: &Self) -> bool {
+        self.by_name.ptr_eq(&before.by_name)
+    }
+
+    /// A volume that work may mount.
+    fn usable(&self, name: &VolumeName) -> Result<&Volume, Rejection> {
+        match self.by_name.get(name) {
+            None => Err(Rejection::NoSuchVolume { name: name.clone() }),
+            Some(volume) if volume.is_removing => Err(Rejection::VolumeRemoving { name: name.clone() }),
+            Some(volume) => Ok(volume),
+        }
+    }
+
+    pub(crate) fn evolve(&mut self, VolumeEvent { name, now }: &VolumeEvent, sink: &mut RowSink) {
+        let before = match now {
+            Some(volume) => self.by_name.insert(name.clone(), *volume),
+            None => self.by_name.remove(name),
+        };
+        sink.replace(&key(name), before.as_ref(), now.as_ref());
+    }
+
+    pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let name = str::from_utf8(KeyReader::new(key).rest()).ok().and_then(|name| name.parse().ok());
+        self.by_name.insert(name.ok_or_else(|| LoadError::unknown_key(key))?, rows::decode(key, value)?);
+        Ok(())
+    }
+
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|(name, volume)| sink.replace(&key(name), None, Some(volume)));
+    }
+}
+
+fn key(name: &VolumeName) -> Key {
+    Key::new(Table::Volume).fixed(name.0.as_bytes())
+}
+
+/// The only node that may run work with these bindings; `None` if any may.
+///
+/// # Errors
+/// A volume is missing, or the work is pinned to two cells.
+pub fn pin(volumes: &Volumes, bindings: &Bindings) -> Result<Option<NodeId>, Rejection> {
+    let mut pinned = bindings.cell;
+    for name in &bindings.volumes {
+        let node = volumes.usable(name)?.node;
+        let other = *pinned.get_or_insert(node);
+        if other != node {
+            return Err(Rejection::VolumeElsewhere { name: name.clone(), node, pinned_to: other });
+        }
+    }
+    Ok(pinned)
+}
+
+/// The users of a volume. Reads the work on its cell, pending tasks and active updates.
+pub fn users(state: &State, name: &VolumeName) -> Users {
+    let mut users = placed_users(state, name);
+    users.lrps.extend(state.lrps.mounting(name).cloned());
+    let pending = state.tasks.pending().filter(|task| task.definition.sandbox.mounts(name));
+    users.tasks.extend(pending.map(|task| task.guid.clone()));
+    users
+}
+
+/// The users that a cell has been told to run, and that have not ended.
+fn placed_users(state: &State, name: &VolumeName) -> Users {
+    let Some(volume) = state.volumes.get(name.as_str()) else { return Users::default() };
+    let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
+    let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
+    Users {
+        lrps: records.map(|record| record.key.guid.clone()).collect(),
+        tasks: tasks.map(|task| task.guid.clone()).collect(),
+    }
+}
+
+/// Returns the first instance or task that is on another cell than its pin or its volumes.
+pub(crate) fn check(state: &State) -> Result<(), String> {
+    let records =
+        state.lrps.groups().flat_map(|(key, group)| group.records().map(move |(_, actual)| (key, actual)));
+    let instances = records
+        .filter_map(|(key, actual)| Some((&key.guid, actual.instance()?.cell, actual.bindings.clone()?)));
+    let running = state.tasks.iter().filter(|task| task.completed().is_none());
+    let tasks = running.filter_map(|task| Some((&task.guid, task.cell()?, task.definition.bindings()?)));
+    for (guid, cell, bindings) in instances.chain(tasks) {
+        let pinned = pin(&state.volumes, &bindings).map_err(|rejection| format!("{guid}: {rejection}"))?;
+        if let Some(node) = pinned.filter(|node| *node != cell.node) {
+            return Err(format!("{guid} is pinned to node {node}, and runs on {cell}"));
+        }
+    }
+    Ok(())
+}
+
+impl VolumeName {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<Arc<str>> for VolumeName {
+    type Error = InvalidVolumeName;
+
+    fn try_from(text: Arc<str>) -> Result<Self, InvalidVolumeName> {
+        let is_name = text.len() <= VOLUME_NAME_BYTES_MAX
+            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+        if is_name { Ok(Self(text)) } else { Err(InvalidVolumeName) }
+    }
+}
+
+impl FromStr for VolumeName {
+    type Err = InvalidVolumeName;
+
+    fn from_str(text: &str) -> Result<Self, InvalidVolumeName> {
+        Arc::<str>::from(text).try_into()
+    }
+}
+
+impl From<VolumeName> for Arc<str> {
+    fn from(name: VolumeName) -> Self {
+        name.0
+    }
+}
+
+impl Borrow<str> for VolumeName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for VolumeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,75 @@
+//! The commands and queries of scripts about volumes and networks.
+
+use std::{error::Error, fmt::Write};
+
+use capstan_model::{
+    command::Command as ModelCommand,
+    ids::NodeId,
+    lrp::{
+        network,
+        sandbox::{Mount, Sandbox, Source},
+    },
+    members::{MembersCommand, Role},
+    volumes::{self, Users, VolumeCommand},
+};
+
+use super::{Runner, Transcript};
+
+/// `volumes` is a list with commas.
+pub(super) fn sandbox(volumes: Option<&str>, cell: Option<u64>) -> Result<Sandbox, Box<dyn Error>> {
+    let mut sandbox = Sandbox { cell: cell.map(NodeId), ..Sandbox::default() };
+    for name in volumes.into_iter().flat_map(|names| names.split(',')) {
+        sandbox.volumes.push(Mount {
+            source: Source::Volume(name.parse()?),
+            path: name.into(),
+            read_only: false,
+        });
+    }
+    Ok(sandbox)
+}
+
+impl Runner {
+    /// `number` is a node, or the revision in a report. That is the present one by default.
+    pub(super) fn volume(&mut self, verb: &str, name: &str, number: Option<u64>) -> Transcript {
+        let present = self.replica.state.volumes.get(name).map(|volume| volume.revision);
+        let (name, node) = (name.parse()?, NodeId(number.unwrap_or_default()));
+        let revision = number.or(present).unwrap_or_default();
+        let command = match verb {
+            "create" => VolumeCommand::Create { name, node },
+            "used" => VolumeCommand::MarkUsed { name, revision },
+            "rm" => VolumeCommand::Remove { name },
+            "removed" => VolumeCommand::Removed { name, revision },
+            "move" => VolumeCommand::Move { name, to: node },
+            _ => return Err(format!("volumes have no command {verb}").into()),
+        };
+        Ok(self.apply(ModelCommand::Volume(command)))
+    }
+
+    pub(super) fn remove_node(&mut self, node: NodeId, lost: bool, lose_volumes: bool) -> String {
+        self.apply(ModelCommand::Members(if lost {
+            MembersCommand::Remove { node, seen: None, by: "ann".into(), lose_volumes }
+        } else {
+            MembersCommand::SetRole { node, role: Role::Leaving, seen: None, lose_volumes }
+        }))
+    }
+
+    pub(super) fn volumes(&self) -> String {
+        let (state, mut text) = (&self.replica.state, String::new());
+        for (name, volume) in state.volumes.iter() {
+            let Users { lrps, tasks } = volumes::users(state, name);
+            let users: Vec<&str> = lrps.iter().chain(&tasks).map(|guid| guid.as_str()).collect();
+            writeln!(text, "{name}: {volume:?}, users {users:?}").unwrap();
+        }
+        if text.is_empty() { "none\n".to_owned() } else { text }
+    }
+
+    pub(super) fn network(&self, name: &str) -> String {
+        let mut text = String::new();
+        for (name, peers) in network::members(&self.replica.state.lrps, name) {
+            let doors: Vec<_> =
+                peers.iter().map(|peer| format!("{}:{}", peer.address, peer.door.port)).collect();
+            writeln!(text, "{name}: {doors:?}").unwrap();
+        }
+        if text.is_empty() { "none\n".to_owned() } else { text }
+    }
+}

@@ -1,0 +1,80 @@
+//! Volumes: their cells, and the work that mounts them.
+
+use capstan_types::cluster::{VolumeEntry, VolumeState};
+use maud::{Markup, html};
+
+use super::{
+    named::{Listing, Named},
+    text::encoded,
+};
+use crate::{
+    page::Page,
+    parts::{Look, badge, empty},
+};
+
+/// The most processes, and the most tasks, that a row names.
+const USERS_MAX: usize = 10;
+
+pub fn page(shown: &Named<VolumeEntry>) -> Page {
+    let none = "A volume is a directory on one cell that outlives instances. There is none yet.";
+    let listing = Listing {
+        title: "Volumes",
+        id: "volumes",
+        columns: html! { th { "Name" } th { "Cell" } th { "State" } th { "Mounted by" } },
+        none: empty(none, Some("capstan volume create NAME --cell CELL")),
+        same: "capstan volume ls",
+    };
+    listing.page(shown, |volume| {
+        let node = volume.cell.strip_prefix("cell-").filter(|_| volume.state != VolumeState::Lost);
+        let cells = html! {
+            td { b { (volume.name) } }
+            td {
+                @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (volume.cell) } }
+                @else { (volume.cell) }
+            }
+            td { (state(volume.state)) }
+            td { (users(volume)) }
+        };
+        (volume.name.clone(), cells)
+    })
+}
+
+fn state(state: VolumeState) -> Markup {
+    match state {
+        VolumeState::New => badge(Look::Idle, "never mounted"),
+        VolumeState::Used => badge(Look::Good, "has data"),
+        VolumeState::Removing => badge(Look::Stopped, "being removed"),
+        VolumeState::Lost => badge(Look::Bad, "node removed"),
+        VolumeState::Unknown => badge(Look::Idle, "unknown"),
+    }
+}
+
+fn users(VolumeEntry { lrps, tasks, .. }: &VolumeEntry) -> Markup {
+    html! {
+        @if lrps.is_empty() && tasks.is_empty() { span.dim { "nothing" } }
+        @for guid in lrps.iter().take(USERS_MAX) {
+            div { a href={ "/ui/processes/" (encoded(guid)) } { (guid) } }
+        }
+        @for guid in tasks.iter().take(USERS_MAX) { div { "task " (guid) } }
+        @if lrps.len().max(tasks.len()) > USERS_MAX { div.dim { "and others" } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pages::requests::samples::{ODD, compare};
+
+    #[test]
+    fn a_volume_names_its_cell_and_its_users() {
+        let first = json!([
+            { "name": "cache", "cell": "cell-1", "state": "new", "lrps": [], "tasks": [] },
+            { "name": "data", "cell": "cell-2", "state": "used", "lrps": ["db"], "tasks": ["dump"] },
+            { "name": ODD, "cell": "cell-4", "state": "lost", "lrps": [ODD], "tasks": [ODD] },
+        ]);
+        let first = serde_json::from_value(first).unwrap();
+        compare(&page(&Named { name: String::new(), first, more: 0 }), "volumes.html");
+    }
+}

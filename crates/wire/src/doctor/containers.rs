@@ -1,0 +1,53 @@
+//! Images that do not arrive, and work that is pinned to a cell that cannot run it.
+
+use std::time::Duration;
+
+use super::{
+    Finding, Problem,
+    seen::Observations,
+    work::{number, reason},
+};
+use crate::{cluster::ImagePull, words};
+
+/// Registries ask for pauses of some minutes when a client has reached their rate limit.
+const PULL_FAILS_MAX: Duration = Duration::from_secs(5 * 60);
+
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
+    let pulls = seen.diagnoses().flat_map(|(node, facts)| facts.pulls.iter().map(move |pull| (node, pull)));
+    let pulls = pulls.filter_map(|(node, pull)| failing_pull(node, pull, seen));
+    let Some(facts) = &seen.best.diagnosis else { return pulls.collect() };
+    let volumes = facts.lost_volumes.as_ref().map(|lost| {
+        let problem = format!("{} on a removed node", number(lost, "volume is", "volumes are"));
+        let next = format!(
+            "restore its directory on another cell, then: capstan volume move {0} --cell CELL; to give up its \
+             data: capstan volume rm {0}",
+            lost.example
+        );
+        Finding::new(Problem::LostVolume, problem, reason(lost), next)
+    });
+    let stranded = facts.stranded_lrps.as_ref().map(|stranded| {
+        let problem =
+            format!("{} pinned to a cell that takes no work", number(stranded, "LRP is", "LRPs are"));
+        let next =
+            format!("start or undrain its node; for details: capstan lrp explain {}", stranded.example);
+        Finding::new(Problem::StrandedLrp, problem, reason(stranded), next)
+    });
+    let imageless = facts.imageless_instances.as_ref().map(|waiting| {
+        let problem = format!("{} an image", number(waiting, "instance needs", "instances need"));
+        let next = "start a node that runs images; to make one, install the package capstan-containers, \
+                    set cell.images = true, and restart it";
+        Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
+    });
+    volumes.into_iter().chain(stranded).chain(imageless).chain(pulls).collect()
+}
+
+fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {
+    let error = pull.error.as_ref()?;
+    words::between(pull.since, seen.now).filter(|time| *time > PULL_FAILS_MAX)?;
+    Some(Finding::new(
+        Problem::PullFails,
+        format!("node {node} cannot pull the image {}", pull.image),
+        format!("it has tried since {}: {error}", words::when(pull.since, seen.now)),
+        format!("check the registry, and the network and free disk space of node {node}: it keeps trying"),
+    ))
+}

@@ -1,0 +1,228 @@
+//! The short forms of manifests: `name`, `image`, `run`, `user`, and `env` as a map.
+//!
+//! A reader takes [`ShortForms`] and the long form from the same object, and then expands the first into the
+//! second. So both report mistakes at their positions in the user's text, and `routes` stays as it was sent.
+//! The cluster stores and shows only the long form.
+
+mod read;
+mod shell;
+#[cfg(test)]
+mod tests;
+
+use serde::Deserialize;
+
+pub use self::read::without_env_map;
+use crate::{Action, Container, DesiredLrpCreate, EnvironmentVariable, Image, Run, TaskCreate};
+
+/// The `rootfs` of a host process.
+pub const HOST_ROOTFS: &str = "preloaded:host";
+const DEFAULT_DOMAIN: &str = "default";
+/// Every machine has this user, and every cell allows it. A cell that is not root ignores the name.
+const DEFAULT_USER: &str = "nobody";
+
+/// The fields of a manifest that are short for others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ShortForms {
+    /// Short for `process_guid` or `task_guid`.
+    pub name: Option<String>,
+    /// The image of a container, such as `postgres:16`; short for `rootfs`. Without both, a host process runs.
+    pub image: Option<String>,
+    /// A command for `/bin/sh`, or a program and its arguments; short for `action`. With an image it replaces
+    /// `ENTRYPOINT` and `CMD`.
+    pub run: Option<CommandLine>,
+    /// The user of all actions that name none, or `container.user`. The default is `nobody`, or the image's user.
+    pub user: Option<String>,
+    /// Environment variables of every process: a map, or a list of names and values. Numbers and booleans become
+    /// strings as they are written.
+    pub env: EnvMap,
+}
+
+/// A command as people write it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema), schemars(untagged, inline))]
+pub enum CommandLine {
+    /// A script for `/bin/sh`.
+    Shell(String),
+    /// A program and its arguments.
+    Program(Vec<String>),
+}
+
+/// The variables of an `env` that is a map, in their order. Empty if `env` is a list, which the long form reads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EnvMap(Vec<EnvironmentVariable>);
+
+/// Why short forms cannot be expanded. The message names the fields.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct InvalidShortForm {
+    /// The short field, such as `image`.
+    pub field: &'static str,
+    /// What is wrong, and what to do.
+    pub message: String,
+}
+
+/// The fields that LRPs and tasks have in common.
+struct LongForm<'a> {
+    guid_field: &'static str,
+    guid: &'a mut String,
+    domain: &'a mut String,
+    rootfs: &'a mut String,
+    env: &'a mut Vec<EnvironmentVariable>,
+    container: &'a mut Option<Container>,
+    action: &'a mut Option<Action>,
+    other_actions: Vec<&'a mut Action>,
+}
+
+impl ShortForms {
+    /// Writes these fields and the defaults of domain, root file system and user into an LRP.
+    ///
+    /// # Errors
+    /// A short field is invalid, or contradicts a long one.
+    pub fn expand_lrp(self, lrp: &mut DesiredLrpCreate) -> Result<(), InvalidShortForm> {
+        let DesiredLrpCreate { process_guid, domain, rootfs, env, container, action, setup, monitor, .. } =
+            lrp;
+        let (guid_field, other_actions) = ("process_guid", setup.iter_mut().chain(monitor).collect());
+        self.expand(LongForm {
+            guid_field,
+            guid: process_guid,
+            domain,
+            rootfs,
+            env,
+            container,
+            action,
+            other_actions,
+        })
+    }
+
+    /// The same for a task.
+    ///
+    /// # Errors
+    /// As [`Self::expand_lrp`].
+    pub fn expand_task(self, task: &mut TaskCreate) -> Result<(), InvalidShortForm> {
+        let TaskCreate { task_guid: guid, domain, rootfs, env, container, action, .. } = task;
+        let (guid_field, other_actions) = ("task_guid", Vec::new());
+        self.expand(LongForm { guid_field, guid, domain, rootfs, env, container, action, other_actions })
+    }
+
+    fn expand(self, long: LongForm<'_>) -> Result<(), InvalidShortForm> {
+        let Self { name, image, run, user, env } = self;
+        if let Some(name) = name {
+            if !long.guid.is_empty() && *long.guid != name {
+                return Err(both("name", long.guid_field));
+            }
+            *long.guid = name;
+        }
+        if let Some(image) = image {
+            if !long.rootfs.is_empty() {
+                return Err(both("image", "rootfs"));
+            }
+            let parsed = image.parse::<Image>();
+            let parsed = parsed.map_err(|error| {
+                invalid("image", format!("image is no reference such as shop/web:1.8: {error}"))
+            })?;
+            *long.rootfs = parsed.rootfs();
+        }
+        set_default(long.domain, DEFAULT_DOMAIN);
+        set_default(long.rootfs, HOST_ROOTFS);
+        long.env.extend(env.0);
+
+        if run.is_some() && long.action.is_some() {
+            return Err(both("run", "action"));
+        }
+        if user.as_deref() == Some("") {
+            return Err(invalid("user", "user is empty; name a user, or remove the field".to_owned()));
+        }
+        let command = run.map(CommandLine::into_program).transpose()?;
+        if Image::from_rootfs(long.rootfs).is_some() {
+            return expand_container(long.container, command, user);
+        }
+        if let Some((path, args)) = command {
+            *long.action =
+                Some(Action { run: Some(Run { path, args, ..Run::default() }), ..Action::default() });
+        }
+        for action in long.action.iter_mut().chain(long.other_actions) {
+            set_default_user(action, user.as_deref().unwrap_or(DEFAULT_USER));
+        }
+        Ok(())
+    }
+}
+
+impl CommandLine {
+    /// The program and its arguments.
+    fn into_program(self) -> Result<(String, Vec<String>), InvalidShortForm> {
+        match self {
+            Self::Shell(script) if !script.trim().is_empty() => {
+                Ok(("/bin/sh".to_owned(), vec!["-c".to_owned(), shell::with_exec(script)]))
+            }
+            Self::Program(mut words) if words.first().is_some_and(|program| !program.is_empty()) => {
+                Ok((words.remove(0), words))
+            }
+            _ => Err(invalid("run", "run is empty; write a command, or remove the field".to_owned())),
+        }
+    }
+}
+
+/// The command becomes the entrypoint, so that it is process 1 and gets the stop signal.
+fn expand_container(
+    container: &mut Option<Container>,
+    command: Option<(String, Vec<String>)>,
+    user: Option<String>,
+) -> Result<(), InvalidShortForm> {
+    if let Some((program, args)) = command {
+        let container = container.get_or_insert_default();
+        if container.entrypoint.is_some() {
+            return Err(both("run", "container.entrypoint"));
+        }
+        if container.args.is_some() {
+            return Err(both("run", "container.args"));
+        }
+        container.entrypoint = Some([program].into_iter().chain(args).collect());
+    }
+    if let Some(user) = user {
+        let container = container.get_or_insert_default();
+        if !container.user.is_empty() && container.user != user {
+            return Err(both("user", "container.user"));
+        }
+        container.user = user;
+    }
+    Ok(())
+}
+
+fn set_default_user(action: &mut Action, user: &str) {
+    let Action { download, upload, run, timeout, emit_progress, try_, parallel, serial, codependent } =
+        action;
+    let users = [
+        download.as_mut().map(|download| &mut download.user),
+        upload.as_mut().map(|upload| &mut upload.user),
+        run.as_mut().map(|run| &mut run.user),
+    ];
+    for named in users.into_iter().flatten() {
+        set_default(named, user);
+    }
+    let wrapped = [
+        timeout.as_mut().and_then(|timeout| timeout.action.as_deref_mut()),
+        emit_progress.as_mut().and_then(|progress| progress.action.as_deref_mut()),
+        try_.as_mut().and_then(|tried| tried.action.as_deref_mut()),
+    ];
+    let lists = [parallel, serial, codependent].into_iter().flatten();
+    let listed = lists.flat_map(|list| list.actions.iter_mut().flatten());
+    for inner in wrapped.into_iter().flatten().chain(listed) {
+        set_default_user(inner, user);
+    }
+}
+
+fn set_default(field: &mut String, default: &str) {
+    if field.is_empty() {
+        default.clone_into(field);
+    }
+}
+
+fn both(short: &'static str, long: &str) -> InvalidShortForm {
+    invalid(short, format!("{short} is short for {long}, which is set too; remove one of them"))
+}
+
+fn invalid(field: &'static str, message: String) -> InvalidShortForm {
+    InvalidShortForm { field, message }
+}

@@ -1,0 +1,20 @@
+# An edge proxy on port 80 that follows the endpoints of LRPs, whichever project or manifest they are from.
+#
+#   capstan compose -f examples/edge/compose.yaml up
+#   curl -H 'Host: hello.example.com' http://ADDRESS/       # up prints the address
+name: edge
+services:
+  # With deploy: {replicas: N}, each of N cells gets a proxy.
+  proxy:
+    image: haproxy:3.0
+    # The image's user may not bind port 80, so the cell does.
+    ports: ["80:8080"]
+    volumes: [./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro]
+    restart: always
+  hello:
+    image: busybox:1.37
+    command: [sh, -c, "echo hello from $$(hostname) >/tmp/index.html && exec httpd -f -p 8000 -h /tmp"]
+    init: true
+    # A port without a host port is listed among the endpoints of the LRP edge-hello.
+    ports: [8000]
+    deploy: {replicas: 2}

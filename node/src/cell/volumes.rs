@@ -1,0 +1,152 @@
+//! Decides when a cell creates and deletes the directories of volumes, and who may use them.
+//!
+//! A directory is created only while the cluster knows no use of its volume, and nothing starts in it before
+//! the cluster has recorded that use. So a directory that is missing later had data, and is never replaced.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use capstan_model::{
+    command::Command,
+    ids::Incarnation,
+    lrp::{bindings::Bindings, cell::cell_id},
+    mutant, sometimes,
+    state::State,
+    volumes::{Volume, VolumeCommand, VolumeName, Volumes},
+};
+use tokio::time::sleep;
+
+use super::{Drivers, plan::Unit, report::Reporter};
+
+/// The wait after a directory could not be deleted.
+const DELETE_AGAIN: Duration = Duration::from_secs(10);
+
+/// Whether a unit has to wait for the end of another one on its cell.
+pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool {
+    let ((Unit::Instance { key: new_key, .. }, new), (Unit::Instance { key: old_key, .. }, old)) = (new, old)
+    else {
+        return false;
+    };
+    let shares_volume =
+        new_key.guid == old_key.guid && new.volumes.iter().any(|name| old.volumes.contains(name));
+    shares_volume || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
+}
+
+/// Makes sure that a volume has its directory. The error is a text for the owner of the instance.
+pub(crate) async fn provide(
+    name: &VolumeName,
+    drivers: &dyn Drivers,
+    reporter: &Reporter,
+) -> Result<(), String> {
+    let node = reporter.cluster.node_id();
+    let record = || {
+        let volume = reporter.cluster.view().state().volumes.get(name.as_str()).copied();
+        let volume = volume.filter(|volume| volume.node == node && !volume.is_removing);
+        volume.ok_or_else(|| format!("volume {name} is not on {}", cell_id(node)))
+    };
+    let failed = |reason| format!("volume {name}: {reason}");
+    let Volume { was_used, revision, .. } = record()?;
+    if !was_used || mutant!("empty-volume-made") {
+        drivers.create_volume(name.as_str()).await.map_err(failed)?;
+        reporter
+            .commit(Command::Volume(VolumeCommand::MarkUsed { name: name.clone(), revision }), || true)
+            .await;
+        return record()?
+            .was_used
+            .then_some(())
+            .ok_or_else(|| failed("cannot record its first use".to_owned()));
+    }
+    if drivers.has_volume(name.as_str()).await.map_err(failed)? {
+        return Ok(());
+    }
+    sometimes!("the directory of a used volume is missing");
+    Err(format!(
+        "the directory of volume {name} is missing on {}; restore it in cell.volumes, or remove the volume and \
+         create it again to start empty",
+        cell_id(node)
+    ))
+}
+
+/// The volumes whose directories this cell has to delete.
+#[derive(Debug, Default)]
+pub(crate) struct Removals {
+    seen: Volumes,
+    /// With their revisions.
+    due: BTreeMap<VolumeName, u64>,
+    running: BTreeSet<VolumeName>,
+}
+
+impl Removals {
+    /// Returns the removals to [`delete`] now. Call [`Self::finish`] after each.
+    pub(crate) fn begin(
+        &mut self,
+        state: &State,
+        me: Incarnation,
+        is_in_use: impl Fn(&VolumeName) -> bool,
+    ) -> Vec<(VolumeName, u64)> {
+        // After a crash, the state may be from before a volume was removed and created again.
+        if state.lrps.cell_of(me).is_none() {
+            return Vec::new();
+        }
+        if !state.volumes.is_unchanged(&self.seen) {
+            self.seen = state.volumes.clone();
+            let removing = self.seen.on_node(me.node).filter(|(_, volume)| volume.is_removing);
+            self.due = removing.map(|(name, volume)| (name.clone(), volume.revision)).collect();
+        }
+        let due =
+            self.due.iter().filter(|(name, _)| !is_in_use(name) && self.running.insert((*name).clone()));
+        due.map(|(name, revision)| (name.clone(), *revision)).collect()
+    }
+
+    pub(crate) fn finish(&mut self, name: &VolumeName) {
+        self.running.remove(name);
+    }
+}
+
+/// Deletes a directory, and reports that.
+pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Drivers, reporter: &Reporter) {
+    if let Err(reason) = drivers.delete_volume(name.as_str()).await {
+        tracing::warn!(volume = %name, reason, "cannot delete the directory of a removed volume");
+        return sleep(DELETE_AGAIN).await;
+    }
+    tracing::info!(volume = %name, "deleted the directory of a removed volume");
+    reporter.commit(Command::Volume(VolumeCommand::Removed { name, revision }), || true).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::{
+        ids::NodeId,
+        lrp::actual::{ActualKey, InstanceKey},
+    };
+
+    use super::*;
+
+    fn unit(guid: &str, volume: &str, port: &str) -> (Unit, Bindings) {
+        let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
+        let (key, instance) =
+            (ActualKey::new(&guid.parse().unwrap(), 0), InstanceKey { instance_guid: 1, cell });
+        let bindings = Bindings {
+            cell: None,
+            volumes: vec![volume.parse().unwrap()],
+            ports: vec![port.parse().unwrap()],
+        };
+        (Unit::Instance { key, instance }, bindings)
+    }
+
+    #[test]
+    fn an_instance_waits_for_its_own_lrp_in_a_volume_and_for_anyone_at_a_port() {
+        let (old, had) = unit("db", "data", "80:1");
+        let cases = [
+            (unit("db", "data", "81:1"), true),
+            (unit("web", "other", "80:2"), true),
+            (unit("backup", "data", "81:1"), false),
+            (unit("db", "other", "80:1/udp"), false),
+        ];
+        for ((new, needs), expected) in cases {
+            assert_eq!(collides((&new, &needs), (&old, &had)), expected, "{new:?} {needs:?}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The node's ends of the streams of a command. Calls may be repeated or dropped at any point, and no byte is
+//! lost or duplicated.
+
+use std::{
+    fs::File,
+    future::pending,
+    io::{self, Read, Write},
+    os::fd::OwnedFd,
+    sync::{self, Arc},
+};
+
+use capstan_api::ports::ExecError;
+use capstan_types::cluster::{
+    EXEC_BYTES_MAX, ExecAccepted, ExecBytes, ExecEnd, ExecInput, ExecOutput, TerminalSize,
+};
+use futures::future::{BoxFuture, FutureExt, Shared};
+use rustix::termios::{Winsize, tcsetwinsize};
+use tokio::{
+    io::unix::AsyncFd,
+    sync::Mutex,
+    time::{Instant, timeout_at},
+};
+
+/// A pipe or a terminal that never blocks; `None` after its end.
+type Stream = Option<Arc<AsyncFd<File>>>;
+
+pub(super) struct Streams {
+    terminal: Stream,
+    input: sync::Mutex<Input>,
+    output: Mutex<Output>,
+    end: Shared<BoxFuture<'static, ExecEnd>>,
+}
+
+struct Input {
+    stream: Stream,
+    /// The number of bytes written so far.
+    offset: u64,
+}
+
+struct Output {
+    stdout: Stream,
+    stderr: Stream,
+    /// The newest response. A client that has lost it asks again.
+    last: ExecOutput,
+}
+
+impl Streams {
+    /// `descriptors` are a terminal, or the pipes for input, output and errors.
+    pub(super) fn new(descriptors: Vec<OwnedFd>, end: BoxFuture<'static, ExecEnd>) -> io::Result<Self> {
+        let register = |descriptor: OwnedFd| {
+            rustix::io::ioctl_fionbio(&descriptor, true)?;
+            Ok(Some(Arc::new(AsyncFd::new(File::from(descriptor))?)))
+        };
+        let streams = descriptors.into_iter().map(register).collect::<io::Result<Vec<Stream>>>()?;
+        let [terminal, stdin, stdout, stderr] = match &streams[..] {
+            [terminal] => [terminal, terminal, terminal, &None].map(Clone::clone),
+            [stdin, stdout, stderr] => [&None, stdin, stdout, stderr].map(Clone::clone),
+            _ => return Err(io::Error::other("the node has too many open files")),
+        };
+        Ok(Self {
+            terminal,
+            input: sync::Mutex::new(Input { stream: stdin, offset: 0 }),
+            output: Mutex::new(Output { stdout, stderr, last: ExecOutput::default() }),
+            end: end.shared(),
+        })
+    }
+
+    /// Writes as much as the command takes before the deadline.
+    pub(super) async fn write(
+        &self,
+        input: &ExecInput,
+        deadline: Instant,
+    ) -> Result<ExecAccepted, ExecError> {
+        if let (Some(terminal), Some(size)) = (&self.terminal, input.resize) {
+            // The command may have ended.
+            let _ = tcsetwinsize(terminal.get_ref(), window(size));
+        }
+        loop {
+            let (accepted, full) = self.input.lock().expect("no holder panics").write(input)?;
+            let Some(full) = full else { return Ok(accepted) };
+            let Ok(Ok(mut room)) = timeout_at(deadline, full.writable()).await else { return Ok(accepted) };
+            if room.ready().is_write_closed() {
+                // A terminal without processes neither takes input nor fails.
+                return Ok(ExecAccepted { closed: true, ..accepted });
+            }
+            room.clear_ready();
+        }
+    }
+
+    /// Waits for output after `offset`, or for the end.
+    pub(super) async fn read(&self, offset: u64) -> Result<ExecOutput, ExecError> {
+        let output = &mut *self.output.lock().await;
+        let last = &output.last;
+        if offset != last.offset {
+            let is_repeat = offset == last.offset - length(&last.stdout) - length(&last.stderr);
+            let error = ExecError::Offset { given: offset, expected: last.offset };
+            return if is_repeat { Ok(last.clone()) } else { Err(error) };
+        }
+        let mut end = None;
+        loop {
+            let (stdout, stderr) = (take(&mut output.stdout), take(&mut output.stderr));
+            let count = length(&stdout) + length(&stderr);
+            // The streams may never close: a process in a container can outlive the command. So the output is
+            // complete when they are empty after the end.
+            if count > 0 || end.is_some() {
+                let end = end.filter(|_| count == 0);
+                output.last = ExecOutput { stdout, stderr, offset: offset + count, end };
+                return Ok(output.last.clone());
+            }
+            tokio::select! {
+                () = readable(&output.stdout) => {}
+                () = readable(&output.stderr) => {}
+                ended = self.end.clone() => end = Some(ended),
+            }
+        }
+    }
+}
+
+impl Input {
+    /// Writes the part of the data that is new. Also returns the stream if it is too full for all of it.
+    fn write(&mut self, input: &ExecInput) -> Result<(ExecAccepted, Stream), ExecError> {
+        let gap = ExecError::Offset { given: input.offset, expected: self.offset };
+        let known = self.offset.checked_sub(input.offset).ok_or(gap)?;
+        let mut rest = usize::try_from(known).ok().and_then(|known| input.data.0.get(known..)).unwrap_or(&[]);
+        while let Some(stream) = self.stream.clone().filter(|_| !rest.is_empty()) {
+            match stream.get_ref().write(rest) {
+                Ok(count) => (rest, self.offset) = (&rest[count..], self.offset + count as u64),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok((ExecAccepted { offset: self.offset, closed: false }, Some(stream)));
+                }
+                // The command has closed its end.
+                Err(_) => self.stream = None,
+            }
+        }
+        if input.eof {
+            self.stream = None;
+        }
+        Ok((ExecAccepted { offset: self.offset, closed: self.stream.is_none() }, None))
+    }
+}
+
+/// The bytes that a stream has now.
+fn take(stream: &mut Stream) -> ExecBytes {
+    let mut bytes = Vec::new();
+    let read = stream.as_ref().map(|open| open.get_ref().take(EXEC_BYTES_MAX as u64).read_to_end(&mut bytes));
+    match read {
+        Some(Ok(EXEC_BYTES_MAX)) => {}
+        Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {}
+        // A terminal reports its end as an error.
+        _ => *stream = None,
+    }
+    ExecBytes(bytes)
+}
+
+/// Read the stream afterwards: the next call waits for newer bytes.
+async fn readable(stream: &Stream) {
+    let Some(stream) = stream else { return pending().await };
+    if let Ok(mut ready) = stream.readable().await {
+        ready.clear_ready();
+    }
+}
+
+fn length(bytes: &ExecBytes) -> u64 {
+    bytes.0.len() as u64
+}
+
+pub(super) fn window(size: TerminalSize) -> Winsize {
+    Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{PipeReader, PipeWriter, pipe};
+
+    use futures::future::ready;
+
+    use super::*;
+
+    /// The streams of a command that has exited with 3, and its ends of them.
+    fn streams() -> (Streams, PipeReader, PipeWriter, PipeWriter) {
+        let [stdin, stdout, stderr] = [(); 3].map(|()| pipe().unwrap());
+        let descriptors = vec![stdin.1.into(), stdout.0.into(), stderr.0.into()];
+        let streams = Streams::new(descriptors, ready(ExecEnd::ExitCode(3)).boxed()).unwrap();
+        (streams, stdin.0, stdout.1, stderr.1)
+    }
+
+    fn input(offset: u64, data: &[u8], eof: bool) -> ExecInput {
+        ExecInput { offset, data: ExecBytes(data.to_vec()), eof, ..ExecInput::default() }
+    }
+
+    #[tokio::test]
+    async fn repeated_input_arrives_once_and_a_full_pipe_takes_a_part() {
+        let (streams, mut stdin, _, _) = streams();
+        let write = async |input| streams.write(&input, Instant::now()).await;
+        for (offset, data, accepted) in [(0, "ab", 2), (0, "ab", 2), (1, "bcd", 4), (0, "a", 4)] {
+            assert_eq!(write(input(offset, data.as_bytes(), false)).await.unwrap().offset, accepted);
+        }
+        assert_eq!(write(input(5, b"f", false)).await, Err(ExecError::Offset { given: 5, expected: 4 }));
+
+        let large: Vec<u8> = (0..2_000_000_u32).map(|number| (number % 251) as u8).collect();
+        let part = write(input(4, &large, true)).await.unwrap();
+        assert!(part.offset < 2_000_000 && !part.closed, "{part:?}");
+        let reader = std::thread::spawn(move || {
+            let mut all = Vec::new();
+            stdin.read_to_end(&mut all).map(|_| all)
+        });
+        while !write(input(4, &large, true)).await.unwrap().closed {}
+        assert!(reader.join().unwrap().unwrap() == [b"abcd", &large[..]].concat());
+    }
+
+    #[tokio::test]
+    async fn the_last_output_can_be_read_again_and_comes_before_the_end() {
+        let (streams, _, mut stdout, mut stderr) = streams();
+        stdout.write_all(b"out").unwrap();
+        stderr.write_all(b"e").unwrap();
+        let first = streams.read(0).await.unwrap();
+        assert_eq!((&*first.stdout.0, &*first.stderr.0, first.offset), (&b"out"[..], &b"e"[..], 4));
+        stdout.write_all(b"more").unwrap();
+        assert_eq!(streams.read(0).await.as_ref(), Ok(&first));
+
+        let second = streams.read(4).await.unwrap();
+        assert_eq!((&*second.stdout.0, second.offset, second.end), (&b"more"[..], 8, None));
+        assert_eq!(streams.read(0).await, Err(ExecError::Offset { given: 0, expected: 8 }));
+        for _ in 0..2 {
+            assert_eq!(streams.read(8).await.unwrap().end, Some(ExecEnd::ExitCode(3)));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Reads and writes the files of a container. The process joins the container's namespaces as its user, so the
+//! image needs no tools, and no path can lead outside.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Seek},
+    process::{self, Command, Stdio},
+};
+
+use capstan_container::{PROGRAM, request::Enter};
+use flate2::read::MultiGzDecoder;
+use nix::sys::stat::{Mode, umask};
+
+use super::{ARGUMENT, Failed, failed, open};
+
+/// Prints the zip archive `$0` as a tar archive, with the tools of the cell.
+const ZIP_TO_TAR: &str = r#"dir=$(mktemp -d -p .) && unzip -q -o "$0" -d "$dir" >&2 && tar -c -C "$dir" .
+status=$?; rm -rf "$dir"; exit $status"#;
+
+/// Unpacks a tgz or zip archive of the cell into the directory `to` of the container.
+pub(super) fn unpack(archive: &str, to: &str, container: &Enter) -> io::Result<()> {
+    umask(Mode::from_bits_truncate(0o022));
+    let (mut file, mut magic) = (File::open(archive)?, [0; 2]);
+    file.read_exact(&mut magic)?;
+    if magic != *b"PK" {
+        file.rewind()?;
+        return unpack_tar(MultiGzDecoder::new(file), to, container);
+    }
+    let mut unzip =
+        Command::new("/bin/sh").args(["-c", ZIP_TO_TAR, archive]).stdout(Stdio::piped()).spawn()?;
+    unpack_tar(unzip.stdout.take().expect("it is piped"), to, container)?;
+    if unzip.wait()?.success() { Ok(()) } else { Err(io::Error::other("cannot read the zip archive")) }
+}
+
+fn unpack_tar(mut stream: impl Read, to: &str, container: &Enter) -> io::Result<()> {
+    container.join()?;
+    fs::create_dir_all(to).map_err(|error| io::Error::other(format!("{to}: {error}")))?;
+    tar::Archive::new(&mut stream).unpack(to)?;
+    // The checksum of gzip follows the last entry.
+    io::copy(&mut stream, &mut io::sink()).map(drop)
+}
+
+/// Prints the beginning of a file.
+pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(), Failed> {
+    container.join().map_err(failed)?;
+    let mut stdout = io::stdout().lock();
+    io::copy(&mut open(file)?.take(bytes_max), &mut stdout).map_err(failed)?;
+    io::Write::flush(&mut stdout).map_err(failed)
+}
+
+/// Copies a file to the cell. Another process reads it, because an upload needs the resolver and the
+/// certificates of the cell.
+pub(super) fn copy_out(file: &str) -> Result<File, Failed> {
+    let name = format!("upload-{}", process::id());
+    let mut copy = File::create_new(&name).map_err(failed)?;
+    fs::remove_file(name).map_err(failed)?;
+    let mut reader = Command::new(PROGRAM);
+    reader.args([ARGUMENT, "read", file, &u64::MAX.to_string()]).stdout(copy.try_clone().map_err(failed)?);
+    let read = reader.output().map_err(failed)?;
+    if !read.status.success() {
+        return Err((read.status.code().unwrap_or(1), String::from_utf8_lossy(&read.stderr).into_owned()));
+    }
+    copy.rewind().map_err(failed)?;
+    Ok(copy)
+}
