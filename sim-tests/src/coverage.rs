@@ -76,13 +76,17 @@ impl Coverage {
         self.reached.iter().map(|(name, reached)| (*name, *reached))
     }
 
-    /// The places that a sweep of this size must reach, and did not. Those of pipelines count only if
-    /// enough runs had pipelines, and the others only if some had none.
+    /// The places that a sweep of this size must reach, and did not. Those of pipelines or volumes count
+    /// only if enough runs had these, and the others only if some had neither.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
         let with_pipelines = self.reached[HAS_PIPELINES].seeds;
-        let is_due = |name: &str| match of_pipelines().any(|known| known == name) {
-            true => with_pipelines >= JUDGED_FROM / 2,
-            false => with_pipelines < seeds && (seeds >= RARE_JUDGED_FROM || !RARE.contains(&name)),
+        let with_volumes = self.reached[HAS_VOLUMES].seeds;
+        let is_due = |name: &str| match name {
+            _ if of_pipelines().any(|known| known == name) => with_pipelines >= JUDGED_FROM / 2,
+            _ if OF_VOLUMES.contains(&name) => with_volumes >= JUDGED_FROM / 4,
+            _ => {
+                with_pipelines + with_volumes < seeds && (seeds >= RARE_JUDGED_FROM || !RARE.contains(&name))
+            }
         };
         self.iter()
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
@@ -99,7 +103,7 @@ impl Coverage {
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
-    EXPECTED.iter().copied().chain(faults::names()).chain(of_pipelines())
+    EXPECTED.iter().copied().chain(faults::names()).chain(of_pipelines()).chain(OF_VOLUMES.iter().copied())
 }
 
 fn of_pipelines() -> impl Iterator<Item = &'static str> {
@@ -128,6 +132,18 @@ const OF_PIPELINES: &[&str] = &[
     "a schedule skips a start",
     "a webhook is delivered twice",
     "the request of a trigger fires another one",
+];
+
+const HAS_VOLUMES: &str = "a run has volumes";
+/// Only runs with volumes reach these.
+const OF_VOLUMES: &[&str] = &[
+    HAS_VOLUMES,
+    "a cell deletes the directory of a removed volume",
+    "a job with an image gets an owner",
+    "a pull fails",
+    "a volume moves",
+    "an instance waits for the end of one with its volume or its port",
+    "the directory of a used volume is missing",
 ];
 
 /// Every large sweep must reach these, and every kind of fault.

@@ -9,6 +9,7 @@
 
 mod driver;
 mod executor;
+mod images;
 mod jobs;
 mod launcher;
 mod line;
@@ -34,7 +35,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-pub(crate) use self::{driver::SimDrivers, executor::SimExecutor};
+pub(crate) use self::{driver::SimDrivers, executor::SimExecutor, images::SimContainers};
 use self::{
     executor::Reports,
     jobs::Child,
@@ -45,6 +46,7 @@ use crate::{
     instances::{Instances, Owner},
     net::Place,
     processes::Processes,
+    volume_load::directories::VolumeDirectories,
     world::MachineClock,
 };
 
@@ -93,10 +95,14 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Connects the next incarnation of the node, and returns the two ends of its connection.
-    pub(crate) fn serve(&self, incarnation_no: u64) -> (SimExecutor, SimDrivers) {
+    pub(crate) fn serve(
+        &self,
+        incarnation_no: u64,
+        directories: Arc<VolumeDirectories>,
+    ) -> (SimExecutor, SimDrivers) {
         self.tell(Message::NodeStarts(incarnation_no));
         let line = Line { incarnation_no, letters: self.letters.clone() };
-        (SimExecutor::new(line.clone()), SimDrivers::new(self.node, line))
+        (SimExecutor::new(line.clone()), SimDrivers::new(self.node, line, directories))
     }
 
     /// Whether the guardian outlives its node.

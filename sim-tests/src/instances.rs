@@ -10,6 +10,7 @@ use capstan_model::{
     ids::Incarnation,
     lrp::{
         actual::{ActualKey, InstanceKey},
+        bindings::Bindings,
         guid::Guid,
     },
     time::Timestamp,
@@ -76,6 +77,8 @@ pub struct UnitProcess {
     pub may_stay: bool,
     /// The machine's ports of its instance.
     pub ports: Vec<u16>,
+    /// The volumes and fixed ports that it uses, as its driver got them.
+    pub bindings: Option<Arc<Bindings>>,
     /// In microseconds of virtual time.
     pub started_us: u64,
 }

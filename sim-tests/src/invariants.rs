@@ -23,6 +23,7 @@ mod former_lives_run_nothing;
 mod free_of_bugs;
 mod held_runs_nothing;
 pub(crate) mod instances_match_desires;
+mod jobs_find_images;
 mod kept_units_continue;
 mod last_copies_are_kept;
 mod locks_are_fair;
@@ -59,6 +60,8 @@ mod tries_start_claimed;
 mod units_start_claimed;
 pub(crate) mod updates_end;
 mod updates_keep_copies;
+mod volumes_have_one_writer;
+pub(crate) mod volumes_keep_their_data;
 mod voters_have_caught_up;
 mod votes_grow;
 mod votes_move_by_rule;
@@ -195,5 +198,8 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<secrets_stay_secret::SecretsStaySecret>::default(),
         Box::<schedules_fire_once::SchedulesFireOnce>::default(),
         Box::<ends_fire_once::EndsFireOnce>::default(),
+        Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
+        Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),
+        Box::<jobs_find_images::JobsFindImages>::default(),
     ]
 }

@@ -13,7 +13,7 @@ use rand::{SeedableRng, rngs::SmallRng, seq::index};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::plan::PIPELINE_SEEDS;
+use crate::plan::{PIPELINE_SEEDS, VOLUME_SEEDS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
@@ -117,12 +117,18 @@ pub enum Area {
     Secret,
     /// Schedules and other triggers
     Trigger,
+    /// Images, volumes, pins and fixed ports
+    Container,
 }
 
 impl Area {
-    /// A hunt adds this to its seeds, because only runs with pipelines reach the areas from [`Self::Step`] on.
+    /// A hunt adds this to its seeds, because only runs with pipelines or volumes reach the last areas.
     pub fn seed_offset(self) -> u64 {
-        if self >= Self::Step { PIPELINE_SEEDS.start } else { 0 }
+        match self {
+            Self::Container => VOLUME_SEEDS.start,
+            _ if self >= Self::Step => PIPELINE_SEEDS.start,
+            _ => 0,
+        }
     }
 }
 
@@ -432,6 +438,13 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("fired-twice", "A schedule starts a request for a time that is no longer due."),
         ("next-not-moved", "A schedule keeps its due time after the start."),
         ("pending-trigger-lost", "The entry with an end does not store the triggers that wait for it."),
+    ]),
+    (Area::Container, &[
+        ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),
+        ("started-before-old-ended", "A cell starts an instance while an old one has its volume or port."),
+        ("port-given-twice", "Two instances on one cell get the same fixed port."),
+        ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
+        ("job-on-node-without-images", "A request with a job in an image gets an owner without images."),
     ]),
 ];
 

@@ -31,6 +31,7 @@ use crate::{
     requests::listing::Lifetimes,
     tally::{LogCounter, Tally},
     trace::Trace,
+    volume_load::directories::DirectoryChange,
 };
 
 /// All disks, also those of nodes that are down or gone.
@@ -124,6 +125,8 @@ pub enum Observation<'a> {
     UnitRefused { unit: &'a Unit },
     /// A call about LRPs, domains or tasks has ended.
     LrpCalled(&'a Called),
+    /// The directory of a volume has appeared on a machine, or has disappeared.
+    Directory { node: u64, volume: &'a str, change: DirectoryChange },
     /// The cluster was healed long ago, and the clients have stopped.
     Settled {
         /// The newest state.

@@ -5,6 +5,7 @@ mod durations;
 mod narrow;
 mod pipelines;
 mod swarm;
+mod volumes;
 
 use std::{fs, path::Path, time::Duration};
 
@@ -12,7 +13,7 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-pub use self::pipelines::PIPELINE_SEEDS;
+pub use self::{pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -31,6 +32,7 @@ use crate::{
     rollout_load::RolloutLoad,
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
+    volume_load::VolumeLoad,
     workload::Load,
 };
 
@@ -93,6 +95,9 @@ pub struct Plan {
     /// The load of the clients of pipelines.
     #[serde(default)]
     pub pipelines: PipelineLoad,
+    /// The load of the clients of volumes, and the nodes that run images.
+    #[serde(default)]
+    pub volumes: VolumeLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.
@@ -118,6 +123,9 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Self {
         if pipelines::has_pipelines(seed) {
             return pipelines::draw(seed);
+        }
+        if volumes::has_volumes(seed) {
+            return volumes::draw(seed);
         }
         narrow::moment(seed).map_or_else(|| swarm::draw(seed), |moment| narrow::draw(seed, moment))
     }
@@ -153,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_the_same_after_it_was_written_and_read() {
-        for seed in (0..200).chain(PIPELINE_SEEDS.take(20)) {
+        for seed in (0..200).chain(PIPELINE_SEEDS.take(20)).chain(VOLUME_SEEDS.take(20)) {
             let plan = Plan::from_seed(seed);
             let read: Plan = ron::from_str(&plan.to_text()).expect("it was just written");
             assert_eq!(read, plan, "seed {seed}");

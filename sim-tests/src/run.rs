@@ -179,6 +179,7 @@ where
         are_members_changing: plan.members.is_on(),
         versions: plan.versions.clone(),
         budget: plan.budget,
+        volumes: plan.volumes,
         restarts: plan.restarts.clone(),
         latency: plan.latency,
         timing: plan.timing.clone(),

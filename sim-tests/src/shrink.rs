@@ -71,6 +71,8 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.pipelines.locks = 0);
         is_smaller |= self.try_plan(|plan| plan.pipelines.secrets = 0);
         is_smaller |= self.try_plan(|plan| plan.pipelines.triggers = 0);
+        is_smaller |= self.try_plan(|plan| plan.volumes.clients = 0);
+        is_smaller |= self.try_plan(|plan| plan.volumes.clients = plan.volumes.clients.min(1));
         is_smaller |= self.try_plan(|plan| plan.members = MembersLoad::default());
         is_smaller |= self.try_plan(|plan| plan.members.operators = plan.members.operators.min(1));
         is_smaller |= self.try_plan(|plan| plan.versions = VersionsLoad::default());

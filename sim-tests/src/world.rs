@@ -50,6 +50,7 @@ use crate::{
     specs_load::Directories,
     trace::Trace,
     versions_load::VersionsLoad,
+    volume_load::{VolumeLoad, directories::VolumeDirectories},
 };
 
 /// The pause before a supervisor starts a node again that has stopped by itself.
@@ -86,6 +87,7 @@ pub struct Machines {
     pub processes: Arc<Processes>,
     /// The processes of instances and tasks that really run.
     pub instances: Arc<Instances>,
+    pub(crate) directories: Arc<VolumeDirectories>,
     guardians: Mutex<BTreeMap<Place, guardian::Watch>>,
     struck: Notify,
     next_incarnation: AtomicU64,
@@ -311,6 +313,8 @@ pub struct Ground {
     pub versions: VersionsLoad,
     /// The memory of the nodes.
     pub budget: BudgetLoad,
+    /// The nodes that run images.
+    pub volumes: VolumeLoad,
     /// The guardians that outlive their nodes.
     pub restarts: RestartLoad,
     pub latency: Latency,
@@ -387,6 +391,7 @@ impl World {
             handles: Mutex::default(),
             processes: Arc::new(Processes::new(Arc::clone(&trace), Arc::clone(&oracle))),
             instances: Arc::new(Instances::new(Arc::clone(&trace), Arc::clone(&oracle))),
+            directories: Arc::new(VolumeDirectories::new(Arc::clone(&trace), Arc::clone(&oracle))),
             guardians: Mutex::default(),
             struck: Notify::new(),
             next_incarnation: AtomicU64::new(1),

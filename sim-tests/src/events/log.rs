@@ -202,6 +202,7 @@ impl EventLog {
             }
             Event::Secrets(_)
             | Event::Trigger(_)
+            | Event::Volume(_)
             | Event::ClusterFounded(_)
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)

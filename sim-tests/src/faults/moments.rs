@@ -50,6 +50,8 @@ pub(crate) enum Moment {
     Updates,
     /// A child request or the request of a trigger starts, or its node is lost.
     Pipeline,
+    /// The cell of a pinned instance is silent, lost, drained or restarted.
+    Volumes,
 }
 
 type Kind = fn(&mut Draw) -> Fault;
@@ -113,6 +115,22 @@ impl Moment {
                 (&[restart, restart, restart, stays_away, away, killed, deposed, silent_cell], 7_000)
             }
             Self::Updates => (&[killed, deposed, long_drain, long_drain, silent_cell, restart], 8_000),
+            Self::Volumes => (
+                &[
+                    silent_cell,
+                    silent_cell,
+                    muted,
+                    muted,
+                    drained,
+                    leaves,
+                    restart,
+                    restart,
+                    away,
+                    killed,
+                    powerless,
+                ],
+                9_000,
+            ),
             Self::Pipeline => (
                 &[
                     starting,

@@ -14,7 +14,9 @@ use capstan_model::{
     lrp::{
         action::{Download, Upload},
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+        bindings::Bindings,
         definition::Definition,
+        sandbox::Sandbox,
         version::Health,
     },
     task::Task,
@@ -24,30 +26,39 @@ use capstan_node::{
     executor::GuardianGone,
     instance::{
         driver::{
-            Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Signal, StepId, Stream,
-            UploadError,
+            Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
+            Stream, UploadError,
         },
         ports::{self, HostPorts, PortLease},
         steps::Scope,
     },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::sleep};
 
 use super::{
+    images,
     line::{Line, Message, Order},
     units::UnitStart,
 };
-use crate::{instances::Unit, net::Place};
+use crate::{
+    instances::Unit,
+    net::Place,
+    volume_load::directories::{DirectoryChange, VolumeDirectories},
+};
 
 /// The ports that a machine hands out, more than its instances need.
 const PORTS: std::ops::RangeInclusive<u16> = 61_000..=61_199;
+
+/// The time to find, create or delete the directory of a volume.
+const DIRECTORY_TIME: Duration = Duration::from_millis(5);
 
 /// Creates the drivers for one incarnation of a node.
 pub(crate) struct SimDrivers {
     node: Place,
     line: Line,
     ports: HostPorts,
+    directories: Arc<VolumeDirectories>,
     /// The instances and tasks of earlier incarnations that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Held>>,
 }
@@ -66,13 +77,29 @@ struct SimDriver {
     /// Returned when the driver is dropped.
     ports: PortLease,
     last_number: AtomicU32,
+    contents: Contents,
+}
+
+/// The parts of a definition that a driver needs.
+struct Contents {
+    rootfs: Arc<str>,
+    /// The command of the image.
+    entrypoint: Vec<String>,
+    bindings: Option<Arc<Bindings>>,
+}
+
+impl Contents {
+    fn new(rootfs: &Arc<str>, sandbox: &Sandbox, bindings: Option<Arc<Bindings>>) -> Self {
+        let entrypoint = sandbox.container.as_ref().and_then(|container| container.entrypoint.clone());
+        Self { rootfs: Arc::clone(rootfs), entrypoint: entrypoint.unwrap_or_default(), bindings }
+    }
 }
 
 impl SimDrivers {
-    pub(super) fn new(node: Place, line: Line) -> Self {
+    pub(super) fn new(node: Place, line: Line, directories: Arc<VolumeDirectories>) -> Self {
         // No other program listens on a simulated machine.
         let ports = HostPorts::where_free(Ipv4Addr::UNSPECIFIED.into(), PORTS, |_| true);
-        Self { node, line, ports, kept: Mutex::default() }
+        Self { node, line, ports, directories, kept: Mutex::default() }
     }
 
     /// Takes over the instances and tasks that the guardian has kept. Call it after the incarnation has
@@ -87,7 +114,13 @@ impl SimDrivers {
         Ok(())
     }
 
-    fn driver(&self, unit: Unit, guid: u128, containers: &[u16]) -> Result<Arc<SimDriver>, String> {
+    fn driver(
+        &self,
+        unit: Unit,
+        guid: u128,
+        containers: &[u16],
+        contents: Contents,
+    ) -> Result<Arc<SimDriver>, String> {
         let held = match self.held().remove(&guid) {
             Some(held) => held,
             None => {
@@ -96,7 +129,12 @@ impl SimDrivers {
             }
         };
         let (ports, last_number) = (held.ports, AtomicU32::new(held.last_number));
-        Ok(Arc::new(SimDriver { unit, guid, line: self.line.clone(), ports, last_number }))
+        Ok(Arc::new(SimDriver { unit, guid, line: self.line.clone(), ports, last_number, contents }))
+    }
+
+    fn change_volume(&self, name: &str, change: DirectoryChange) -> BoxFuture<'static, Result<(), String>> {
+        let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
+        sleep(DIRECTORY_TIME).map(move |()| directories.change(node, &name, change)).map(Ok).boxed()
     }
 
     fn address(&self) -> IpAddr {
@@ -132,7 +170,8 @@ impl Drivers for SimDrivers {
         definition: &Definition,
     ) -> Result<Driven, String> {
         let unit = Unit::Instance { key: key.clone(), instance };
-        let driver = self.driver(unit, instance.instance_guid, &definition.ports)?;
+        let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
+        let driver = self.driver(unit, instance.instance_guid, &definition.ports, contents)?;
         let shown = driver
             .ports
             .ports()
@@ -148,7 +187,22 @@ impl Drivers for SimDrivers {
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
-        Ok(self.driver(unit, task.instance_guid(), &[])?)
+        let definition = &task.definition;
+        let contents = Contents::new(&definition.rootfs, &definition.sandbox, definition.bindings());
+        Ok(self.driver(unit, task.instance_guid(), &[], contents)?)
+    }
+
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>> {
+        let (directories, node, name) = (Arc::clone(&self.directories), self.node, name.to_owned());
+        sleep(DIRECTORY_TIME).map(move |()| Ok(directories.has(node, &name))).boxed()
+    }
+
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        self.change_volume(name, DirectoryChange::Created)
+    }
+
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        self.change_volume(name, DirectoryChange::Deleted)
     }
 }
 
@@ -167,10 +221,18 @@ impl SimDriver {
 }
 
 impl Driver for SimDriver {
-    fn open(&self) -> BoxFuture<'_, Result<(), OpenError>> {
+    fn open(&self, _: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
         let ports = self.ports.ports().iter().map(|port| (port.container, port.host)).collect();
-        self.order(Order::Open(self.unit.clone(), ports));
+        self.order(Order::Open(self.unit.clone(), ports, self.contents.bindings.clone()));
         ready(Ok(())).boxed()
+    }
+
+    fn prepare<'a>(&'a self, _: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        // An instance that has had a process has its image.
+        if self.last_number.load(Ordering::Relaxed) > 0 {
+            return ready(Ok(None)).boxed();
+        }
+        images::pull(&self.contents.rootfs, self.guid).map(|pulled| pulled.map(|()| None)).boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -178,7 +240,11 @@ impl Driver for SimDriver {
         self.ask(Order::End).map(drop).boxed()
     }
 
-    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
+    fn start(&self, mut process: Process) -> BoxFuture<'_, Result<Running, String>> {
+        if let ("", [program, args @ ..]) = (&*process.path, &self.contents.entrypoint[..]) {
+            process.path = program.as_str().into();
+            process.args = args.iter().map(|arg| arg.as_str().into()).collect();
+        }
         let number = ProcessNo(self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
         let (end, ended) = oneshot::channel();
         let start = Box::new(UnitStart { number, process, end });

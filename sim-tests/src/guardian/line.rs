@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_guardian::protocol::{Stage, StartAnswer};
-use capstan_model::ids::Incarnation;
+use capstan_model::{ids::Incarnation, lrp::bindings::Bindings};
 use capstan_node::{
     executor::{BootTime, GuardianGone, ProcessKey, StartSpec},
     instance::driver::{ProcessNo, Signal},
@@ -73,7 +73,7 @@ pub(super) struct Beginning {
 /// An order about one instance or task.
 pub(super) enum Order {
     /// The first order of an incarnation about it, with the host port for each container port.
-    Open(Unit, Vec<(u16, u16)>),
+    Open(Unit, Vec<(u16, u16)>, Option<Arc<Bindings>>),
     /// Starts a process, or continues the one that an earlier incarnation has started for the same step. The
     /// answer says whether its program can be executed.
     Start(Box<UnitStart>, oneshot::Sender<Result<bool, String>>),

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::sometimes;
+use capstan_model::{lrp::bindings::Bindings, sometimes};
 use capstan_node::instance::driver::{Process, ProcessEnd, ProcessNo, Signal};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::{sync::oneshot, time::Instant};
@@ -54,6 +54,7 @@ struct Open {
     unit: Unit,
     /// The host port for each container port.
     ports: Vec<(u16, u16)>,
+    bindings: Option<Arc<Bindings>>,
     last_number: u32,
     /// The number of its health checks.
     checks: u32,
@@ -112,7 +113,7 @@ impl Units {
     /// Carries out an order of the present incarnation.
     pub(super) fn obey(&mut self, post: &Post, rng: &mut SmallRng, owner: Owner, guid: u128, order: Order) {
         match order {
-            Order::Open(unit, ports) => self.open(post, owner, guid, unit, ports),
+            Order::Open(unit, ports, bindings) => self.open(post, owner, guid, unit, ports, bindings),
             Order::Start(start, to) => answer(to, self.start(post, rng, owner, guid, *start)),
             Order::Signal(number, signal) => self.signal(rng, (guid, number), signal),
             Order::Check(to) => answer(to, self.listens(guid)),
@@ -121,7 +122,15 @@ impl Units {
         }
     }
 
-    fn open(&mut self, post: &Post, owner: Owner, guid: u128, unit: Unit, ports: Vec<(u16, u16)>) {
+    fn open(
+        &mut self,
+        post: &Post,
+        owner: Owner,
+        guid: u128,
+        unit: Unit,
+        ports: Vec<(u16, u16)>,
+        bindings: Option<Arc<Bindings>>,
+    ) {
         match self.open.entry(guid) {
             Entry::Occupied(mut kept) => {
                 kept.get_mut().unit = unit.clone();
@@ -131,7 +140,7 @@ impl Units {
             }
             Entry::Vacant(vacant) => {
                 let (ended, asked) = (BTreeMap::new(), BTreeMap::new());
-                vacant.insert(Open { unit, ports, last_number: 0, checks: 0, ended, asked });
+                vacant.insert(Open { unit, ports, bindings, last_number: 0, checks: 0, ended, asked });
             }
         }
     }
@@ -184,6 +193,7 @@ impl Units {
             listens: listens.is_some(),
             may_stay: post.is_service && step.is_some(),
             ports: open.ports.iter().map(|(_, host)| *host).collect(),
+            bindings: open.bindings.clone(),
             started_us: u64::try_from((now - post.start).as_micros())
                 .expect("a run is shorter than 500 years"),
         };

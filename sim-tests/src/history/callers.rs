@@ -18,6 +18,7 @@ use capstan_model::{
     task::command::TaskCommand,
     time::Timestamp,
     triggers::TriggerCommand,
+    volumes::VolumeCommand,
     workflow::{command::CreateRequest, event::WorkflowEvent},
 };
 
@@ -328,7 +329,9 @@ fn right(command: &Command) -> Option<&'static str> {
             AuthCommand::CreateToken(_) | AuthCommand::RevokeToken { .. } | AuthCommand::ChangePolicy(_),
         ) => "auth:admin",
         Command::Members(command) if !matches!(command, MembersCommand::Admit(_)) => "auth:admin",
-        Command::Release => "auth:admin",
+        Command::Release | Command::Volume(VolumeCommand::Remove { .. }) => "auth:admin",
+        Command::Volume(VolumeCommand::Create { .. }) => "lrps:write",
+        Command::Volume(VolumeCommand::Move { .. }) => "cluster:write",
         Command::Auth(AuthCommand::RecordExec(_)) => "lrps:exec",
         _ => return None,
     })

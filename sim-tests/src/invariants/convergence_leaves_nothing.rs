@@ -1,5 +1,5 @@
-//! Each convergence gives all instances of drained cells other places, also in the middle of an update. The
-//! cluster gives up nodes that stay away for too long, and at the end no node is away.
+//! Each convergence gives all instances of drained cells other places, also in the middle of an update, unless
+//! they are pinned. The cluster gives up nodes that stay away for too long, and at the end no node is away.
 
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     let records = drained.flat_map(move |(_, cell)| state.lrps.on_cell(cell.incarnation));
     records.filter_map(move |record| {
         let group = state.lrps.group(record.key)?;
-        let is_wanted = record.actual.stopping().is_none();
+        let is_wanted = record.actual.stopping().is_none() && !record.actual.is_pinned();
         let is_alone = group.instance.is_some() && group.evacuating.is_none();
         let instance = record.actual.instance().filter(|_| is_wanted && is_alone)?;
         Some((record.key, instance.instance_guid))

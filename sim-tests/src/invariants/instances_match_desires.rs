@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    invariant::log::used,
+    invariant::log::{is_allowed, used},
     lrp::actual::{Actual, ActualKey, InstanceKey, Phase},
     state::State,
     task,
@@ -15,7 +15,7 @@ use crate::{
     oracle::Observation,
 };
 
-/// A cell without room is the only excuse for a missing instance.
+/// An instance may be missing only if it is idle, or if no cell has room for it.
 #[derive(Default)]
 pub(crate) struct InstancesMatchDesires;
 
@@ -60,9 +60,10 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
         let is_right = match (&group.instance, &group.evacuating, runs.as_slice()) {
             _ if !state.lrps.is_desired(key) => false,
             (Some(actual), None, [one]) => actual.is_running() && actual.instance() == Some(*one),
-            (Some(actual), None, []) => finds_no_room(actual),
+            (Some(actual), None, []) => actual.is_idle() || finds_no_room(actual),
             // The drain is over, and no cell ever had room for another copy.
             (Some(actual), Some(copy), [one]) => finds_no_room(actual) && copy.instance() == Some(*one),
+            (Some(actual), Some(copy), []) => finds_no_room(actual) && copy.is_idle(),
             _ => false,
         };
         if !is_right {
@@ -84,13 +85,13 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
 
 /// Whether a cell has room for this index. Adds up the resources itself.
 fn has_room(state: &State, key: &ActualKey) -> bool {
-    let (Some(desired), Some(group)) = (state.lrps.desired(key.guid.as_str()), state.lrps.group(key)) else {
-        return false;
-    };
-    let Some(actual) = &group.instance else { return false };
+    let Some(actual) = state.lrps.group(key).and_then(|group| group.instance.as_ref()) else { return false };
+    let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     state.lrps.cells().filter(|(_, cell)| !cell.silent && !cell.evacuating).any(|(_, cell)| {
         let mut used = used(state, cell);
         used.take(actual.needs);
-        cell.rootfs.provide(&desired.definition.rootfs) && used.is_within(cell.capacity)
+        cell.rootfs.provide(&program.definition.rootfs)
+            && used.is_within(cell.capacity)
+            && is_allowed(state, key, actual, cell)
     })
 }

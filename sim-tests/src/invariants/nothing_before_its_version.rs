@@ -42,6 +42,7 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Triggers, BUDGETS),
     (Table::Trigger, BUDGETS),
     (Table::PendingTrigger, BUDGETS),
+    (Table::Volume, BUDGETS),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -138,7 +139,7 @@ fn since(command: &Command) -> u32 {
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
             BUDGETS
         }
-        Command::Auth(AuthCommand::RecordExec(_)) => BUDGETS,
+        Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
         _ => FIRST,
     }
 }

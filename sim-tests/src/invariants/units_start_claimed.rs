@@ -170,6 +170,7 @@ mod tests {
             listens: false,
             may_stay: true,
             ports: vec![61_000],
+            bindings: None,
             started_us: 0,
         }
     }

@@ -30,6 +30,7 @@ use crate::{
     rollout_load::RolloutLoad,
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
+    volume_load::VolumeLoad,
     workload::Load,
 };
 
@@ -61,7 +62,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         Moment::Members => rng.random_range(50..=90),
         Moment::Silence => rng.random_range(80..=90),
         // A guardian waits for its node for a minute.
-        Moment::Restarts => rng.random_range(40..=90),
+        Moment::Restarts | Moment::Volumes => rng.random_range(40..=90),
         // The first votes come after about half a minute.
         Moment::Growth => rng.random_range(45..=50),
         _ => rng.random_range(25..=45),
@@ -113,6 +114,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         pages: PagesLoad::default(),
         budget: BudgetLoad::default(),
         pipelines: PipelineLoad::default(),
+        volumes: VolumeLoad::default(),
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
@@ -151,6 +153,10 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
         timing.snapshot_bytes = 1 << rng.random_range(11..14);
         timing.log_kept = rng.random_range(0..4);
     }
+    if moment == Moment::Volumes {
+        // A cell is silent for some seconds before its node is lost.
+        timing.lease *= 2;
+    }
     if moment == Moment::Growth {
         // The learner stays within `Timing::lag_max`, so only the steward's own check keeps it from voting.
         timing.election_max = Duration::from_secs(4);
@@ -177,7 +183,7 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         Moment::Lease | Moment::Takeover | Moment::Backups => (2, 2_000, 3_000, 0.5),
         Moment::Snapshot | Moment::Drain | Moment::Clock => (1, 3_000, 500, 0.1),
         Moment::Members | Moment::Growth | Moment::Versions => (1, 4_000, 2_000, 0.3),
-        Moment::Silence | Moment::Updates | Moment::Pipeline => (0, 1_000, 500, 0.0),
+        Moment::Silence | Moment::Updates | Moment::Pipeline | Moment::Volumes => (0, 1_000, 500, 0.0),
         Moment::Restarts => (1, 4_000, 3_000, 0.3),
         Moment::Decision | Moment::Pause => (0, 1_000, 800, 0.0),
     };
@@ -209,7 +215,8 @@ fn control(moment: Moment) -> ControlLoad {
         | Moment::Backups
         | Moment::Restarts
         | Moment::Updates
-        | Moment::Pipeline => return ControlLoad::default(),
+        | Moment::Pipeline
+        | Moment::Volumes => return ControlLoad::default(),
     };
     ControlLoad { clients, think_max: Duration::from_millis(think_ms), long_odds: 0.1, mix }
 }
@@ -244,6 +251,10 @@ fn restarts(seed: u64, moment: Moment) -> RestartLoad {
         Moment::Restarts => {
             let services = if seed.is_multiple_of(3) { seed } else { u64::MAX };
             RestartLoad { services, operators: 1, think_max: Duration::from_secs(4) }
+        }
+        // Only a guardian service keeps an instance that the cluster has replaced.
+        Moment::Volumes if !seed.is_multiple_of(4) => {
+            RestartLoad { services: u64::MAX, ..RestartLoad::default() }
         }
         _ => RestartLoad::draw(seed).at_rest(),
     }

@@ -25,6 +25,7 @@ use crate::{
     rollout_load::RolloutLoad,
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
+    volume_load::VolumeLoad,
     workload::Load,
 };
 
@@ -115,6 +116,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         pages: PagesLoad::draw(seed ^ PAGES),
         budget: BudgetLoad::default(),
         pipelines: PipelineLoad::default(),
+        volumes: VolumeLoad::default(),
         specs_seed: rng.random(),
         lrps: lrps(&mut rng, nodes),
         rollouts: RolloutLoad::draw(seed ^ ROLLOUTS),

@@ -127,6 +127,7 @@ mod tests {
             since: Timestamp::ZERO,
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
+            bindings: None,
         };
         let shown = |port| Endpoint {
             process_guid: "web".to_owned(),

@@ -17,7 +17,7 @@ use crate::{
     events::{self, Tailers},
     faults,
     history::{self, Call, Outcome, linearizable},
-    invariants::{convergence_leaves_nothing, instances_match_desires, updates_end},
+    invariants::{convergence_leaves_nothing, instances_match_desires, updates_end, volumes_keep_their_data},
     lrps::{Lrps, cleaner},
     members_load,
     net::Place,
@@ -31,7 +31,7 @@ use crate::{
     rollout_load::Rollouts,
     specs_load::SpecClients,
     trace::Trace,
-    versions_load,
+    versions_load, volume_load,
     workload::{self, Load, Workload},
     world::{Machines, World},
 };
@@ -56,6 +56,8 @@ const UPDATERS: u64 = 0x0bda;
 const RESTARTERS: u64 = 0x2e5a;
 /// The same for the clients of pipelines.
 const PIPELINES: u64 = 0x919f;
+/// The same for the clients of volumes.
+const VOLUMES: u64 = 0x701f;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -211,8 +213,8 @@ impl Participants<'_> {
         }
     }
 
-    /// Starts the operators that change nodes and their programs, and those that save backups. Dropping the
-    /// result ends them.
+    /// Starts the operators that change nodes and their programs, and those that save backups or manage
+    /// volumes. Dropping the result ends them.
     fn operate(&self, seed: u64) -> JoinSet<()> {
         let Self { plan, world, backups, .. } = self;
         let mut operators = JoinSet::new();
@@ -233,6 +235,10 @@ impl Participants<'_> {
         }
         if plan.pipelines.secrets > 0 && !plan.is_faultless() {
             operators.spawn_local(secret_load::lose_keys(world.clone(), seed));
+        }
+        for number in 0..plan.volumes.clients {
+            let seed = (plan.seed ^ VOLUMES).wrapping_add(number << 32);
+            operators.spawn_local(volume_load::operate(world.clone(), plan.volumes, seed));
         }
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;
@@ -326,6 +332,7 @@ pub(crate) async fn settle(world: &World) {
             && are_back
             && convergence_leaves_nothing::away(&state).is_none()
             && instances_match_desires::difference(&state, &units).is_none()
+            && volumes_keep_their_data::being_removed(&state).is_none()
             && updates_end::unfinished(&state).is_none();
         if is_settled || start.elapsed() > SETTLED_WITHIN {
             return oracle.observe(&Observation::Settled {

@@ -73,7 +73,7 @@ impl World {
             spawn_local(guardian.run());
             watch
         });
-        watch.serve(incarnation_no)
+        watch.serve(incarnation_no, Arc::clone(&machines.directories))
     }
 
     /// Whether the guardian of a node is a service of its own, which outlives the node.

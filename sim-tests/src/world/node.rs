@@ -46,7 +46,7 @@ use super::{
 use crate::secret_load::keys::{SimKeyFile, WithKeyring};
 use crate::{
     disk::Loss,
-    guardian::{SimDrivers, SimExecutor},
+    guardian::{SimContainers, SimDrivers, SimExecutor},
     invariants::ready_nodes_replicate,
     net::{Job, Place, Services},
     oracle::{self, Observation},
@@ -90,6 +90,9 @@ impl NodeParts {
         };
         let mut job_types = JobTypes::built_in();
         job_types.add(Arc::new(Repeatable));
+        if self.ground.volumes.runs_jobs_in_images(self.node) {
+            job_types.run_images(Arc::new(SimContainers));
+        }
         let endpoint = &self.setup.endpoint;
         let facts = NodeFacts {
             peer_address: Arc::clone(&endpoint.address),
@@ -133,10 +136,14 @@ impl NodeParts {
         ));
         let authorities = Arc::new(RandomAuthorities(Arc::clone(&entropy)));
         let cells = &self.ground.cells;
+        let mut rootfs = cells.rootfs(self.node);
+        if self.ground.volumes.lacks_images(self.node) {
+            rootfs.schemes.clear();
+        }
         let cell = CellTools {
             zone: cells.zone(self.node),
             capacity: cells.capacity(),
-            rootfs: cells.rootfs(self.node),
+            rootfs,
             isolation: Isolation::default(),
             drivers: Arc::new(self.drivers),
             checks: check_permits(),

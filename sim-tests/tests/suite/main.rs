@@ -13,3 +13,4 @@ mod pipelines;
 mod scenarios;
 mod streams;
 mod updates;
+mod volumes;

@@ -1,0 +1,50 @@
+//! Images on simulated machines. A container is an ordinary process, so only its pull is simulated.
+
+use std::{path::PathBuf, time::Duration};
+
+use capstan_container::request::{Launch, Store};
+use capstan_model::{sometimes, steps::JobImage};
+use capstan_node::jobs::container::Containers;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Longer than a cell needs to become silent, so that faults strike during pulls.
+const PULL_MS_MAX: u64 = 4_000;
+
+/// Lets a node run jobs with an image.
+pub(crate) struct SimContainers;
+
+impl Containers for SimContainers {
+    fn of_job(&self, image: &JobImage, name: String) -> Launch {
+        Launch {
+            store: Store { dir: PathBuf::new(), bytes_max: 0, insecure_registries: vec![], auth_file: None },
+            image: image.image.to_string(),
+            dir: PathBuf::new(),
+            name,
+            container: Default::default(),
+            idle: false,
+            env: vec![],
+            inherit: vec![],
+            mounts: vec![],
+            files: vec![],
+            ports: vec![],
+            network: None,
+            cluster_dns: None,
+            link_local: false,
+        }
+    }
+}
+
+/// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance.
+/// All other images are present.
+pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), String> {
+    let is_flaky = match rootfs {
+        "docker:///slow" => false,
+        "docker:///flaky" => true,
+        _ => return Ok(()),
+    };
+    let draw = xxh3_64(&guid.to_be_bytes());
+    tokio::time::sleep(Duration::from_millis(draw / 2 % PULL_MS_MAX)).await;
+    let fails = is_flaky && draw.is_multiple_of(2);
+    sometimes!("a pull fails", fails);
+    if fails { Err("manifest unknown".to_owned()) } else { Ok(()) }
+}

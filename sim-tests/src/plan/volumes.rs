@@ -1,0 +1,42 @@
+//! Plans with volumes and images. They have their own seeds, so that the plans of smaller seeds stay as they
+//! were.
+
+use std::{ops::Range, time::Duration};
+
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+
+use super::{Plan, narrow, swarm};
+use crate::{
+    auth_load::AuthLoad, backup_load::BackupLoad, faults::Moment, rollout_load::RolloutLoad,
+    specs_load::SpecLoad, versions_load::VersionsLoad, volume_load::VolumeLoad,
+};
+
+/// All these seeds have volumes, and no smaller ones.
+pub const VOLUME_SEEDS: Range<u64> = 2_000_000..3_000_000;
+/// One in this many larger seeds has volumes. It is a prime, so that no other plan loses all its seeds.
+const EVERY: u64 = 11;
+/// Added to the seed, so that these choices differ from those of the underlying plan.
+const VOLUMES: u64 = 0x701e;
+
+pub(super) fn has_volumes(seed: u64) -> bool {
+    VOLUME_SEEDS.contains(&seed) || seed >= VOLUME_SEEDS.end && seed.is_multiple_of(EVERY)
+}
+
+/// Two thirds of the plans are narrow. The others add volumes to a plan that combines everything, except the
+/// loads that need tokens, their own specs, old binaries, new clusters, other members, or cells to themselves.
+pub(super) fn draw(seed: u64) -> Plan {
+    let mut rng = SmallRng::seed_from_u64(seed ^ VOLUMES);
+    let plan = (!seed.is_multiple_of(3)).then(|| narrow::draw(seed, Moment::Volumes));
+    let plan = plan.or_else(|| Some(swarm::draw(seed)).filter(|plan| !plan.members.is_on()));
+    let plan = plan.unwrap_or_else(|| narrow::draw(seed, Moment::Volumes));
+    let think_max = Duration::from_millis(600 << rng.random_range(0..3));
+    Plan {
+        volumes: VolumeLoad { clients: 2, think_max, are_images_uneven: true },
+        auth: AuthLoad::default(),
+        specs: SpecLoad::default(),
+        versions: VersionsLoad::default(),
+        backups: BackupLoad::default(),
+        rollouts: RolloutLoad::default(),
+        ..plan
+    }
+}

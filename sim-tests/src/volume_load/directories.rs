@@ -1,0 +1,56 @@
+//! The directories of volumes on all machines. They outlive nodes and losses of power.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use crate::{
+    net::Place,
+    oracle::{Observation, Oracle},
+    trace::Trace,
+};
+
+/// Why a directory appears or disappears.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirectoryChange {
+    /// A cell has created an empty one.
+    Created,
+    /// An operator has copied it from another machine.
+    Copied,
+    /// A cell has deleted it.
+    Deleted,
+}
+
+pub(crate) struct VolumeDirectories {
+    trace: Arc<Trace>,
+    oracle: Arc<Oracle>,
+    present: Mutex<BTreeSet<(Place, String)>>,
+}
+
+impl VolumeDirectories {
+    pub(crate) fn new(trace: Arc<Trace>, oracle: Arc<Oracle>) -> Self {
+        Self { trace, oracle, present: Mutex::default() }
+    }
+
+    pub(crate) fn has(&self, node: Place, volume: &str) -> bool {
+        self.lock().contains(&(node, volume.to_owned()))
+    }
+
+    /// Nothing happens if the directory is already present, or already absent.
+    pub(crate) fn change(&self, node: Place, volume: &str, change: DirectoryChange) {
+        let directory = (node, volume.to_owned());
+        let has_effect = match change {
+            DirectoryChange::Created | DirectoryChange::Copied => self.lock().insert(directory),
+            DirectoryChange::Deleted => self.lock().remove(&directory),
+        };
+        if has_effect {
+            self.trace.event(node, "directory", &[], format!("{volume} {change:?}").as_bytes());
+            self.oracle.observe(&Observation::Directory { node, volume, change });
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<(Place, String)>> {
+        self.present.lock().expect("nothing panics while holding it")
+    }
+}

@@ -1,0 +1,75 @@
+//! Draws manifests with images, volumes, pins and fixed ports. `guardian/program.rs` has their programs, and
+//! `guardian/images.rs` their images.
+
+use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
+use serde_json::{Value, json};
+
+/// Few, so that LRPs compete for them.
+const PORTS: [&str; 3] = ["80:80", "127.0.0.1:80:80", "53:53/udp"];
+
+/// The bindings that an LRP keeps over most of its versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Volume,
+    FixedPort,
+    Cell,
+}
+
+pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell: &str) -> Value {
+    let mut manifest = json!({
+        "process_guid": guid,
+        "domain": "apps",
+        "instances": if kind == Kind::Volume { 1 } else { rng.random_range(1..=2) },
+        "memory_mb": rng.random_range(1..=3),
+        "stop": { "after": "100ms", "within": "3s" },
+        "update": { "healthy_for": "500ms", "within": "20s" },
+    });
+    let program = ["serve", "serve", "stubborn", "stubborn", "stubborn", "quits"][rng.random_range(0..6)];
+    if program == "quits" {
+        manifest["restart"] = json!("on-failure");
+    }
+    let has_image = rng.random_bool(0.4);
+    if has_image {
+        manifest["rootfs"] = json!(["docker:///present", "docker:///slow", "docker:///flaky"].choose(rng));
+        manifest["container"] = json!({ "entrypoint": [program] });
+    } else {
+        manifest["rootfs"] = json!("preloaded:sim");
+        manifest["action"] = json!({ "run": { "path": program, "user": "app" } });
+    }
+    if rng.random_bool(0.25) {
+        manifest["health"] = json!({ "command": ["check", "1", "0"], "every": "1s" });
+    }
+    match kind {
+        Kind::Volume => {
+            manifest["volumes"] =
+                json!([{ "name": volume, "path": if has_image { "/data" } else { "data" } }]);
+        }
+        Kind::FixedPort => manifest["publish"] = json!([PORTS.choose(rng)]),
+        Kind::Cell => manifest["cell"] = json!(cell),
+    }
+    manifest
+}
+
+/// Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
+pub(super) fn task(rng: &mut SmallRng, volume: &str) -> Value {
+    let guid = format!("backup-{}", rng.random::<u64>());
+    let millis = rng.random_range(50..2_000).to_string();
+    json!({
+        "task_guid": guid,
+        "annotation": guid,
+        "domain": "batch",
+        "rootfs": "preloaded:sim",
+        "action": { "run": { "path": "work", "args": [millis, "0"], "user": "app" } },
+        "volumes": [{ "name": volume, "path": "data" }],
+    })
+}
+
+/// The body of an ad hoc run, in which one step or all have an image.
+pub(super) fn run(rng: &mut SmallRng) -> Value {
+    let of_all = if rng.random_bool(0.5) { "image: alpine\n" } else { "" };
+    let steps = "steps:
+  a: {run: [work, '300', '0'], idempotent: true}
+  b: {run: [work, '900', '0'], idempotent: true, image: busybox}
+";
+    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{of_all}{steps}") }] })
+}

@@ -1,0 +1,184 @@
+//! Clients that run LRPs, tasks and steps with images, volumes, pins and fixed ports. They update these LRPs,
+//! and create, move and remove the volumes.
+//!
+//! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs` and `jobs_find_images.rs`,
+//! and in `model` `pinned_stay.rs`.
+
+pub mod directories;
+mod manifests;
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{ids::NodeId, lrp::cell::cell_id, sometimes, state::State, versions, volumes};
+use http::{Method, StatusCode};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use self::{directories::DirectoryChange, manifests::Kind};
+use crate::{
+    calls::{Answer, Call, Calls},
+    net::Place,
+    world::World,
+};
+
+const VOLUMES: [&str; 2] = ["data", "logs"];
+/// The LRPs, each with its usual volume. Two share one.
+const LRPS: [(&str, Kind, &str); 6] = [
+    ("db", Kind::Volume, "data"),
+    ("archiver", Kind::Volume, "data"),
+    ("queue", Kind::Volume, "logs"),
+    ("proxy", Kind::FixedPort, "logs"),
+    ("gateway", Kind::FixedPort, "logs"),
+    ("agent", Kind::Cell, "logs"),
+];
+/// An operator waits this long for the users of a volume to stop.
+const STOPS_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeLoad {
+    pub clients: u64,
+    /// The longest pause between two calls of a client.
+    #[serde(with = "humantime_serde")]
+    pub think_max: Duration,
+    /// Whether node 2 runs no images, and all others also run them for jobs. Otherwise all cells take images,
+    /// and no job has one.
+    pub are_images_uneven: bool,
+}
+
+impl VolumeLoad {
+    /// Whether a node runs the containers of jobs. Damaged nodes are never a majority, so one always does.
+    pub(crate) fn runs_jobs_in_images(self, node: Place) -> bool {
+        self.are_images_uneven && node != 2
+    }
+
+    pub(crate) fn lacks_images(self, node: Place) -> bool {
+        self.are_images_uneven && node == 2
+    }
+}
+
+struct VolumeClient {
+    world: World,
+    calls: Calls,
+    rng: SmallRng,
+}
+
+/// Runs one client, for as long as the faults last.
+pub(crate) async fn operate(world: World, load: VolumeLoad, seed: u64) {
+    sometimes!("a run has volumes");
+    let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "volumes");
+    let mut client = VolumeClient { world, calls, rng: SmallRng::seed_from_u64(seed) };
+    loop {
+        sleep(client.rng.random_range(Duration::ZERO..=load.think_max)).await;
+        if client.state().allows(versions::BUDGETS) {
+            client.act(load).await;
+        }
+    }
+}
+
+impl VolumeClient {
+    async fn act(&mut self, load: VolumeLoad) {
+        let state = self.state();
+        let (guid, kind, volume) = LRPS[self.rng.random_range(0..LRPS.len())];
+        let lrp = format!("/cluster/v1/lrps/{guid}");
+        if state.volumes.get(volume).is_none() {
+            let body = json!({ "cell": cell_id(self.any_node()) });
+            return self.send(Method::PUT, &format!("/cluster/v1/volumes/{volume}"), &body).await;
+        }
+        match self.rng.random_range(0..40) {
+            _ if state.lrps.desired(guid).is_none() => self.apply(guid, kind, volume).await,
+            0..8 => self.apply(guid, kind, volume).await,
+            8..10 => {
+                let kind = [Kind::Volume, Kind::FixedPort, Kind::Cell][self.rng.random_range(0..3)];
+                let volume = VOLUMES[self.rng.random_range(0..VOLUMES.len())];
+                self.apply(guid, kind, volume).await;
+            }
+            10..12 => self.send(Method::POST, &format!("{lrp}/restart"), &Value::Null).await,
+            12..14 => self.send(Method::POST, &format!("{lrp}/revert"), &Value::Null).await,
+            14..16 => {
+                self.send(Method::DELETE, &format!("/v1/actual_lrps/{guid}/index/0"), &Value::Null).await;
+            }
+            16 => self.remove(guid).await,
+            17..20 => {
+                let task = manifests::task(&mut self.rng, volume);
+                self.send(Method::POST, "/v1/tasks", &task).await;
+            }
+            20..26 if load.are_images_uneven && state.requests.len() < 5 => {
+                let run = manifests::run(&mut self.rng);
+                self.send(Method::POST, "/cluster/v1/runs", &run).await;
+            }
+            26..29 => self.relocate(volume).await,
+            29..31 => {
+                self.vacate(volume).await;
+                self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
+            }
+            31..35 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
+            _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
+        }
+    }
+
+    async fn apply(&mut self, guid: &str, kind: Kind, volume: &str) {
+        let cell = cell_id(self.any_node());
+        let manifest = manifests::lrp(&mut self.rng, guid, kind, volume, &cell);
+        self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
+    }
+
+    async fn remove(&mut self, guid: &str) {
+        self.send(Method::DELETE, &format!("/v1/desired_lrps/{guid}"), &Value::Null).await;
+    }
+
+    /// Removes the LRPs that mount a volume, and waits until they have stopped. Some operators forget that.
+    async fn vacate(&mut self, volume: &str) {
+        if self.rng.random_bool(0.2) {
+            return;
+        }
+        let name = volume.parse().expect("it is a name");
+        let start = tokio::time::Instant::now();
+        while start.elapsed() < STOPS_WITHIN {
+            let users = volumes::users(&self.state(), &name);
+            if users == volumes::Users::default() {
+                return;
+            }
+            for guid in &users.lrps {
+                self.remove(guid.as_str()).await;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Moves a volume. Some operators forget to copy its directory.
+    async fn relocate(&mut self, volume: &str) {
+        self.vacate(volume).await;
+        let Some(from) = self.state().volumes.get(volume).map(|volume| volume.node) else { return };
+        let (to, directories) = (self.any_node(), Arc::clone(&self.world.machines.directories));
+        if directories.has(from.0, volume) && self.rng.random_bool(0.6) {
+            directories.change(to.0, volume, DirectoryChange::Copied);
+        }
+        let body = json!({ "cell": cell_id(to) });
+        self.send(Method::POST, &format!("/cluster/v1/volumes/{volume}/move"), &body).await;
+    }
+
+    fn any_node(&mut self) -> NodeId {
+        NodeId(self.calls.any_node(&mut self.rng))
+    }
+
+    /// The newest state. Clients choose their calls by it, so that most calls have an effect.
+    fn state(&self) -> State {
+        self.world.machines.oracle.committed_state()
+    }
+
+    /// Sends a call once. The state may refuse it, but it is valid.
+    async fn send(&mut self, method: Method, path: &str, body: &Value) {
+        let call = Call::new(method, path);
+        let call = if body.is_null() { call } else { call.with_body(body.to_string()) };
+        if let Answer::Response(response) = self.calls.read(&mut self.rng, &call).await
+            && !response.status().is_success()
+            && ![StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&response.status())
+        {
+            self.calls.misunderstood(&format!("{call:?}"), &response);
+        }
+    }
+}
