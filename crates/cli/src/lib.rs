@@ -105,6 +105,7 @@ pub enum Command {
     #[command(after_help = EXIT_CODES)]
     Compose(CalledAlone<compose::Compose>),
     /// Run a command in an instance
+    #[command(after_help = exec::EXIT_CODES)]
     Exec(CalledAlone<exec::Exec>),
     /// Show the healthy instances under a name, or keep a file for a proxy up to date
     #[command(after_help = EXIT_CODES)]
