@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Action, Expression, Frame, Scope, Step, args,
+    Action, Expression, Frame, JobImage, Scope, Step, args,
     work::{items, sleep_args},
 };
 use crate::{
@@ -105,6 +105,10 @@ impl StepsBuilder {
         }
         for expression in step.expressions().into_iter().filter(|expression| is_known(expression)) {
             expression.evaluate(scope)?;
+        }
+        if let Some(image) = step.environment.image.as_ref().filter(|image| image.expressions().all(is_known))
+        {
+            JobImage::new(&image.render(scope)?, None)?;
         }
         match &step.action {
             Action::Sleep(duration) if duration.expressions().all(is_known) => {

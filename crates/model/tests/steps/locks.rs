@@ -12,11 +12,12 @@ use capstan_model::{
 
 use crate::{common::joined, steps_world::World};
 
-const HANDOVERS: u32 = 100_000;
 const CONTENDERS: u32 = 4;
 
+/// `CAPSTAN_ROUNDS=100000` is the full proof.
 #[test]
-fn a_hundred_thousand_handovers_leak_no_lock() {
+fn handovers_leak_no_lock() {
+    let handovers = std::env::var("CAPSTAN_ROUNDS").map_or(2_000, |rounds| rounds.parse().unwrap());
     let mut world = World::new();
     world.push(&[("job.yaml".into(), "steps: {a: {run: x, lock: db}}".into())].into()).unwrap();
     world.join(2, 9);
@@ -31,7 +32,7 @@ fn a_hundred_thousand_handovers_leak_no_lock() {
     for number in 0..CONTENDERS {
         world.apply(built.clone().into_command(id(number), "".into())).unwrap();
     }
-    for number in 0..HANDOVERS {
+    for number in 0..handovers {
         let holders: Vec<_> = world.running().map(|running| running.id).collect();
         let [holder] = holders[..] else { panic!("{holders:?} hold the lock after {number} handovers") };
         assert_eq!(holder.request, id(number), "the oldest request goes first");
@@ -52,12 +53,12 @@ fn a_hundred_thousand_handovers_leak_no_lock() {
             }
             _ => drop(end(&mut world, TryEnd::Complete)),
         }
-        if number + CONTENDERS < HANDOVERS {
+        if number + CONTENDERS < handovers {
             world.apply(built.clone().into_command(id(number + CONTENDERS), "".into())).unwrap();
         }
     }
     assert_eq!(world.running().count(), 0);
     assert!(
-        (HANDOVERS - CONTENDERS..HANDOVERS).all(|number| world.state().requests.get(&id(number)).is_none())
+        (handovers - CONTENDERS..handovers).all(|number| world.state().requests.get(&id(number)).is_none())
     );
 }

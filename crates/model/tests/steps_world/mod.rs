@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     archive,
-    command::Command,
+    command::{Command, Settled},
     event::Event,
     ids::RequestId,
     reply::Reply,
@@ -76,7 +76,8 @@ impl World {
     pub(crate) fn apply(&mut self, command: Command) -> Reply {
         self.seq += u64::from(!command.has_natural_key());
         let id = command_id(1, 1, if command.has_natural_key() { 0 } else { self.seq });
-        let entry = entry(self.secs, vec![], vec![sealed(id, None, command.clone())]);
+        let settled = vec![Settled { incarnation: id.incarnation, below: self.seq }];
+        let entry = entry(self.secs, settled, vec![sealed(id, None, command.clone())]);
         let index = self.state().index() + 1;
         if self.is_unchecked {
             return capstan_model::apply::apply(&mut self.replica.state, index, &entry).replies.remove(0).1;
