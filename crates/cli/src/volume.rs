@@ -54,12 +54,12 @@ pub(crate) async fn run(
     let (client, output) = (options.client()?, options.output);
     match command {
         VolumeCommand::Create(Location { name, cell }) => {
-            show(&client.create_volume(&name, &cell).await.map_err(about_volume)?, output, console)
+            show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, output, console)
         }
         VolumeCommand::Ls => list(&client.volumes().await?, output, console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
         VolumeCommand::Move(Location { name, cell }) => {
-            let moved = client.move_volume(&name, &cell).await.map_err(about_volume)?;
+            let moved = client.move_volume(&name, &cell).await.map_err(about(&name))?;
             show(&moved, output, console)?;
             if moved.state == VolumeState::Used {
                 console.note(
@@ -105,7 +105,7 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
 }
 
 async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
-    let volume = client.volume(&rm.name).await.map_err(about_volume)?;
+    let volume = client.volume(&rm.name).await.map_err(about(&rm.name))?;
     let (name, cell) = (escape::line(&volume.name), escape::line(&volume.cell));
     // The cluster would refuse too, but only after the question.
     if let Some(users) = users(&volume) {
@@ -118,7 +118,7 @@ async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console)
         return Err(Failure::new(Exit::Refused, format!("volume {name} is used by {users}"), next));
     }
     confirm::ask(&format!("Delete volume {name} on {cell}, with all its data?"), rm.consent, console)?;
-    client.remove_volume(&rm.name).await.map_err(about_volume)?;
+    client.remove_volume(&rm.name).await.map_err(about(&rm.name))?;
     match output {
         Output::Json => console.json(&json!({ "name": volume.name }))?,
         Output::Table if volume.state == VolumeState::Lost => {
@@ -136,15 +136,17 @@ fn users(volume: &VolumeEntry) -> Option<String> {
     (!users.is_empty()).then(|| users.join(", "))
 }
 
-fn about_volume(error: CallError) -> Failure {
-    let next = match error.code() {
-        Some("no_such_cell") => "capstan cell ls lists the cells",
-        Some(
-            "no_such_volume" | "volume_exists" | "volume_removing" | "volume_in_use" | "volume_unreachable",
-        ) => "capstan volume ls",
-        _ => return error.into(),
-    };
-    Failure::from(error).suggesting(next)
+/// Suggests the next step after a refused call about a volume.
+fn about(name: &str) -> impl Fn(CallError) -> Failure {
+    move |error| match error.code() {
+        // The cluster's message is for manifests, and says how to create it.
+        Some("no_such_volume") => {
+            Failure::new(Exit::NotFound, format!("there is no volume {name}"), "capstan volume ls")
+        }
+        Some("no_such_cell") => Failure::from(error).suggesting("capstan cell ls"),
+        Some(code) if code.starts_with("volume_") => Failure::from(error).suggesting("capstan volume ls"),
+        _ => error.into(),
+    }
 }
 
 #[cfg(test)]

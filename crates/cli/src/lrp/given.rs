@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use capstan_client::{CallError, Image, cluster::LrpManifest};
+use capstan_client::{CallError, Image, cluster::LrpManifest, short::HOST_ROOTFS};
 
 use super::settle::about_update;
 use crate::{
@@ -80,7 +80,9 @@ impl GivenLrp {
 
     /// Adds the places in the file to a refusal of the manifest.
     pub(super) fn refused(&self, error: CallError) -> Failure {
+        let lrp = &self.manifest.lrp;
         let next = match (error.status(), error.code()) {
+            (Some(400), _) if lrp.action.is_none() && lrp.rootfs == HOST_ROOTFS => "add run, or image",
             (Some(400), _) | (_, Some("no_such_cell" | "volume_elsewhere" | "one_instance_only")) => {
                 "correct the manifest"
             }

@@ -45,7 +45,8 @@ pub(super) fn read(file: &Path, console: &mut Console) -> Result<(String, String
         (file.display().to_string(), fs::read(file).map_err(|error| unreadable(file, &error))?)
     };
     let text = text_file::decode(&bytes).map_err(|error| wrong(&name, &error))?;
-    Ok((name, text))
+    // YAML takes a CR alone for a line ending too.
+    Ok((name, if text.contains('\n') { text } else { text.replace('\r', "\n") }))
 }
 
 /// By name, without hidden files such as those of editors.

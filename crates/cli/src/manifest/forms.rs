@@ -49,12 +49,16 @@ fn expanded<T: DeserializeOwned>(
         let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
         Some(if value.at == COMMAND_LINE { value.at } else { name.at })
     };
-    // A template with an unset variable must not turn a container into a host process.
-    if let (None, at @ Some(_)) = (&short.image, place("image")) {
-        return Err(Malformed {
-            at,
-            reason: "image has no value; name an image, or remove the field".to_owned(),
-        });
+    // An unset variable of a template must not turn a container into a host process, or change what it runs.
+    for (field, is_null) in
+        [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
+    {
+        if let at @ Some(_) = place(field).filter(|_| is_null) {
+            return Err(Malformed {
+                at,
+                reason: format!("{field} has no value; give it one, or remove the field"),
+            });
+        }
     }
     expand(short, &mut long)
         .map_err(|invalid| Malformed { at: place(invalid.field), reason: invalid.message })?;
@@ -66,6 +70,8 @@ fn expanded<T: DeserializeOwned>(
 pub(super) fn named(tree: &Tree, message: &str) -> Vec<(String, Position)> {
     let mut found = Vec::new();
     search(tree, "", message, &mut found);
+    // The cluster gets the long form, so in its messages these are ordinary words.
+    found.retain(|(path, _)| !matches!(path.as_str(), "name" | "run" | "user"));
     found
 }
 

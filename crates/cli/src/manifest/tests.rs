@@ -114,6 +114,7 @@ fn a_value_of_the_wrong_type_is_named_with_its_place() {
         ("env: A=1", "line 1, column 6: ", "env must be a mapping such as {NAME: value}"),
         ("env:\n  A: 1\n  B:\n", "line 3", "env.B has no value; it must be a string"),
         ("env: {A: [1]}", "line 1, column 10: ", "env.A must be a string"),
+        ("image: a\nuser:\n", "line 2", "user has no value"),
         ("image:\nrun: rm -r data\n", "line 1", "image has no value"),
         ("name: a\nrun: {path: a}", "line 2, column 6: ", "run must be a string or a list"),
         ("action: {}\nrun: a", "line 2, column 1: ", "run is short for action, which is set too"),

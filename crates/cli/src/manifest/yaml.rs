@@ -78,7 +78,9 @@ fn field(name: &str, value: &Value, indent: &str) -> String {
 }
 
 fn mapping(fields: &Map<String, Value>, indent: &str) -> String {
-    fields.iter().map(|(name, value)| field(name, value, indent)).collect()
+    let mut fields: Vec<_> = fields.iter().collect();
+    fields.sort_by_key(|(name, _)| !matches!(name.as_str(), "name" | "path"));
+    fields.into_iter().map(|(name, value)| field(name, value, indent)).collect()
 }
 
 fn item(value: &Value, indent: &str) -> String {

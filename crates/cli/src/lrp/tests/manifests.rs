@@ -96,7 +96,7 @@ async fn mistakes_among_several_manifests_need_no_cluster() {
             "a is defined twice: in standard input, line 1, and in standard input, line 3",
         ),
         (
-            "name: a\n---\nname: b\nimag: c\n",
+            "name: a\r---\rname: b\rimag: c\r",
             &[],
             "standard input: line 4, column 1: the manifest has no field imag",
         ),
