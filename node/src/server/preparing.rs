@@ -153,7 +153,12 @@ impl Preparation {
         node.may_start()?;
         node.raise_version_if_founding()?;
         node.log_opened();
-        let cell = node.begin_incarnation().await?;
+        let cell = node.begin_incarnation().await;
+        if cell.is_err() {
+            // If Raft ended with the runtime, the node would report a failed disk instead of this error.
+            node.cluster.shutdown().await;
+        }
+        let cell = cell?;
         Ok(Some(Prepared {
             node,
             cell,
