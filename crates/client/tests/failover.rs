@@ -22,6 +22,8 @@ use tokio::{
 enum Step {
     /// Answers with this status, extra header lines and body.
     Answer(&'static str, &'static str, &'static str),
+    /// Responds with 202 and this body, after more than one attempt of an [`impatient`] client.
+    Late(&'static str),
     /// Closes the connection without an answer.
     HangUp,
     /// Keeps the connection open and never answers.
@@ -48,6 +50,10 @@ impl Node {
                 seen.lock().unwrap().push(call);
                 match step {
                     Step::Answer(status, headers, body) => answer(&mut stream, status, headers, body).await,
+                    Step::Late(body) => {
+                        tokio::time::sleep(2 * impatient().attempt_timeout).await;
+                        answer(&mut stream, "202 Accepted", "", body).await;
+                    }
                     Step::HangUp => drop(stream),
                     Step::Silence => kept_open.push(stream),
                 }
@@ -306,4 +312,12 @@ async fn an_answer_of_another_program_is_unreadable() {
     let node = Node::start(&[Step::Answer("200 OK", "", "<html>")]).await;
     let error = client(&[&node.address]).cluster_status().await.unwrap_err();
     assert!(matches!(error, CallError::Unreadable { status: 200, .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_gets_time_to_resolve_a_tag() {
+    let node = Node::start(&[Step::Late(r#"{"process_guid":"db","version":3,"created":true}"#)]).await;
+    let manifest = serde_json::from_str(r#"{"process_guid":"db","rootfs":"docker:///postgres#16"}"#).unwrap();
+    let (applied, _) = with_options(&[&node.address], impatient()).apply_lrp(&manifest, None).await.unwrap();
+    assert_eq!((applied.version, node.calls().len()), (3, 1));
 }
