@@ -75,7 +75,7 @@ fn show(volume: &VolumeEntry, output: Output, console: &mut Console) -> Result<(
     match output {
         Output::Json => console.json(volume)?,
         Output::Table => {
-            console.line(escape::line(&format!("volume {} is on {}", volume.name, volume.cell)))?
+            console.line(escape::line(&format!("volume {} is on {}", volume.name, volume.cell)))?;
         }
     }
     Ok(())
@@ -85,7 +85,7 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
     match output {
         Output::Json => console.json(&volumes)?,
         Output::Table if volumes.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?
+            console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?;
         }
         Output::Table => {
             let mut table = Table::new(&["NAME", "CELL", "STATE", "USED BY"]);
