@@ -7,7 +7,9 @@
 use std::{
     cell::OnceCell,
     ffi::OsStr,
-    fs, io,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -75,7 +77,7 @@ impl Cgroups {
         let place = self.place();
         let folders: Vec<PathBuf> = place.bases().iter().map(|base| base.join(instance)).collect();
         for folder in &folders {
-            fs::create_dir_all(folder)?;
+            make_group(folder)?;
         }
         let events = match place {
             CgroupParents::None(_) => return Ok(None),
@@ -254,8 +256,14 @@ fn own_group(own: &str, controller: &str) -> io::Result<PathBuf> {
 
 fn v1_base(own: &str, controller: &str, name: &str) -> io::Result<PathBuf> {
     let base = Path::new(MOUNT).join(controller).join(own_group(own, controller)?).join(name);
-    fs::create_dir_all(&base).map_err(about("making", &base))?;
+    make_group(&base).map_err(about("making", &base))?;
     Ok(base)
+}
+
+/// Makes a group that all users can enter, whatever the umask is. Otherwise crun cannot mount it.
+fn make_group(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    fs::set_permissions(folder, Permissions::from_mode(0o755))
 }
 
 /// Adds the attempt to an error.
@@ -284,7 +292,7 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
         }
     }
     let base = group.join(name);
-    fs::create_dir_all(&base).map_err(about("making", &base))?;
+    make_group(&base).map_err(about("making", &base))?;
     for folder in [&group, &base] {
         let controllers = folder.join("cgroup.subtree_control");
         fs::write(&controllers, "+memory +cpu").map_err(about("writing", &controllers))?;

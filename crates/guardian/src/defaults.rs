@@ -13,6 +13,7 @@ use nix::{
 };
 
 use crate::{
+    containers::Withheld,
     environment::{self, DIRECTORY, HOME, INSTANCE, KEY},
     protocol::{StartSpec, instance::InstanceSpec, key::ProcessKey},
     scratch,
@@ -33,6 +34,7 @@ pub(crate) struct ProcessDefaults {
     pub(crate) work: Option<Work>,
     /// Whether `HOME` in `environment` is the home of this process's user, which isolated work cannot use.
     pub(crate) has_own_home: bool,
+    pub(crate) withheld: Withheld,
 }
 
 impl ProcessDefaults {
@@ -44,6 +46,7 @@ impl ProcessDefaults {
         let own_home = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
         Ok(Self {
             work: None,
+            withheld: Withheld::of_guardian(),
             has_own_home: own_home == std::env::var_os(HOME).map(PathBuf::from),
             data: data.canonicalize()?,
             directory_mark: environment::directory_mark(data)?,

@@ -60,6 +60,7 @@ mod cleanup;
 pub mod client;
 mod clock;
 pub mod command;
+mod containers;
 mod defaults;
 mod drain;
 mod environment;

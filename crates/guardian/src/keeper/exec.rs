@@ -33,7 +33,9 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    capabilities, network,
+    capabilities,
+    containers::Withheld,
+    network,
     protocol::{StartFailure, StartStep},
     scratch,
 };
@@ -58,6 +60,7 @@ pub(crate) struct Plan {
     /// The user of the program; that of the guardian if empty.
     pub(crate) user: OsString,
     pub(crate) isolation: Isolation,
+    pub(crate) withheld: Withheld,
     /// The files of control groups to which it writes `0`, to join them.
     pub(crate) cgroup_procs: Vec<OsString>,
     /// The program and its arguments.
@@ -161,6 +164,7 @@ fn prepare(plan: &Plan, network: Option<&File>) -> Result<(), StartFailure> {
     if !geteuid().is_root() {
         capabilities::give_up().map_err(failed(StartStep::User))?;
     }
+    plan.withheld.apply(&plan.environment).map_err(failed(StartStep::User))?;
     if !is_early {
         enter(&directory)?;
     }
