@@ -99,9 +99,10 @@ pub enum BindSource {
     Volume(PathBuf),
     /// An existing path. Its owners stay as they are.
     Host(PathBuf),
-    /// The directory that this variable of the launcher names. The container gets a copy in memory.
+    /// The directory that this variable of the launcher names. The container gets a copy of its files in memory.
     CopyOf(String),
-    /// A directory of the work user, which the container's user may use until the container ends.
+    /// A directory of the work user, which the container's user may use too. The last container that ends gives
+    /// its files to the work user. The file system must support POSIX ACLs.
     Shared(PathBuf),
 }
 
@@ -122,7 +123,7 @@ pub struct Port {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Holds a [`NetworkFile`] in JSON. The node replaces it by rename.
+    /// Holds a [`NetworkFile`] in JSON. The node replaces it by rename. A missing file is an empty network.
     pub file: PathBuf,
     /// Names that lead to the container itself.
     pub names: Vec<String>,
@@ -151,6 +152,7 @@ pub enum NetworkFile {
 pub struct Enter {
     /// [`Launch::dir`]. If the container is still starting, this waits for it.
     pub dir: PathBuf,
+    /// If it is empty, the process only waits for the container, and exits with 0.
     pub command: Vec<String>,
     /// Empty for those of the container.
     pub user: String,

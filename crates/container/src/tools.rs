@@ -8,8 +8,8 @@ use std::{
 
 use crate::failure::{Context, with_remedy};
 
-/// Searched after `PATH`, which lacks `sbin` for most users.
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The usual `PATH` of root. That of other users often lacks `sbin`.
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(crate) const INSTALL: &str = "install the package capstan-containers, or crun, skopeo, slirp4netns, uidmap, \
                                   nftables, iproute2 and catatonit";

@@ -16,10 +16,10 @@ use crate::{
     enter::Identity,
     failure::{Context, report},
     request::{BindSource, Launch},
+    tools::SYSTEM_PATH,
     userns::IDS,
 };
 
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Those of Docker, but not `NET_RAW`: packet sockets would bypass the rules of the network.
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE \
                                   SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
@@ -78,7 +78,7 @@ impl Template {
             }
             limits.insert(constant, (soft.min(most), hard.min(most)));
         }
-        let usual = [("PATH", DEFAULT_PATH), ("HOSTNAME", launch.hostname())];
+        let usual = [("PATH", SYSTEM_PATH), ("HOSTNAME", launch.hostname())];
         let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
             user: container.user.clone(),

@@ -6,14 +6,41 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use capstan_container::request::{Bind, BindSource, FileContent};
+use capstan_container::request::{Bind, BindSource, FileContent, Launch};
 use capstan_fixtures::FIRST_ID;
 use nix::sys::signal::Signal;
+use serde_json::json;
+use tar::{Builder, Header};
 
 use super::cell::{Cell, NOBODY, ROOT, bind, stdout};
 
 fn file(path: &str, text: &str) -> FileContent {
     FileContent { path: path.into(), base64: STANDARD.encode(text), mode: 0o600 }
+}
+
+#[test]
+fn the_upper_of_127_layers_hide_the_lower_ones() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let layer = |files: &[(&str, &[u8])]| {
+        let mut archive = Builder::new(Vec::new());
+        for (path, content) in files {
+            let mut header = Header::new_gnu();
+            header.set_size(content.len() as u64);
+            header.set_mode(0o755);
+            header.set_uid(0);
+            header.set_gid(0);
+            archive.append_data(&mut header, path, *content).unwrap();
+        }
+        archive.into_inner().unwrap()
+    };
+    let busybox = fs::read("/bin/busybox").unwrap();
+    let mut layers = vec![layer(&[("bin/sh", &busybox), ("d/gone", b""), ("d/kept", b""), ("e/old", b"")])];
+    layers.extend((2..127).map(|number| layer(&[("top", format!("{number}\n").as_bytes())])));
+    layers.push(layer(&[("d/.wh.gone", b""), ("e/.wh..wh..opq", b""), ("e/new", b"")]));
+    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let image = cell.registry.push("deep:1", &json!({"architecture": architecture, "os": "linux"}), &layers);
+    let launch = Launch { image, ..cell.launch("box", "read -r top </top; echo $top /d/* /e/*") };
+    assert_eq!(stdout(cell.command(launch.invocation()).output().unwrap()), "126 /d/kept /e/new\n");
 }
 
 #[test]
