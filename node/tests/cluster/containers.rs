@@ -106,7 +106,8 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     }
     let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
     let (url, asked) = serve(archive(folder.path())).await;
-    let mut cluster = Cluster::start_newest(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
+    let mut cluster =
+        Cluster::start_newest(Plan { cell: WITH_IMAGES, isolated: true, ..Plan::default() }).await;
     let (user, secret) = (User::of(&cluster.addresses(&[1])), folder.path().join("secret"));
     fs::write(&secret, "correct-horse").unwrap();
     user.done(&["secret", "put", "token", "--file", secret.to_str().unwrap()]).await;
@@ -177,6 +178,7 @@ async fn a_node_that_cannot_run_containers_does_not_start() {
     let mut cluster = Cluster::place(1).await;
     let node = cluster.node(1);
     node.configure_alone();
+    node.isolate();
     node.start_with(&["--found", "--cell-enabled", "true", "--cell-images", "true"]);
     assert_eq!(node.exit().await.code(), Some(78));
     let log = node.log();

@@ -54,9 +54,9 @@ async fn a_volume_outlives_updates_and_stops_and_is_never_replaced_by_an_empty_o
 
     let aside = volume.with_file_name("aside");
     fs::rename(&volume, &aside).unwrap();
+    until("the end of the drain", async || cluster.node(1).client().drain_node(2, false).await.ok()).await;
     cluster.node(2).start();
     cluster.node(2).ready().await;
-    cluster.node(1).client().drain_node(2, false).await.unwrap();
     until("a refusal", async || {
         let reason = actual(&mut cluster).await.pop()?.crash_reason;
         reason.contains("the directory of volume data is missing on cell-2").then_some(())

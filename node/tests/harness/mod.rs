@@ -71,6 +71,8 @@ pub(crate) struct Plan {
     pub(crate) cables: bool,
     /// Whether each node has a guardian service, which keeps instances while the node restarts.
     pub(crate) guardians: bool,
+    /// Whether work runs as another user. Needs root.
+    pub(crate) isolated: bool,
     /// A program to run instead of the one under test.
     pub(crate) program: Option<PathBuf>,
 }
@@ -102,6 +104,9 @@ impl Cluster {
         for node in &mut cluster.nodes {
             if let Some(program) = &plan.program {
                 node.program.clone_from(program);
+            }
+            if plan.isolated {
+                node.isolate();
             }
             if plan.guardians {
                 node.start_guardian().await;

@@ -2,8 +2,9 @@
 
 use std::{
     fmt::Write as _,
-    fs::{self, File},
+    fs::{self, File, Permissions},
     net::SocketAddr,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
 };
@@ -38,6 +39,7 @@ pub(crate) struct Node {
     /// Its guardian service. Without one, the node starts a guardian of its own.
     pub(super) guardian: Option<Guardian>,
     is_mounted: bool,
+    is_isolated: bool,
 }
 
 /// Writes the configuration of all nodes.
@@ -151,7 +153,15 @@ impl Node {
             process: None,
             guardian: None,
             is_mounted: false,
+            is_isolated: false,
         }
+    }
+
+    /// Lets its work run as another user from its next start on.
+    pub(crate) fn isolate(&mut self) {
+        let above = self.data.parent().expect("it is in the directory of its cluster");
+        fs::set_permissions(above, Permissions::from_mode(0o711)).unwrap();
+        self.is_isolated = true;
     }
 
     /// The host ports for its instances, as the setting `cell.ports` has them.
@@ -170,6 +180,7 @@ impl Node {
         assert!(!self.is_running(), "node {} runs already", self.id);
         let log = self.open_log();
         let child = server_of(&self.program, &self.config)
+            .env("CAPSTAN_WORK_ISOLATE", self.is_isolated.to_string())
             .arg("--supervised")
             .args(arguments)
             .stdin(Stdio::piped())
