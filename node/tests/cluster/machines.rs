@@ -117,7 +117,7 @@ async fn in_new_namespaces(folder: &Path) {
 }
 
 /// Makes a bridge, and three machines on it with one address each. This process gets 10.0.0.1.
-fn connect_machines() {
+pub(super) fn connect_machines() {
     // `ip` keeps the names of namespaces in /run. Only this test sees the new one.
     run("mount -t tmpfs tmpfs /run");
     run("ip link add net type bridge");
@@ -133,7 +133,7 @@ fn connect_machines() {
     }
 }
 
-fn run(line: &str) {
+pub(super) fn run(line: &str) {
     let mut words = line.split(' ');
     let status = Command::new(words.next().expect("a program")).args(words).status().unwrap();
     assert!(status.success(), "{line}: {status}");

@@ -36,6 +36,7 @@ impl Seed {
 pub const TARGETS: &[Target] = &[
     targets::backup::TARGET,
     targets::commands::TARGET,
+    targets::compose::TARGET,
     targets::cron::TARGET,
     targets::dns_query::TARGET,
     targets::event_stream::TARGET,

@@ -67,11 +67,24 @@ pub(super) async fn run(
     for secret in secrets {
         console.line(format!("{secret}: the secret would be set; a new value restarts its services"))?;
     }
+    let mut restarting = BTreeSet::new();
     for service in &project.services {
         match effects.get(&service.name) {
-            Some(effect) => show_plan(effect, console)?,
+            Some(effect) => {
+                show_plan(effect, console)?;
+                let cause =
+                    service.dependencies.iter().find(|on| on.restarts && restarting.contains(&on.service));
+                let stays = effect.replaces == Some(effect.version);
+                if let Some(cause) = cause.filter(|_| stays) {
+                    console.line(format!("  it would restart after {}", cause.service))?;
+                }
+                if cause.is_some() || !stays {
+                    restarting.insert(&service.name);
+                }
+            }
             None if due_tasks.contains(&service.name) => {
                 console.line(format!("{}: the task would run", service.guid()))?;
+                restarting.insert(&service.name);
             }
             None => console.line(format!("{}: no change; the task has run", service.guid()))?,
         }
@@ -127,13 +140,14 @@ pub(super) async fn make(
         }
     }
     let Planner { effects, due_tasks, .. } = planner;
-    findings.report(console)?;
+    // An orphan may explain an error: it keeps its fixed ports.
     for orphan in kept {
         let service = escape::line(&orphan.marker.service);
         console.note(&format!(
             "note: {service} still runs, but is no service of the file; --remove-orphans removes it"
         ))?;
     }
+    findings.report(console)?;
     Ok(ProjectPlan { project, placement, effects, due_tasks, orphans })
 }
 

@@ -47,8 +47,10 @@ struct Starter<'a> {
     client: &'a Client,
     plan: &'a ProjectPlan,
     progress: Progress,
-    /// The target version of each LRP that has been applied, and whether it is new, by service.
-    applied: BTreeMap<&'a str, (u32, bool)>,
+    /// The target version of each LRP that has been applied, by service.
+    applied: BTreeMap<&'a str, u32>,
+    /// The services that got a new version, or whose tasks have run.
+    renewed: BTreeSet<&'a str>,
     /// The services that dependants need not wait for any more.
     ready: BTreeSet<&'a str>,
     /// The present wait in words, and the command that tells more.
@@ -81,6 +83,7 @@ pub(super) async fn run(
         plan: &plan,
         progress: Progress::new(console),
         applied: BTreeMap::new(),
+        renewed: BTreeSet::new(),
         ready: BTreeSet::new(),
         waiting: ("no node responds".to_owned(), "capstan cluster status".to_owned()),
     };
@@ -121,6 +124,7 @@ impl<'a> Starter<'a> {
             }
             if service.is_task {
                 self.run_task(service, console).await?;
+                self.renewed.insert(&service.name);
             } else {
                 self.apply(service, outdated.contains(service.guid())).await?;
             }
@@ -146,12 +150,13 @@ impl<'a> Starter<'a> {
 
     async fn apply(&mut self, service: &'a Service, has_old_secrets: bool) -> Result<(), Failure> {
         let (mut applied, _) = self.client.apply_lrp(&service.manifest, None).await?;
-        let is_new = |name: &str| self.applied.get(name).is_some_and(|(_, is_new)| *is_new);
-        let follows = service.dependencies.iter().any(|on| on.restarts && is_new(&on.service));
+        let follows =
+            service.dependencies.iter().any(|on| on.restarts && self.renewed.contains(&*on.service));
         if !applied.created && (has_old_secrets || follows) {
             applied = self.client.restart_lrp(service.guid(), Some(applied.version)).await?;
         }
-        self.applied.insert(&service.name, (applied.version, applied.created));
+        self.applied.insert(&service.name, applied.version);
+        self.renewed.extend(applied.created.then_some(service.name.as_str()));
         Ok(())
     }
 
@@ -185,7 +190,7 @@ impl<'a> Starter<'a> {
         dependant: Option<&Service>,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        let (guid, (version, _)) = (service.guid(), self.applied[&*service.name]);
+        let (guid, version) = (service.guid(), self.applied[&*service.name]);
         let waiter = dependant.map_or_else(String::new, |dependant| format!("{} waits for ", dependant.name));
         let is_healthy = |update: &LrpUpdate| {
             update.version == version

@@ -5,6 +5,7 @@ mod world;
 
 pub(crate) mod backup;
 pub(crate) mod commands;
+pub(crate) mod compose;
 pub(crate) mod cron;
 pub(crate) mod dns_query;
 pub(crate) mod event_stream;

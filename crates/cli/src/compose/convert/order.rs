@@ -12,7 +12,7 @@ pub(crate) struct Dependency {
     /// Whether the condition is `service_completed_successfully`. Both others wait until it is healthy, because
     /// its name leads only to healthy instances.
     pub(crate) completes: bool,
-    /// Whether a new version of it restarts the dependant.
+    /// Whether a new version or run of it restarts the dependant.
     pub(crate) restarts: bool,
     at: Origin,
 }

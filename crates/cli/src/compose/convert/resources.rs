@@ -136,7 +136,11 @@ impl<'a> Converter<'a> {
         Ok((item.required("source")?.text()?, item.get("target").map(Node::text).transpose()?))
     }
 
+    /// The value of a secret or config that is not external.
     fn content(&self, declared: &Node) -> Checked<Vec<u8>> {
+        if let Some(name) = declared.get("name") {
+            self.add(no_effect(name));
+        }
         match ["file", "environment", "content"].map(|key| declared.get(key)) {
             [Some(file), None, None] => self.loader.read(&self.loader.path(file.text()?), &file.at),
             [None, Some(variable), None] => {

@@ -68,9 +68,12 @@ impl Converter<'_> {
                 }),
                 "healthcheck" => own.health = self.health(field)?,
                 "restart" => match field.text()? {
+                    "no" | "false" if service.is_task => {}
+                    _ if service.is_task => {
+                        return Err(field.at.note("has no effect; only up repeats a task"));
+                    }
                     "always" | "unless-stopped" => lrp.restart.clear(),
                     "on-failure" | "" => {}
-                    "no" | "false" if service.is_task => {}
                     limited if matches!(limited, "no" | "false") || limited.starts_with("on-failure:") => {
                         return Err(field.at.note("Capstan restarts a service after each failure"));
                     }
