@@ -6,7 +6,7 @@ use super::{
     chain::{JobPlace, JobSpec},
     command::{TryEnd, TryReport},
     event::AfterTry,
-    job::{JOB_DATA_BYTES_MAX, Job, Phase, is_noop},
+    job::{JOB_DATA_BYTES_MAX, Job, Phase, is_child, is_noop},
     json::{self, JsonMap},
     request::LiveRequest,
 };
@@ -100,7 +100,8 @@ fn runs_again(spec: &JobSpec, current: &Job) -> bool {
     if mutant!("lost-try-run-again") {
         return has_budget;
     }
-    has_budget && spec.idempotent
+    // A job that was lost before its child began has run nothing. `finally` must not fail for that.
+    has_budget && spec.idempotent || is_child(&spec.job_type)
 }
 
 /// A try that timed out cannot be complete, even if it reports so.
