@@ -45,8 +45,8 @@ fn enter(own: u32, first: u32) -> io::Result<()> {
         writers.push(start_writer(kind, [[own, id, 1], [first, range_start(kind)?, IDS]])?);
     }
     unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
-        let remedy = "allow user namespaces: see the sysctl user.max_user_namespaces, AppArmor, and \
-                      RestrictNamespaces in the guardian's unit";
+        let remedy = "install capstan-containers and restart capstan-guardian, or allow user namespaces: see the \
+                      sysctl user.max_user_namespaces, AppArmor, and RestrictNamespaces in the guardian's unit";
         with_remedy(error, remedy)
     })?;
     for writer in &mut writers {
