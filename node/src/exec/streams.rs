@@ -2,9 +2,8 @@
 //! lost or duplicated.
 
 use std::{
-    fs::File,
     future::pending,
-    io::{self, Read, Write},
+    io,
     os::fd::OwnedFd,
     sync::{self, Arc},
 };
@@ -14,32 +13,36 @@ use capstan_types::cluster::{
     EXEC_BYTES_MAX, ExecAccepted, ExecBytes, ExecEnd, ExecInput, ExecOutput, TerminalSize,
 };
 use futures::future::{BoxFuture, FutureExt, Shared};
-use rustix::termios::{Winsize, tcsetwinsize};
+use rustix::{
+    buffer::spare_capacity,
+    io::Errno,
+    termios::{Winsize, tcsetwinsize},
+};
 use tokio::{
-    io::unix::AsyncFd,
+    io::Interest,
+    net::unix::pipe::{Receiver, Sender},
     sync::Mutex,
     time::{Instant, timeout_at},
 };
 
-/// A pipe or a terminal that never blocks; `None` after its end.
-type Stream = Option<Arc<AsyncFd<File>>>;
-
+/// Each stream is a pipe or the terminal, and `None` after its end. Tokio only waits for them: its reads would
+/// miss bytes that it has not noticed yet.
 pub(super) struct Streams {
-    terminal: Stream,
+    terminal: Option<OwnedFd>,
     input: sync::Mutex<Input>,
     output: Mutex<Output>,
     end: Shared<BoxFuture<'static, ExecEnd>>,
 }
 
 struct Input {
-    stream: Stream,
+    stream: Option<Arc<Sender>>,
     /// The number of bytes written so far.
     offset: u64,
 }
 
 struct Output {
-    stdout: Stream,
-    stderr: Stream,
+    stdout: Option<Receiver>,
+    stderr: Option<Receiver>,
     /// The newest response. A client that has lost it asks again.
     last: ExecOutput,
 }
@@ -47,16 +50,16 @@ struct Output {
 impl Streams {
     /// `descriptors` are a terminal, or the pipes for input, output and errors.
     pub(super) fn new(descriptors: Vec<OwnedFd>, end: BoxFuture<'static, ExecEnd>) -> io::Result<Self> {
-        let register = |descriptor: OwnedFd| {
-            rustix::io::ioctl_fionbio(&descriptor, true)?;
-            Ok(Some(Arc::new(AsyncFd::new(File::from(descriptor))?)))
-        };
-        let streams = descriptors.into_iter().map(register).collect::<io::Result<Vec<Stream>>>()?;
-        let [terminal, stdin, stdout, stderr] = match &streams[..] {
-            [terminal] => [terminal, terminal, terminal, &None].map(Clone::clone),
-            [stdin, stdout, stderr] => [&None, stdin, stdout, stderr].map(Clone::clone),
+        descriptors.iter().try_for_each(|descriptor| rustix::io::ioctl_fionbio(descriptor, true))?;
+        let mut descriptors = descriptors.into_iter();
+        let (stdin, stdout, stderr, terminal) = match [(); 3].map(|()| descriptors.next()) {
+            [Some(terminal), None, _] => (terminal.try_clone()?, terminal.try_clone()?, None, Some(terminal)),
+            [Some(stdin), Some(stdout), Some(stderr)] => (stdin, stdout, Some(stderr), None),
             _ => return Err(io::Error::other("the node has too many open files")),
         };
+        let stdin = Some(Arc::new(Sender::from_owned_fd_unchecked(stdin)?));
+        let stdout = Some(Receiver::from_owned_fd_unchecked(stdout)?);
+        let stderr = stderr.map(Receiver::from_owned_fd_unchecked).transpose()?;
         Ok(Self {
             terminal,
             input: sync::Mutex::new(Input { stream: stdin, offset: 0 }),
@@ -73,17 +76,18 @@ impl Streams {
     ) -> Result<ExecAccepted, ExecError> {
         if let (Some(terminal), Some(size)) = (&self.terminal, input.resize) {
             // The command may have ended.
-            let _ = tcsetwinsize(terminal.get_ref(), window(size));
+            let _ = tcsetwinsize(terminal, window(size));
         }
         loop {
             let (accepted, full) = self.input.lock().expect("no holder panics").write(input)?;
             let Some(full) = full else { return Ok(accepted) };
-            let Ok(Ok(mut room)) = timeout_at(deadline, full.writable()).await else { return Ok(accepted) };
-            if room.ready().is_write_closed() {
+            let room = timeout_at(deadline, full.ready(Interest::WRITABLE)).await;
+            let Ok(Ok(room)) = room else { return Ok(accepted) };
+            if room.is_write_closed() {
                 // A terminal without processes neither takes input nor fails.
                 return Ok(ExecAccepted { closed: true, ..accepted });
             }
-            room.clear_ready();
+            let _ = full.try_io(clear_readiness);
         }
     }
 
@@ -108,8 +112,8 @@ impl Streams {
                 return Ok(output.last.clone());
             }
             tokio::select! {
-                () = readable(&output.stdout) => {}
-                () = readable(&output.stderr) => {}
+                () = readable(output.stdout.as_ref()) => {}
+                () = readable(output.stderr.as_ref()) => {}
                 ended = self.end.clone() => end = Some(ended),
             }
         }
@@ -118,14 +122,14 @@ impl Streams {
 
 impl Input {
     /// Writes the part of the data that is new. Also returns the stream if it is too full for all of it.
-    fn write(&mut self, input: &ExecInput) -> Result<(ExecAccepted, Stream), ExecError> {
+    fn write(&mut self, input: &ExecInput) -> Result<(ExecAccepted, Option<Arc<Sender>>), ExecError> {
         let gap = ExecError::Offset { given: input.offset, expected: self.offset };
         let known = self.offset.checked_sub(input.offset).ok_or(gap)?;
         let mut rest = usize::try_from(known).ok().and_then(|known| input.data.0.get(known..)).unwrap_or(&[]);
         while let Some(stream) = self.stream.clone().filter(|_| !rest.is_empty()) {
-            match stream.get_ref().write(rest) {
+            match rustix::io::write(&stream, rest) {
                 Ok(count) => (rest, self.offset) = (&rest[count..], self.offset + count as u64),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Err(Errno::AGAIN) => {
                     return Ok((ExecAccepted { offset: self.offset, closed: false }, Some(stream)));
                 }
                 // The command has closed its end.
@@ -140,24 +144,27 @@ impl Input {
 }
 
 /// The bytes that a stream has now.
-fn take(stream: &mut Stream) -> ExecBytes {
-    let mut bytes = Vec::new();
-    let read = stream.as_ref().map(|open| open.get_ref().take(EXEC_BYTES_MAX as u64).read_to_end(&mut bytes));
-    match read {
-        Some(Ok(EXEC_BYTES_MAX)) => {}
-        Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {}
-        // A terminal reports its end as an error.
-        _ => *stream = None,
+fn take(stream: &mut Option<Receiver>) -> ExecBytes {
+    let mut bytes = Vec::with_capacity(EXEC_BYTES_MAX);
+    while let Some(open) = stream.as_ref().filter(|_| bytes.len() < EXEC_BYTES_MAX) {
+        match rustix::io::read(open, spare_capacity(&mut bytes)) {
+            Ok(1..) => {}
+            Err(Errno::AGAIN) => break,
+            // A terminal reports its end as an error.
+            Ok(0) | Err(_) => *stream = None,
+        }
     }
     ExecBytes(bytes)
 }
 
 /// Read the stream afterwards: the next call waits for newer bytes.
-async fn readable(stream: &Stream) {
+async fn readable(stream: Option<&Receiver>) {
     let Some(stream) = stream else { return pending().await };
-    if let Ok(mut ready) = stream.readable().await {
-        ready.clear_ready();
-    }
+    let _ = stream.readable().await.and_then(|()| stream.try_io(clear_readiness));
+}
+
+fn clear_readiness() -> io::Result<()> {
+    Err(io::ErrorKind::WouldBlock.into())
 }
 
 fn length(bytes: &ExecBytes) -> u64 {
@@ -170,7 +177,7 @@ pub(super) fn window(size: TerminalSize) -> Winsize {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{PipeReader, PipeWriter, pipe};
+    use std::io::{PipeReader, PipeWriter, Read, Write, pipe};
 
     use futures::future::ready;
 

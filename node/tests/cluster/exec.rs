@@ -6,7 +6,6 @@ use std::{
     process::{Output, Stdio},
 };
 
-use capstan_model::versions;
 use capstan_testing::Registry;
 use capstan_types::Image;
 use nix::{
@@ -51,11 +50,7 @@ struct Terminal {
 
 impl Stage {
     async fn start(plan: Plan, mut lrp: Value) -> Self {
-        let mut cluster = Cluster::start_as(plan).await;
-        let user = User::of(&cluster.addresses(&[1]));
-        cluster.every_status("the offer of a version", |status| status.next_version.is_some()).await;
-        user.done(&["cluster", "finalize"]).await;
-        cluster.every_status("version 4", |status| status.version >= Some(versions::BUDGETS)).await;
+        let mut cluster = Cluster::start_newest(plan).await;
         call(&mut cluster, "PUT", "/cluster/v1/secrets/db", &json!(12_345_678), 200).await;
         (lrp["process_guid"], lrp["domain"], lrp["instances"]) = (json!(GUID), json!("tests"), json!(1));
         (lrp["env"], lrp["secrets"]) = (json!([{ "name": "COLOR", "value": "red" }]), json!({ "DB": "db" }));
@@ -246,7 +241,7 @@ async fn a_command_runs_in_a_container_and_leaves_nothing_behind() {
     let registry = Registry::start();
     let image: Image = registry.image("busybox").parse().unwrap();
     let container = json!({ "args": ["sleep", "600"], "user": "app", "stop_signal": "SIGKILL" });
-    let plan = Plan { cell: ", images = true", ..Plan::default() };
+    let plan = Plan { cell: ", images = true", isolated: true, ..Plan::default() };
     let stage = Stage::start(plan, json!({ "rootfs": image.rootfs(), "container": container })).await;
 
     let inside = "id -un; cat /www/index.html";

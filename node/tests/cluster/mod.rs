@@ -24,6 +24,7 @@ mod evacuation;
 mod exec;
 mod followed_events;
 mod freeze;
+mod image_tags;
 mod job_output;
 mod jobs_and_nodes;
 mod leader_killed;
