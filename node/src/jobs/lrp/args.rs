@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_manifest_may_be_short() {
-        let object = r#"{"lrp":{"name":"web","image":"shop/web:1.8","env":{"V":1.10},"label":2}}"#;
+        let object = r#"{"lrp":"{name: web, image: 'shop/web:1.8', env: {V: 1.10}, label: 2}"}"#;
         let Order::Apply { lrp, .. } = made(Kind::Apply, object).unwrap() else { panic!("not that order") };
         let LrpManifest { lrp, own } = serde_json::from_str(&lrp).unwrap();
         assert_eq!((&*lrp.process_guid, &*lrp.rootfs), ("web", "docker:///shop/web#1.8"));
