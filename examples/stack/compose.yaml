@@ -14,7 +14,7 @@ services:
     environment: {POSTGRES_PASSWORD_FILE: /run/secrets/db_password}
     secrets: [db_password]
     volumes: [data:/var/lib/postgresql/data]
-    healthcheck: {test: pg_isready -h 127.0.0.1}
+    healthcheck: {test: pg_isready -h 127.0.0.1 -U postgres}
   queue: {image: "redis:7", volumes: [queue:/data]}
   migrate: {<<: *app, command: migrate, depends_on: {db: {condition: service_healthy}}}
   web: {<<: *app, command: web, deploy: {replicas: 3}}

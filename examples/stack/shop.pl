@@ -8,8 +8,8 @@ use warnings;
 use IO::Socket::INET;
 
 $| = 1;
-# Process 1 of a container ignores the signals that it does not handle.
-$SIG{TERM} = sub { exit };
+# Process 1 of a container ignores the signals that it does not handle. This image stops it with SIGINT.
+$SIG{TERM} = $SIG{INT} = sub { exit };
 $ENV{PGPASSWORD} = `cat /run/secrets/db_password`;
 
 sub sql {
