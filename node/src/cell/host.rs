@@ -296,7 +296,7 @@ impl HostDrivers {
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
         match &mut contents.container {
             Some(container) => {
-                (container.door, environment.inside) = (door, Some(capstan_container::ADDRESS))
+                (container.door, environment.inside) = (door, Some(capstan_container::ADDRESS));
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),
             None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),

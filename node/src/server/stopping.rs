@@ -112,7 +112,7 @@ impl Serving {
             Ok(End::Lost) if self.node.keeps_instances() => self.node.executor.let_go(),
             // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
             Ok(End::Removed) if !self.runs_jobs().await => {
-                stop_instances(self.cell.as_ref(), &self.node.cluster).await
+                stop_instances(self.cell.as_ref(), &self.node.cluster).await;
             }
             Ok(End::Lost | End::Removed) => drop(self.node.executor.shut_down().await),
             Err(_) => {}
