@@ -186,7 +186,7 @@ fn read_ready_file(path: &Path) -> anyhow::Result<Vec<ReadyNode>> {
     Ok(file.nodes)
 }
 
-fn beside_this_program() -> anyhow::Result<PathBuf> {
+pub(crate) fn beside_this_program() -> anyhow::Result<PathBuf> {
     let program = std::env::current_exe()?.with_file_name("capstan");
     ensure!(program.exists(), "{} does not exist: build it, or pass --capstan FILE", program.display());
     Ok(program)

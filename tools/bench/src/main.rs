@@ -9,6 +9,7 @@
 //! | [`guarded`], [`web`] | their cluster, in which each node has a guardian service, and these instances |
 //! | [`raft`], [`instances`], [`history`], [`planner`], [`lint`] | benchmarks of parts, in this process |
 //! | [`stores`], [`local_api`] | these parts |
+//! | [`containers`] | the start of a container, beside podman |
 //! | [`against_etcd`], [`etcd`] | the comparison with etcd, and its processes and API |
 //! | [`load`], [`workload`], [`report`] | clients in closed loops, their keys and values, the output |
 
@@ -16,6 +17,7 @@ mod against_etcd;
 mod backup;
 mod calls;
 mod cluster;
+mod containers;
 mod counters;
 mod disk;
 mod endpoints;
@@ -77,6 +79,8 @@ enum Bench {
     Updates(updates::UpdatesArgs),
     /// Time until an instance has left all lists of endpoints, and DNS answers per second
     Endpoints(endpoints::EndpointsArgs),
+    /// Start time and memory of a container, of a host process, and of podman run, which must be installed
+    Containers(containers::ContainersArgs),
     /// Memory of a node with many instances, and the time to list, place and converge them
     Instances(instances::InstancesArgs),
     /// Memory and disk space of a node with many finished requests, and the time to find and delete them
@@ -141,6 +145,7 @@ async fn measure(bench: &Bench) -> anyhow::Result<()> {
         Bench::Restarts(args) => restarts::run(args).await,
         Bench::Updates(args) => updates::run(args).await,
         Bench::Endpoints(args) => endpoints::run(args).await,
+        Bench::Containers(args) => containers::run(args),
         Bench::Instances(args) => instances::run(args).await,
         Bench::History(args) => history::run(args).await,
         Bench::Growth(args) => growth::run(args).await,

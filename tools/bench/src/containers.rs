@@ -1,0 +1,154 @@
+//! `bench containers` starts the same shell as a host process, in a container of Capstan, and with `podman run`.
+//!
+//! The time runs until the shell's first line of output. The memory is the anonymous memory of all processes
+//! that stay for it. That leaves out podman's client, which a detached container would not have. No node takes
+//! part: it adds the same to a host process and to a container.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Instant,
+};
+
+use anyhow::{Context, ensure};
+use capstan_container::request::{ImageRequest, Invocation, Launch, Pulled, Store};
+use nix::sys::prctl;
+use serde::Serialize;
+
+use crate::{
+    cluster::beside_this_program,
+    process::Memory,
+    report::{finish, median, ms, table, write_json},
+    scratch::Scratch,
+};
+
+/// It ends with its input.
+const SHELL: [&str; 3] = ["sh", "-c", "echo ready; read -r _ || true"];
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct ContainersArgs {
+    /// An image with sh; it is pulled before the measurement
+    image: String,
+    /// Starts of each kind
+    #[arg(long, default_value_t = 21)]
+    rounds: usize,
+    /// The binary that runs containers [default: the capstan beside this program]
+    #[arg(long, value_name = "FILE")]
+    capstan: Option<PathBuf>,
+    /// Folder for temporary data
+    #[arg(long, value_name = "DIR", default_value = "/tmp")]
+    data: PathBuf,
+    /// Also write the figures to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Options for podman run
+    #[arg(last = true)]
+    podman: Vec<String>,
+}
+
+/// The medians of one kind.
+#[derive(Debug, Serialize)]
+struct Started {
+    kind: &'static str,
+    start_ms: f64,
+    anonymous_mib: f64,
+}
+
+pub(crate) fn run(args: &ContainersArgs) -> anyhow::Result<()> {
+    // podman leaves its helpers as orphans.
+    prctl::set_child_subreaper(true)?;
+    let program = args.capstan.clone().map_or_else(beside_this_program, Ok)?;
+    let scratch = Scratch::below(&args.data)?;
+    let figures = compare(args, &program, scratch.path());
+    capstan(&program, ImageRequest::Remove { dir: scratch.path().join("images") }.invocation()).status()?;
+    let figures = figures?;
+
+    let mut rows = table(&["", "start ms", "anonymous MiB"]);
+    for Started { kind, start_ms, anonymous_mib } in &figures {
+        rows.add_row([(*kind).to_owned(), format!("{start_ms:.1}"), format!("{anonymous_mib:.1}")]);
+    }
+    println!("{}", finish(rows));
+    write_json(args.json.as_deref(), &figures)
+}
+
+fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<Vec<Started>> {
+    let mut host = Command::new(SHELL[0]);
+    host.args(&SHELL[1..]);
+    let mut podman = Command::new("podman");
+    podman.args(["run", "--rm", "--interactive", "--entrypoint", SHELL[0]]);
+    podman.args(&args.podman).arg(&args.image).args(&SHELL[1..]);
+    let container = launcher(program, dir, &args.image)?;
+    let mut kinds = [("host process", host), ("container", container), ("podman run", podman)]
+        .map(|(kind, command)| (kind, command, Vec::new()));
+    // The kinds take turns, so that other load slows all alike. In round 0, podman pulls the image.
+    for round in 0..=args.rounds {
+        for (kind, command, starts) in &mut kinds {
+            let start = start(command).with_context(|| format!("cannot measure a {kind}"))?;
+            starts.extend((round > 0).then_some(start));
+        }
+    }
+    let medians = kinds.map(|(kind, _, starts)| {
+        let (times, memories) = starts.into_iter().unzip();
+        Started { kind, start_ms: median(times), anonymous_mib: median(memories) }
+    });
+    Ok(medians.into())
+}
+
+/// Pulls the image, and returns the command that runs the shell in it.
+fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> {
+    let store =
+        Store { dir: dir.join("images"), bytes_max: u64::MAX, insecure_registries: vec![], auth_file: None };
+    let pull = ImageRequest::Pull { store: store.clone(), image: image.to_owned(), progress: None };
+    let output = capstan(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
+    let pulled: Pulled = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
+    let launch = Launch {
+        store,
+        image: format!("{}@{}", image.split_once('@').map_or(image, |(name, _)| name), pulled.digest),
+        dir: dir.join("container"),
+        name: "bench".to_owned(),
+        container: serde_json::from_value(serde_json::json!({"entrypoint": SHELL}))?,
+        idle: false,
+        env: Vec::new(),
+        inherit: Vec::new(),
+        mounts: Vec::new(),
+        files: Vec::new(),
+        ports: Vec::new(),
+        network: None,
+        cluster_dns: None,
+        link_local: false,
+    };
+    Ok(capstan(program, launch.invocation()))
+}
+
+fn capstan(program: &Path, invocation: Invocation) -> Command {
+    let mut command = Command::new(program);
+    command.args(invocation.args).envs(invocation.env);
+    command
+}
+
+/// Returns the milliseconds and the MiB of one start.
+fn start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
+    let (earlier, begun) = (descendants("self"), Instant::now());
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut line = String::new();
+    BufReader::new(child.stdout.as_mut().context("it has no output")?).read_line(&mut line)?;
+    let took = begun.elapsed();
+    let is_podman =
+        |pid: &str| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "podman\n");
+    let stay = descendants("self").into_iter().filter(|pid| !earlier.contains(pid) && !is_podman(pid));
+    // One that has ended meanwhile has no memory.
+    let mib = stay.filter_map(|pid| Memory::largest([pid]).ok()).map(|memory| memory.anonymous_mib).sum();
+    let status = child.wait()?;
+    ensure!(line == "ready\n" && status.success(), "it has failed: {status}");
+    Ok((ms(took), mib))
+}
+
+fn descendants(process: &str) -> Vec<String> {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let lists: Vec<_> =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
+    let children = lists.iter().flat_map(|list| list.split_whitespace());
+    children.flat_map(|child| descendants(child).into_iter().chain([child.to_owned()])).collect()
+}
