@@ -108,13 +108,16 @@ impl Images {
 
     /// The present digest of a tag.
     pub(crate) async fn resolve(&self, image: String) -> Result<String, ResolveError> {
+        // The caller's message names the image.
+        let prefix = format!("cannot resolve {image}: ");
+        let reason = |message: &str| last_line(message).trim_start_matches(&prefix).to_owned();
         let request = ImageRequest::Resolve { store: self.store.clone(), image };
         match self.run(request.invocation(), RESOLVE_MAX).await {
             Ok(output) => Ok(last_line(&output).to_owned()),
             Err(ProgramFailed { status: Some(status), message }) if status != i32::from(EXIT_TEMPORARY) => {
-                Err(ResolveError::Refused(last_line(&message).to_owned()))
+                Err(ResolveError::Refused(reason(&message)))
             }
-            Err(failed) => Err(ResolveError::Unreachable(last_line(&failed.message).to_owned())),
+            Err(failed) => Err(ResolveError::Unreachable(reason(&failed.message))),
         }
     }
 

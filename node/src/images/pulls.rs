@@ -28,8 +28,12 @@ impl Pulls {
         ListedPull { pulls: self, instance }
     }
 
+    /// One for each image. Of several instances, one pulls and gets the errors, and the others wait for it.
     pub(crate) fn all(&self) -> Vec<ImagePull> {
-        self.lock().values().cloned().collect()
+        let mut pulls: Vec<ImagePull> = self.lock().values().cloned().collect();
+        pulls.sort_by_cached_key(|pull| (pull.image.clone(), pull.error.is_none(), pull.since));
+        pulls.dedup_by(|later, first| later.image == first.image);
+        pulls
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<InstanceId, ImagePull>> {
@@ -40,11 +44,9 @@ impl Pulls {
 impl ListedPull<'_> {
     /// Notes a line of the progress of `capstan __image`.
     pub(crate) fn note(&self, line: &str) {
-        self.pulls.lock().entry(self.instance).and_modify(|pull| {
-            line.clone_into(&mut pull.progress);
-            if let Some(reason) = line.strip_prefix(RETRY_PREFIX) {
-                pull.error = Some(reason.to_owned());
-            }
+        self.pulls.lock().entry(self.instance).and_modify(|pull| match line.strip_prefix(RETRY_PREFIX) {
+            Some(reason) => (pull.progress, pull.error) = (String::new(), Some(reason.to_owned())),
+            None => line.clone_into(&mut pull.progress),
         });
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
         @for (cell_id, pull) in pulls {
             @if let Some(error) = &pull.error {
                 @let headline = html! {
-                    (shown.cell_link(cell_id)) " cannot pull " b { (pull.image) } ". It has tried for "
+                    (shown.cell_link(cell_id)) " cannot pull the image. It has tried for "
                     (since(pull.since, shown.now)) ", and keeps trying."
                 };
                 (problem(Look::Again, "pull fails", headline, Some(error), html! {}))
