@@ -98,6 +98,13 @@ impl LastCopiesAreKept {
                 _ => {}
             }
         }
+        // Only the end of its incarnation gives up a pinned instance. Its node may return before convergence.
+        let lrps = &committed.after.lrps;
+        for record in committed.after.nodes.keys().flat_map(|node| lrps.pinned_to(*node)) {
+            if record.actual.instance().is_some_and(|instance| lrps.host_of(instance.cell).is_none()) {
+                self.forget(record.actual);
+            }
+        }
         for (key, instance) in given_up {
             if let Some(actual) = record_of(&committed.after, key, instance) {
                 // It has another record of its index now.

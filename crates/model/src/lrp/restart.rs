@@ -90,8 +90,8 @@ pub(super) fn next_due(lrps: &Lrps) -> Option<Timestamp> {
     awaited(lrps).map(|(_, until)| until).min()
 }
 
-/// Decides on `CellAway`. An incarnation without a cell changes nothing, and neither does a silent cell:
-/// other cells get its instances already.
+/// Decides on `CellAway`. An incarnation without a cell changes nothing, and neither does a silent cell
+/// without pinned instances: other cells get its instances already.
 pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Decision {
     let present = present_cell(&state.lrps, incarnation.node);
     let Some(cell) = present.filter(|cell| cell.incarnation == incarnation) else {
@@ -118,9 +118,9 @@ pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
     }
 }
 
-/// The cell of a node, unless it is silent.
+/// The cell of a node, if its instances still count. Of a silent cell, only the pinned ones do.
 fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
-    lrps.cells.get(&node).filter(|cell| !cell.silent)
+    lrps.cells.get(&node).filter(|cell| !cell.silent || lrps.pinned_to(node).next().is_some())
 }
 
 /// Ends a cell, and keeps its instances and tasks for its node's next incarnation.

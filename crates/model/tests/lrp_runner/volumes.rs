@@ -6,6 +6,7 @@ use capstan_model::{
     command::Command as ModelCommand,
     ids::NodeId,
     lrp::{
+        guid::Guid,
         network,
         sandbox::{Mount, Sandbox, Source},
     },
@@ -57,7 +58,7 @@ impl Runner {
         let (state, mut text) = (&self.replica.state, String::new());
         for (name, volume) in state.volumes.iter() {
             let Users { lrps, tasks } = volumes::users(state, name);
-            let users: Vec<&str> = lrps.iter().chain(&tasks).map(|guid| guid.as_str()).collect();
+            let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();
             writeln!(text, "{name}: {volume:?}, users {users:?}").unwrap();
         }
         if text.is_empty() { "none\n".to_owned() } else { text }
