@@ -79,7 +79,8 @@ impl FromStr for Image {
 
     /// As in Docker, the first component is a registry if it has a dot or a port, or is `localhost`.
     fn from_str(text: &str) -> Result<Self, InvalidImage> {
-        let named = text.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
+        let named =
+            text.split_once('/').filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost");
         let (registry, path) = named.unwrap_or(("", text));
         Self::checked(registry, path, ':')
     }
@@ -101,12 +102,15 @@ impl fmt::Display for InvalidImage {
 impl std::error::Error for InvalidImage {}
 
 fn is_registry(text: &str) -> bool {
-    !text.starts_with(['-', '.', ':']) && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
+    !text.starts_with(['-', '.', ':'])
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
 }
 
 fn is_component(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    text.starts_with(is_plain) && text.ends_with(is_plain) && text.chars().all(|c| is_plain(c) || "._-".contains(c))
+    text.starts_with(is_plain)
+        && text.ends_with(is_plain)
+        && text.chars().all(|c| is_plain(c) || "._-".contains(c))
 }
 
 fn is_tag(text: &str) -> bool {

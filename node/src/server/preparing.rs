@@ -150,10 +150,13 @@ impl Preparation {
         };
 
         let node = OpenNode { config, member, key, job_types, executor, images, net, cluster };
-        node.may_start()?;
-        node.raise_version_if_founding()?;
-        node.log_opened();
-        let cell = node.begin_incarnation().await;
+        let begin = async {
+            node.may_start()?;
+            node.raise_version_if_founding()?;
+            node.log_opened();
+            node.begin_incarnation().await
+        };
+        let cell = begin.await;
         if cell.is_err() {
             // If Raft ended with the runtime, the node would report a failed disk instead of this error.
             node.cluster.shutdown().await;

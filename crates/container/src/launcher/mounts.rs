@@ -86,7 +86,7 @@ pub(super) fn mount_root(plan: &Plan) -> io::Result<File> {
     mount_new("overlay", ROOT, &options).map_err(|error| {
         with_remedy(
             error,
-            format_args!("use Linux 5.11 or later, and ext4, XFS or Btrfs for {}", changes.display()),
+            format_args!("use Linux 5.12 or later, and ext4, XFS or Btrfs for {}", changes.display()),
         )
     })?;
     File::open(ROOT)
