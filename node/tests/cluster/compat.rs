@@ -48,8 +48,15 @@ const VERSIONS: [(u32, &[Table]); 3] = [
     (3, &[]),
 ];
 /// The tables of the newest version, which has no stored data before its release.
-const UNRELEASED: [Table; 6] =
-    [Table::Secret, Table::SecretKeys, Table::Triggers, Table::Trigger, Table::PendingTrigger, Table::Child];
+const UNRELEASED: [Table; 7] = [
+    Table::Secret,
+    Table::SecretKeys,
+    Table::Triggers,
+    Table::Trigger,
+    Table::PendingTrigger,
+    Table::Child,
+    Table::Volume,
+];
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
