@@ -26,6 +26,11 @@ pub(super) fn path(folder: &Path, cache_key: &str, instance: InstanceId) -> Path
     }
 }
 
+/// The place of one of an instance's archives without a cache key. `source` tells it from the others.
+pub(super) fn uncached(folder: &Path, source: &str, instance: InstanceId) -> PathBuf {
+    folder.join(format!("{instance}-{:032x}", xxhash_rust::xxh3::xxh3_128(source.as_bytes())))
+}
+
 /// The place of an archive while it is fetched. Each download of an instance has its own number.
 pub(super) fn part(folder: &Path, instance: InstanceId, number: u64) -> PathBuf {
     folder.join(format!("{instance}-{number}.part"))

@@ -26,9 +26,13 @@ impl HostDriver {
     pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, String> {
         let _permit = permit(&self.cell.fetches, scope).await;
         let folder = &self.cell.folders.downloads;
-        // So the cache has only archives that passed this check.
-        let checksum = if download.cache_key.is_empty() { "" } else { &*download.checksum };
-        let archive = downloads::path(folder, &format!("{}{checksum}", download.cache_key), self.id);
+        // With the checksum in its name, an archive is reused only if it has passed this check.
+        let Download { from, cache_key, checksum, .. } = download;
+        let mut archive = if cache_key.is_empty() {
+            downloads::uncached(folder, &format!("{from}{checksum}"), self.id)
+        } else {
+            downloads::path(folder, &format!("{cache_key}{checksum}"), self.id)
+        };
         let part = downloads::part(folder, self.id, rand::random());
         let headers = download.headers_with(|variable| self.secrets().in_header(variable));
         let options = TransferOptions {
@@ -55,6 +59,10 @@ impl HostDriver {
         // The process writes the length, because the archive may be gone when another incarnation of the node
         // asks again.
         let bytes = output.parse::<u64>().map_err(|_| output)?;
+        if cache_key.is_empty() && !tokio::fs::try_exists(&archive).await.unwrap_or(true) {
+            // A node of 0.2.0 began this step, and it had one place for all such archives.
+            archive = downloads::path(folder, "", self.id);
+        }
         let (folder, spared) = (folder.clone(), archive.clone());
         let trimmed = spawn_blocking(move || downloads::trim(&folder, downloads::BYTES_MAX, &spared));
         trimmed.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
