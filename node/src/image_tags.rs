@@ -38,9 +38,25 @@ impl TagResolver {
         nodes
     }
 
+    /// Whether a cell with images is silent, or its node is restarting.
+    fn awaits_cell(&self) -> bool {
+        let view = self.cluster.view();
+        let state = view.state();
+        state
+            .nodes
+            .keys()
+            .filter_map(|node| state.lrps.cell_on(*node))
+            .any(|cell| cell.rootfs.runs_images() && (cell.silent || state.lrps.is_away(cell.incarnation)))
+    }
+
     /// The first cell that responds decides.
     async fn ask_cells(self, image: String) -> Result<String, ResolveError> {
-        let mut error = ResolveError::NoCell;
+        // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
+        let mut error = if self.awaits_cell() {
+            ResolveError::Unreachable("no cell that runs images is reachable".to_owned())
+        } else {
+            ResolveError::NoCell
+        };
         for node in self.cells() {
             let reply = if node == self.cluster.node_id() {
                 Ok(self.of_this_node(image.clone()).await)
