@@ -10,7 +10,7 @@ use capstan_model::{
     steps::{JobImage, Process},
     workflow::{
         graph::{CreateError, CreateOutput},
-        json::JsonMap,
+        json::{JsonMap, JsonText},
     },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
@@ -67,7 +67,7 @@ impl JobType for Container {
 pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), String> {
     let image = JobImage::new(&text_arg(args, "image")?, optional_text_arg(args, "network")?)?;
     let program = optional_text_arg(args, "cmd")?.filter(|cmd| !cmd.trim().is_empty());
-    let words: Vec<String> = match args.get("args").map(|words| words.to_value()) {
+    let words: Vec<String> = match args.get("args").map(JsonText::to_value) {
         Some(list @ Value::Array(_)) => {
             serde_json::from_value(list).map_err(|_| "arg args: expected a list of strings".to_owned())?
         }

@@ -43,7 +43,7 @@ impl Cell {
             chown(&dir, Some(NOBODY), Some(NOBODY)).expect("chown");
             // `nobody` may be unable to reach the target directory.
             let mut install = Command::new("install");
-            install.arg(env!("CARGO_BIN_EXE_capstan-container")).arg(dir.path().join("binary"));
+            install.arg(env!("CARGO_BIN_EXE_container-stand-in")).arg(dir.path().join("binary"));
             assert!(install.status().expect("install").success());
             let images = dir.path().join("images");
             let store =

@@ -54,7 +54,7 @@ impl Cell {
             touch capstan && mount --bind \"$0\" capstan"
         );
         let mut shell = Command::new("sh");
-        shell.args(["-c", &script, env!("CARGO_BIN_EXE_capstan-container")]).current_dir(&top);
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_container-stand-in")]).current_dir(&top);
         assert!(shell.status().unwrap().success());
         let registry = Registry::start();
         let image = registry.image("busybox");
