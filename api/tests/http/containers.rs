@@ -170,8 +170,10 @@ async fn a_version_has_the_digest_that_its_tag_had() {
     assert_eq!(cluster.rootfs().await, rootfs("c"), "a digest in the manifest stays");
 
     cluster.registry_responds(Err(ResolveError::NoCell));
-    cluster.call("PUT", DB, tagged(), 202).await;
-    assert_eq!(cluster.rootfs().await, "docker:///postgres#16");
+    cluster.call("PUT", DB, tagged(), 503).await;
+    assert_eq!(cluster.rootfs().await, rootfs("c"), "a stored digest is not dropped");
+    cluster.call("PUT", "/cluster/v1/lrps/new", tagged(), 202).await;
+    assert_eq!(cluster.get("/v1/desired_lrps/new").await["rootfs"], "docker:///postgres#16");
 }
 
 #[tokio::test]

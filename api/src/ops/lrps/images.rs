@@ -11,8 +11,8 @@ use crate::{
     http::error::InputError,
 };
 
-/// Adds the present digest to an image without one. While no cell runs images, the tag stays as it is, and
-/// cells read it at each start.
+/// Adds the present digest to an image without one. While no cell runs images, the tag of an LRP that has
+/// no digest yet stays as it is, and cells read it at each start.
 ///
 /// # Errors
 /// [`InputError::NoSuchImage`] and [`InputError::RegistryUnreachable`].
@@ -29,8 +29,20 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
             Arc::make_mut(&mut apply.definition).rootfs = rootfs.into();
             Ok(())
         }
+        // The bare tag would be a new version, whose instances follow the tag.
+        Err(ResolveError::NoCell) if has_digest(api, apply) => {
+            Err(InputError::RegistryUnreachable { image, reason: "no cell runs images now".to_owned() })
+        }
         Err(ResolveError::NoCell) => Ok(()),
         Err(ResolveError::Refused(reason)) => Err(InputError::NoSuchImage { image, reason }),
         Err(ResolveError::Unreachable(reason)) => Err(InputError::RegistryUnreachable { image, reason }),
     }
+}
+
+/// Whether the stored version of the LRP has a digest.
+fn has_digest(api: &Context, apply: &Apply) -> bool {
+    let view = api.parts.cluster.view();
+    let stored = view.state().lrps.desired(apply.guid.as_str());
+    let image = stored.and_then(|desired| Image::from_rootfs(&desired.definition.rootfs)?.ok());
+    image.is_some_and(|image| image.digest.is_some())
 }
