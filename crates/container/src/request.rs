@@ -97,7 +97,7 @@ pub struct Bind {
 pub enum BindSource {
     /// An existing directory. If it is empty, it first gets the image's files and owner at that path.
     Volume(PathBuf),
-    /// An existing path. Its owners stay as they are.
+    /// An existing path without symlinks. Its owners stay as they are.
     Host(PathBuf),
     /// The directory that this variable of the launcher names. The container gets a copy of its files in memory.
     CopyOf(String),

@@ -18,7 +18,7 @@ use nix::{
     sys::stat::{self, umask},
 };
 use rustix::{
-    fs::{Mode, OFlags, ResolveFlags, openat2},
+    fs::{CWD, Mode, OFlags, ResolveFlags, openat2},
     io::Errno,
     mount::mount_bind_recursive,
 };
@@ -116,7 +116,15 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
                     .cannot(format_args!("prepare the volume at {}", mount.path))?;
                 dir
             }
-            BindSource::Host(path) | BindSource::Shared(path) => path,
+            BindSource::Host(path) => {
+                // A container may have put a symlink on the way since the node checked the path.
+                let flags = OFlags::PATH | OFlags::CLOEXEC;
+                let opened = openat2(CWD, path.as_path(), flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
+                let opened = opened.cannot(format_args!("open {} without symlinks", path.display()))?;
+                bundle.bind(&path_of(&opened), &mount.path, mount.read_only)?;
+                continue;
+            }
+            BindSource::Shared(path) => path,
             BindSource::CopyOf(_) => continue,
         };
         bundle.bind(source, &mount.path, mount.read_only)?;
