@@ -17,7 +17,7 @@ use std::{
 
 use nix::fcntl::OFlag;
 
-use crate::protocol::key::ProcessKey;
+use crate::{clock::BootTime, protocol::key::ProcessKey};
 
 pub(crate) const RESULT: &str = "result";
 pub(crate) const STATUS: &str = "status";
@@ -30,7 +30,17 @@ pub fn root(data: &Path) -> PathBuf {
 /// Removes all scratch folders. No job may run. Each incarnation numbers its calls from 1, so it would find
 /// the results of another one.
 pub(crate) fn remove_all(data: &Path) -> io::Result<()> {
-    remove_tree(&root(data))
+    let jobs = root(data);
+    match remove_tree(&jobs) {
+        // A killed container leaves files of other users. They must not keep the node from starting.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let left = fs::read_dir(&jobs)?.collect::<io::Result<Vec<_>>>()?;
+            left.iter().enumerate().try_for_each(|(number, entry)| {
+                fs::rename(entry.path(), jobs.join(format!("ended-{}-{number}", BootTime::now().0)))
+            })
+        }
+        removed => removed,
+    }
 }
 
 /// Removes a directory that work has written to. It may be missing.
