@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(20);
 const BEFORE_STATUS: [&str; 5] =
     ["http status: ", "from registry ", "statuscode: ", "parsing http ", "fetching blob "];
 /// Parts of skopeo's messages that mean an overloaded or unreachable registry, or a cut connection.
-const TEMPORARY: [&str; 15] = [
+const TEMPORARY: [&str; 16] = [
     "too many requests",
     "toomanyrequests:",
     "connection refused",
@@ -45,6 +45,7 @@ const TEMPORARY: [&str; 15] = [
     "network is unreachable",
     "no route to host",
     "server misbehaving",
+    "temporary failure in name resolution",
 ];
 
 /// Asks the registry for the digest of a tag.
