@@ -23,7 +23,10 @@ check_image() {
     return 0
   fi
   ensure_container_packages
-  have podman || install_packages "to test the container image" podman
+  if ! have podman; then
+    install_packages "to test the container image" podman
+    disable_units podman.socket podman.service podman-restart.service podman-auto-update.{timer,service}
+  fi
   build_capstan dev
   unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/image-test" "$(capstan_program dev)"
 }

@@ -3,9 +3,19 @@
 
 # Installs what the package capstan-containers depends on, and the programs that make and serve images.
 ensure_container_packages() {
+  local new_units=()
+  have docker-registry || new_units=(docker-registry.service)
   have crun skopeo slirp4netns newuidmap nft ip catatonit buildah debootstrap docker-registry busybox ||
     install_packages "to test containers" crun skopeo slirp4netns uidmap nftables iproute2 catatonit buildah \
       debootstrap docker-registry busybox-static
+  disable_units "${new_units[@]}"
+}
+
+# Debian starts the services of a new package, now and at each boot. The tests need only its programs.
+disable_units() {
+  if (($# == 0)) || ! have systemctl; then return 0; fi
+  systemctl disable "$@" >&2 || say "could not disable $*"
+  [[ ! -d /run/systemd/system ]] || systemctl stop "$@" >&2 || say "could not stop $*"
 }
 
 # Prints a folder with a new Debian, of the same release and from the same mirror as this machine. The cache
