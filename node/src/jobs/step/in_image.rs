@@ -64,7 +64,7 @@ pub(super) fn command(
                 .open(path)?
                 .set_permissions(Permissions::from_mode(0o666))?;
         }
-        mount(BindSource::Host(path.to_owned()), &inside);
+        mount(BindSource::Host(path.canonicalize()?), &inside);
         request.env.push((variable.to_owned(), inside));
     }
 
