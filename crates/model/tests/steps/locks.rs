@@ -16,6 +16,7 @@ const CONTENDERS: u32 = 4;
 
 /// `CAPSTAN_ROUNDS=100000` is the full proof.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test reads the variable, not the model")]
 fn handovers_leak_no_lock() {
     let handovers = std::env::var("CAPSTAN_ROUNDS").map_or(2_000, |rounds| rounds.parse().unwrap());
     let mut world = World::new();
