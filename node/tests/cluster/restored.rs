@@ -147,6 +147,7 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
 
     call(cluster, "PUT", "/v1/domains/tests", &Value::Null, 204).await;
     desire(cluster, &serving(INSTANCES)).await;
+    until("version 4 and a cell", async || client.create_volume("data", "cell-1").await.ok()).await;
     for (guid, text) in [(DONE_TASK, "exit 0"), (RUNNING_TASK, "sleep 600")] {
         let task = json!({
             "task_guid": guid, "domain": "tests", "rootfs": "preloaded:host", "memory_mb": 8,
@@ -173,6 +174,7 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
         vec![],
         vec![("name", "greeting".to_owned())],
         vec![("version", "current".to_owned())],
+        vec![("volume", "data".to_owned())],
         vec![("process_guid", GUID.to_owned()), ("index", "0".to_owned())],
         vec![("task_guid", DONE_TASK.to_owned())],
         vec![("task_guid", RUNNING_TASK.to_owned())],
@@ -285,6 +287,9 @@ fn reason(old: &Old, Difference { at, was, now }: &Difference) -> Option<&'stati
     }
     if at.starts_with("/v1/actual_lrps") && of_instance.contains(&member) {
         return Some("instances wait for the release");
+    }
+    if at.starts_with("/cluster/v1/volumes") && member == "state" && now == "lost" {
+        return Some("volumes belong to removed nodes");
     }
     if at.contains(RUNNING_TASK) && of_task.contains(&member) {
         return Some("a task that ran has failed");
