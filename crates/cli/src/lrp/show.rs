@@ -43,7 +43,10 @@ impl clap::Args for Format {
         let formats = PossibleValuesParser::new(["table", "json", "yaml"]);
         let parser = formats.map(|format| if format == "json" { Output::Json } else { Output::Table });
         let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").value_parser(parser);
-        command.arg(output.help("Format of the output; yaml prints the manifest, which `apply` reads"))
+        command.arg(
+            output
+                .help("Format of the output; yaml prints the manifest, which `apply` reads [default: table]"),
+        )
     }
 
     fn augment_args_for_update(command: Command) -> Command {
