@@ -44,9 +44,9 @@ pub struct PeersAnswered {
     pub usages: Usages,
     /// Answers [`GET_KEY`] and [`STORE_KEY`].
     pub keyring: Keyring,
-    /// Answers [`RESOLVE_IMAGE`].
+    /// Serves [`RESOLVE_IMAGE`].
     pub image_tags: TagResolver,
-    /// Answers [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
+    /// Serves [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
     pub sessions: Sessions,
     /// Answers [`NODE_STATUS`], once this node serves callers.
     pub api: Arc<OnceLock<Api>>,

@@ -27,7 +27,7 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Has no door yet. `address` is that of the cell. The error is a text for the owner.
+    /// Has no door yet. `address` is that of the cell. The error is a message for the owner.
     pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, String> {
         let Self { guid, rootfs, action, sandbox, publish } = *self;
         let image = Image::from_rootfs(rootfs).transpose();

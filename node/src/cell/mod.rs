@@ -80,7 +80,7 @@ pub trait Drivers: Send + Sync {
     /// As for an instance.
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String>;
 
-    /// Whether a volume has a directory. As in the next two, the error is a text for people.
+    /// Whether a volume has a directory. As in the next two, the error is a message.
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>>;
 
     /// Creates the directory of a volume durably. An existing one stays as it is.

@@ -34,7 +34,7 @@ pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool
     shares_volume || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
 }
 
-/// Makes sure that a volume has its directory. The error is a text for the owner of the instance.
+/// Makes sure that a volume has its directory. The error is a message for the owner of the instance.
 pub(crate) async fn provide(
     name: &VolumeName,
     drivers: &dyn Drivers,

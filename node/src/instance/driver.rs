@@ -22,8 +22,8 @@ pub trait Driver: Send + Sync {
     fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>>;
 
     /// Provides the image, the volumes and the files, as steps inside `scope`. A pull may take any time.
-    /// Returns the image's health check, if the instance runs the image's command. The error is a text for
-    /// the owner of the instance.
+    /// Returns the image's health check, if the instance runs the image's command. The error is a message
+    /// for the owner of the instance.
     fn prepare<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
         ready(Ok(None)).boxed()
     }

@@ -34,7 +34,7 @@ pub(crate) struct ContainersArgs {
     /// Starts of each kind
     #[arg(long, default_value_t = 21)]
     rounds: usize,
-    /// The binary that runs containers [default: the capstan beside this program]
+    /// The binary that runs containers [default: the capstan beside this binary]
     #[arg(long, value_name = "FILE")]
     capstan: Option<PathBuf>,
     /// Folder for temporary data

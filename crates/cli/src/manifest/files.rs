@@ -76,7 +76,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()), next)
 }
 
-/// Splits a text before each `---`, and leaves out empty documents unless all are empty. Empty lines before
+/// Splits YAML before each `---`, and leaves out empty documents unless all are empty. Empty lines before
 /// each document keep its line numbers.
 fn documents(text: &str) -> Vec<String> {
     let mut documents = vec![String::new()];

@@ -3,7 +3,7 @@
 //! An instance has its own folder. Its processes run in a container (`container.rs`, `pull.rs`), or else on
 //! the machine itself, with `cell.netns` in their own network (`network.rs`). `contents.rs` provides its
 //! volumes and files, and `command.rs` starts its processes. The guardian writes their output to files.
-//! Processes of this program move archives and files (`transfer.rs`), and end with the instance. The cell
+//! Processes of this binary move archives and files (`transfer.rs`), and end with the instance. The cell
 //! itself checks its ports (`health.rs`).
 //!
 //! The guardian may keep an instance while its node restarts, with a note for the next driver (`kept.rs`).
@@ -117,7 +117,7 @@ pub struct HostDriver {
     launch: OnceLock<Launch>,
     /// Set when its processes can start.
     is_prepared: OnceLock<()>,
-    /// Ready when its relay or its idle container has ended, with a text for the owner.
+    /// Ready when its relay or its idle container has ended, with a message for the owner.
     cut_off: OnceLock<Shared<BoxFuture<'static, String>>>,
     /// Set when the instance has ended, and released when this is dropped.
     end: OnceLock<OwnedRwLockReadGuard<()>>,
