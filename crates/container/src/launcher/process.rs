@@ -52,6 +52,8 @@ const RESOURCES: [Resource; 16] = {
 pub(super) struct Template {
     user: String,
     dir: PathBuf,
+    /// Diego's actions start in the home of their user. A directory in the manifest or the image overrides that.
+    starts_at_home: bool,
     env: Vec<(String, String)>,
     capabilities: Vec<String>,
     no_new_privileges: bool,
@@ -83,6 +85,7 @@ impl Template {
         Ok(Self {
             user: container.user.clone(),
             dir: Path::new("/").join(&container.dir),
+            starts_at_home: launch.idle && container.dir.is_empty(),
             env: usual.chain(launch.env.iter().cloned()).collect(),
             capabilities: capabilities(&container.cap_add, &container.cap_drop)?,
             no_new_privileges: container.no_new_privileges,
@@ -101,7 +104,10 @@ impl Template {
         let user = if user.is_empty() { &self.user } else { user };
         let mut identity = find_user(user, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)?;
         identity.groups.extend(self.has_shared_dir.then_some(shared::GROUP));
-        identity.dir = self.dir.join(dir).components().collect();
+        let is_at_home = self.starts_at_home
+            && matches!(open_in_root(root, &identity.home, OFlags::DIRECTORY), Ok(Some(_)));
+        let home = if is_at_home { &*identity.home } else { "" };
+        identity.dir = self.dir.join(home).join(dir).components().collect();
         Ok(identity)
     }
 

@@ -24,7 +24,7 @@ fn a_program_gets_streams_and_signals_and_ends_with_its_caller() {
         let Some(cell) = Cell::new(user) else { return };
         let enter = Enter {
             user: "app".into(),
-            workdir: "www".into(),
+            workdir: "/www".into(),
             env: vec![("OWN".into(), "own".into())],
             open_files: Some(77),
             ..cell.enter(
@@ -90,6 +90,23 @@ fn a_terminal_follows_its_size_and_interrupts() {
     (&master).write_all(b"\x03").unwrap();
     assert_eq!(lines.next().unwrap(), "interrupted\r");
     assert_eq!(program.wait().unwrap().code(), Some(5));
+}
+
+#[test]
+fn an_action_starts_in_the_home_of_its_user_unless_the_container_has_a_directory() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let mut with_dir = cell.launch("with-dir", "");
+    with_dir.container.dir = "/www".into();
+    let _launchers = [cell.start(&cell.launch("box", "")), cell.start(&with_dir)];
+    let dir = |name, user: &str, workdir: &str| {
+        let enter = Enter { user: user.into(), workdir: workdir.into(), ..cell.enter(name, "pwd") };
+        stdout(cell.command(enter.invocation()).output().unwrap())
+    };
+    assert_eq!(dir("box", "app", ""), "/home/app\n");
+    assert_eq!(dir("box", "app", ".."), "/home\n");
+    assert_eq!(dir("with-dir", "app", ""), "/www\n");
+    cell.run("box", "echo homeless:x:1002:1002::/missing:/bin/sh >> /etc/passwd");
+    assert_eq!(dir("box", "homeless", ""), "/\n");
 }
 
 #[test]
