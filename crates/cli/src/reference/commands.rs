@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use clap::{Arg, Command};
+use clap::{Arg, Command, Id};
 
 /// Columns at which lines end.
 const WIDTH: usize = 110;
@@ -25,16 +25,20 @@ pub fn commands_page(definitions: Command) -> String {
     definitions.build();
     let mut page = INTRODUCTION.to_owned();
     let is_client = |command: &&Command| command.get_arguments().any(Arg::is_global_set);
+    let mut globals = Vec::new();
     if let Some(client) = definitions.get_subcommands().find(is_client) {
-        client.get_arguments().filter(|arg| arg.is_global_set()).for_each(|arg| option(&mut page, arg));
+        for arg in client.get_arguments().filter(|arg| arg.is_global_set()) {
+            option(&mut page, arg);
+            globals.push(arg.get_id().clone());
+        }
     }
-    describe(&mut definitions, &mut BTreeSet::new(), &mut page);
+    describe(&mut definitions, globals, &mut BTreeSet::new(), &mut page);
     page
 }
 
-/// Describes a command and its subcommands. Leaves out notes in `printed`, because an earlier command has
-/// them.
-fn describe(command: &mut Command, printed: &mut BTreeSet<String>, page: &mut String) {
+/// Describes a command and its subcommands. Leaves out the options in `globals` and the notes in `printed`,
+/// because the page already has them.
+fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<String>, page: &mut String) {
     let usage = command.render_usage().to_string();
     let path = command.get_bin_name().unwrap_or_else(|| command.get_name()).to_owned();
     let level = "#".repeat(path.split(' ').count().max(2));
@@ -45,18 +49,20 @@ fn describe(command: &mut Command, printed: &mut BTreeSet<String>, page: &mut St
         let _ = writeln!(page, "{}\n", wrapped(&sentence(paragraph), ""));
     }
     let _ = writeln!(page, "    {}", usage.trim_start_matches("Usage: "));
-    let own = |arg: &&Arg| !arg.is_global_set() && !arg.is_hide_set() && arg.get_id() != "help";
+    let is_listed = |arg: &Arg| arg.is_global_set() && globals.contains(arg.get_id());
+    let own = |arg: &&Arg| !is_listed(arg) && !arg.is_hide_set() && arg.get_id() != "help";
     let options: Vec<_> = command.get_arguments().filter(own).collect();
     if !options.is_empty() {
         page.push('\n');
-        options.into_iter().for_each(|arg| option(page, arg));
+        options.iter().for_each(|arg| option(page, arg));
     }
+    globals.extend(options.iter().filter(|arg| arg.is_global_set()).map(|arg| arg.get_id().clone()));
     let notes = command.get_after_help().map(ToString::to_string);
     if let Some(notes) = notes.filter(|notes| printed.insert(notes.clone())) {
         let _ = writeln!(page, "\n```text\n{notes}\n```");
     }
     for below in command.get_subcommands_mut().filter(|below| !below.is_hide_set()) {
-        describe(below, printed, page);
+        describe(below, globals.clone(), printed, page);
     }
 }
 
@@ -145,6 +151,7 @@ Change a setting, on all nodes at once.
             1,
             "the page has the options of all client commands once"
         );
+        assert_eq!(page.matches("* `--project-directory <DIR>`").count(), 1, "and those of compose");
     }
 
     #[test]

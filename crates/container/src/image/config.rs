@@ -40,6 +40,7 @@ struct Healthcheck {
     interval: u64,
     timeout: u64,
     retries: u32,
+    start_period: u64,
 }
 
 impl ImageConfig {
@@ -55,6 +56,11 @@ impl ImageConfig {
         let ms = |ns: u64| if ns == 0 { 30_000 } else { ns.div_ceil(1_000_000) };
         let retries = if check.retries == 0 { 3 } else { check.retries };
         Some(ImageHealth { command, every_ms: ms(check.interval), timeout_ms: ms(check.timeout), retries })
+    }
+
+    /// Whether its `HEALTHCHECK` has a `--start-period`, which [`Self::health`] leaves out.
+    pub(crate) fn has_start_period(&self) -> bool {
+        self.health().is_some() && self.healthcheck.as_ref().is_some_and(|check| check.start_period > 0)
     }
 }
 
@@ -87,6 +93,14 @@ mod tests {
         for check in [json!(null), json!({"Test": null}), json!({"Test": ["NONE"]}), json!({"Test": ["CMD"]})]
         {
             assert_eq!(health(check), None);
+        }
+    }
+
+    #[test]
+    fn only_a_check_that_runs_has_a_start_period() {
+        for (kind, period, expected) in [("CMD", 1, true), ("CMD", 0, false), ("NONE", 1, false)] {
+            let config = json!({"Healthcheck": {"Test": [kind, "a"], "StartPeriod": period}});
+            assert_eq!(serde_json::from_value::<ImageConfig>(config).unwrap().has_start_period(), expected);
         }
     }
 }

@@ -85,6 +85,11 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
             ));
         }
     }
+    if image.config.has_start_period() {
+        report(format_args!(
+            "note: the image's --start-period has no effect; failed checks count only after the first success"
+        ));
+    }
     run(&Plan::new(launch, &image.config, image.layers.clone())?, entrance)
 }
 

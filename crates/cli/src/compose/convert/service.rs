@@ -215,8 +215,12 @@ impl Converter<'_> {
                 "interval" => health.every = Some(duration(field)?),
                 "timeout" => health.timeout = Some(duration(field)?),
                 "retries" => health.retries = Some(field.number()?),
-                // Failed checks never count before the first success, which covers any start period.
-                "start_period" => drop(duration(field)?),
+                "start_period" => {
+                    duration(field)?;
+                    return Err(field
+                        .at
+                        .note("has no effect; failed checks count only after the first success"));
+                }
                 "start_interval" => return Err(no_effect(field)),
                 _ => return Err(unsupported(field)),
             }

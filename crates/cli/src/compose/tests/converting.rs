@@ -45,7 +45,7 @@ fn keys_become_fields() {
             "/publish",
             json!(["22:22", "127.0.0.1:8:80/udp", "127.0.0.1:9:81/udp", "[::1]:1:2", "4:3"]),
         ),
-        ("healthcheck: {test: a || b, start_period: 1m}", "/health", shell("a || b")),
+        ("healthcheck: {test: a || b}", "/health", shell("a || b")),
         ("healthcheck: {test: [CMD-SHELL, a $$B]}", "/health", shell("a $B")),
         (
             "healthcheck: {test: [CMD, a, 1], interval: 2s, timeout: 1s, retries: 9}",
@@ -96,6 +96,7 @@ fn no_key_is_dropped_silently() {
         ("restart: no", "note", ".restart: Capstan restarts a service after each failure"),
         ("command: a && b", "note", ".command: ends at &, as in Docker"),
         ("healthcheck: {interval: 1s}", "note", ".healthcheck.interval: has no effect without test"),
+        ("healthcheck: {test: a, start_period: 1m}", "note", ".healthcheck.start_period: has no effect"),
         ("deploy: {resources: {limits: {cpus: 1}}}", "note", ".deploy.resources.limits.cpus: has no effect"),
         ("depends_on: {db: {required: false}}", "note", ".depends_on.db: db is not an active service"),
         ("volumes: [./none:/a:ro]", "note", ".volumes[0]: none does not exist, so the directory is empty"),
