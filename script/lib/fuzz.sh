@@ -54,6 +54,10 @@ fuzz() {
 # Runs target $1 for $2 seconds and prints one line about it. After a failure it also prints the output.
 fuzz_one() {
   local name=$1 found=$FINDS/found/$1 fresh=$FINDS/fresh/$1 broken=$FINDS/broken/$1 log=$FINDS/$1.log outcome=ok
+  if [[ $name == layer ]] && ((EUID != 0)); then
+    printf '%-16s %12s %9s %6s  %s\n' "$name" - - - "skipped: needs root"
+    return
+  fi
   rm -rf "$fresh"
   mkdir -p "$found" "$fresh" "$broken"
   local dictionary=$ROOT/tools/fuzz/dictionaries/$name.dict sample options=()

@@ -19,6 +19,13 @@ pub struct Target {
     pub seeds: fn() -> Vec<Seed>,
 }
 
+impl Target {
+    /// Whether this process may run it.
+    pub fn can_run(&self) -> bool {
+        self.name != targets::layer::TARGET.name || nix::unistd::geteuid().is_root()
+    }
+}
+
 /// An input from which the fuzzer starts.
 pub struct Seed {
     /// Unique within its target.
@@ -40,9 +47,11 @@ pub const TARGETS: &[Target] = &[
     targets::cron::TARGET,
     targets::dns_query::TARGET,
     targets::event_stream::TARGET,
+    targets::exec_message::TARGET,
     targets::expression::TARGET,
     targets::guardian_frame::TARGET,
     targets::http_api::TARGET,
+    targets::layer::TARGET,
     targets::log_entry::TARGET,
     targets::node_config::TARGET,
     targets::peer_frame::TARGET,
@@ -50,6 +59,7 @@ pub const TARGETS: &[Target] = &[
     targets::plugin_manifest::TARGET,
     targets::raft_message::TARGET,
     targets::result_file::TARGET,
+    targets::short_manifest::TARGET,
     targets::snapshot::TARGET,
     targets::spec_yaml::TARGET,
     targets::step_outputs::TARGET,

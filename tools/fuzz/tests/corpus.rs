@@ -24,7 +24,7 @@ fn names(folder: &Path) -> BTreeSet<String> {
 
 #[test]
 fn no_input_of_the_corpus_breaks_its_target() {
-    for target in TARGETS {
+    for target in TARGETS.iter().filter(|target| target.can_run()) {
         let folder = corpus().join(target.name);
         for name in names(&folder) {
             println!("{}/{name}", target.name);
@@ -35,11 +35,19 @@ fn no_input_of_the_corpus_breaks_its_target() {
 
 #[test]
 fn every_seed_is_understood() {
-    for target in TARGETS {
+    for target in TARGETS.iter().filter(|target| target.can_run()) {
         for seed in (target.seeds)() {
             let verdict = (target.run)(&seed.bytes);
             assert_eq!(verdict, Verdict::Understood, "{}: seed {}", target.name, seed.name);
         }
+    }
+}
+
+/// Counts the targets that the two tests above leave out as a skip.
+#[test]
+fn every_target_can_run() {
+    if let Some(target) = TARGETS.iter().find(|target| !target.can_run()) {
+        capstan_testing::skip(&format!("the fuzz target {} needs root", target.name));
     }
 }
 

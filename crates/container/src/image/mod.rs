@@ -1,6 +1,6 @@
 //! `capstan __image`: pulls, unpacks and deletes images.
 //!
-//! skopeo downloads an image, and [`unpack`] turns each layer into a directory for overlayfs. An image appears in
+//! skopeo downloads an image, and [`unpack()`] turns each layer into a directory for overlayfs. An image appears in
 //! the [`store`] whole or not at all. Any number of processes may use one store at the same time.
 
 mod config;
@@ -20,7 +20,7 @@ use std::{
 use capstan_types::Image;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-pub use self::{config::ImageConfig, store::LocalImage};
+pub use self::{config::ImageConfig, store::LocalImage, unpack::unpack};
 use crate::{
     PROGRAM,
     request::{ImageRequest, Pulled, Store},

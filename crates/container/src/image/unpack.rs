@@ -37,7 +37,10 @@ const BLOCK_BYTES: u64 = 4096;
 type Charge<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// Unpacks a tar archive, plain or compressed with gzip or zstd, into the new directory `root`.
-pub(super) fn unpack(blob: File, root: &Path, charge: Charge) -> io::Result<()> {
+///
+/// # Errors
+/// The archive is damaged, a path leaves the layer, `charge` refuses an entry, or a write fails.
+pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
     let mut blob = BufReader::with_capacity(1 << 16, blob);
     let decoded: Box<dyn Read> = match blob.fill_buf()? {
         [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(blob)),

@@ -1,0 +1,125 @@
+//! Unpacks a layer of an image.
+//!
+//! The unpacker runs in a thread whose root is a temporary directory. So every path that leaves the layer ends
+//! where this target looks, and a bug cannot damage the machine.
+
+use std::{
+    fs, io,
+    os::unix::fs::{MetadataExt, chroot},
+    path::Path,
+    thread,
+};
+
+use capstan_container::image::unpack;
+use nix::sched::{CloneFlags, unshare};
+
+use crate::{Seed, Target, Verdict};
+
+pub(crate) const TARGET: Target = Target { name: "layer", run, seeds };
+
+const BLOCK_BYTES: usize = 512;
+const LAYER_BYTES_MAX: u64 = 1 << 20;
+/// Marks a header, at [`MAGIC_AT`].
+const MAGIC: &[u8] = b"ustar";
+const MAGIC_AT: usize = 257;
+
+/// An input with a NUL is a layer. Any other lists entries for [`archive`], so that mutations often change paths.
+fn run(input: &[u8]) -> Verdict {
+    let blob = with_checksums(if input.contains(&0) { input.to_vec() } else { archive(input) });
+    let top = tempfile::tempdir().expect("there is a directory for temporary files");
+    let verdict = thread::scope(|scope| scope.spawn(|| unpack_below(top.path(), &blob)).join());
+    verdict.expect("the unpacker keeps its promises").expect("this target needs root")
+}
+
+/// Changes the root of this thread for ever.
+fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
+    unshare(CloneFlags::CLONE_FS)?;
+    chroot(top)?;
+    std::env::set_current_dir("/")?;
+    fs::create_dir("/layer")?;
+    fs::create_dir("/outside")?;
+    fs::write("/outside/file", "unchanged")?;
+    let outside = || ["/", "/outside", "/outside/file"].map(|path| describe(path).ok());
+    let before = outside();
+    assert!(before.iter().all(Option::is_some), "{before:?}");
+
+    let mut left = LAYER_BYTES_MAX;
+    let mut charge = |bytes| {
+        left = left.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
+        Ok(())
+    };
+    // A refused layer must change nothing outside either.
+    let _ = unpack(blob, Path::new("/layer"), &mut charge);
+    assert_eq!(outside(), before, "the layer has changed something outside its directory");
+    Ok(Verdict::of(fs::read_dir("/layer")?.next().is_some()))
+}
+
+/// All that an entry could change about a file or a directory.
+fn describe(path: &str) -> io::Result<String> {
+    let file = fs::symlink_metadata(path)?;
+    let content = if file.is_dir() {
+        format!("{:?}", fs::read_dir(path)?.collect::<Vec<_>>())
+    } else {
+        fs::read_to_string(path)?
+    };
+    let attribute_bytes = rustix::fs::llistxattr(path, &mut [0_u8; 1024])?;
+    let inode = (file.ino(), file.mode(), file.uid(), file.gid(), file.nlink(), file.modified()?);
+    Ok(format!("{path}: {inode:?}, {attribute_bytes} bytes of attributes, {content}"))
+}
+
+/// A tar archive without checksums. Each line is `TYPE PATH REST`, with the type flag of ustar. The rest is the
+/// target of a link, or else a line of content.
+fn archive(lines: &[u8]) -> Vec<u8> {
+    let mut archive = Vec::new();
+    for line in lines.split(|byte| *byte == b'\n') {
+        let mut words = line.splitn(3, |byte| *byte == b' ');
+        let [kind, path, rest] = [(); 3].map(|()| words.next().unwrap_or_default());
+        let has_content = !matches!(kind, b"1" | b"2") && !rest.is_empty();
+        let (target, content) =
+            if has_content { (&[][..], [rest, b"\n"].concat()) } else { (rest, Vec::new()) };
+        let size = format!("{:011o}", content.len());
+        let fields: [(usize, &[u8]); 7] = [
+            (0, path),
+            (100, b"0000755"),
+            (124, size.as_bytes()),
+            (156, kind),
+            (157, target),
+            (MAGIC_AT, MAGIC),
+            (263, b"00"),
+        ];
+        let start = archive.len();
+        for (at, value) in fields {
+            // Pads or truncates the previous field.
+            archive.resize(start + at, 0);
+            archive.extend(value);
+        }
+        archive.resize(start + BLOCK_BYTES, 0);
+        archive.extend(content);
+        archive.resize(archive.len().next_multiple_of(BLOCK_BYTES), 0);
+    }
+    archive
+}
+
+/// Corrects the checksum of each header, because no mutation gets past one.
+fn with_checksums(mut archive: Vec<u8>) -> Vec<u8> {
+    for header in archive.chunks_exact_mut(BLOCK_BYTES).filter(|block| block[MAGIC_AT..].starts_with(MAGIC)) {
+        header[148..156].fill(b' ');
+        let sum: u32 = header.iter().copied().map(u32::from).sum();
+        header[148..156].copy_from_slice(format!("{sum:07o}\0").as_bytes());
+    }
+    archive
+}
+
+fn seeds() -> Vec<Seed> {
+    let all_types =
+        "5 a\nx p 25 SCHILY.xattr.user.a=b\n0 a/b c\n1 d a/b\n2 e a\n6 e/f\n0 .wh.g\n0 a/.wh..wh..opq";
+    vec![
+        Seed::new("all-types", all_types),
+        Seed::new("archive", archive(all_types.as_bytes())),
+        Seed::new("parent", "5 a\n0 a/../../new b"),
+        Seed::new("relative-link", "2 a ../outside\n0 a/new b"),
+        Seed::new("absolute-link", "2 a /outside\n0 a/.wh..wh..opq"),
+        Seed::new("hard-link", "2 a /outside\n1 b a/file"),
+        Seed::new("replaced-links", "2 a /outside/file\n0 a b\n2 c /outside\n5 c\n0 c/new d"),
+    ]
+}

@@ -1,0 +1,64 @@
+//! Expands the short forms of manifests: in YAML as the commands do, and in JSON as the API does.
+
+use capstan_cli::manifest::versioned_lrp_of_text;
+use capstan_client::{
+    cluster::LrpManifest,
+    short::{InvalidShortForm, ShortForms, without_env_map},
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{Seed, Target, Verdict};
+
+pub(crate) const TARGET: Target = Target { name: "short_manifest", run, seeds };
+
+type Expand<T> = fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>;
+
+fn run(input: &[u8]) -> Verdict {
+    let line_lengths = |text: &[u8]| text.split(|byte| *byte == b'\n').map(<[u8]>::len).collect::<Vec<_>>();
+    assert_eq!(line_lengths(&without_env_map(input)), line_lengths(input), "errors get wrong positions");
+
+    let lrp: Expand<LrpManifest> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
+    let yaml = str::from_utf8(input).ok().and_then(|text| versioned_lrp_of_text(text).ok());
+    let understood = [
+        check(yaml, lrp),
+        check(read(input, lrp), lrp),
+        check(read(input, ShortForms::expand_task), ShortForms::expand_task),
+    ];
+    Verdict::of(understood.contains(&true))
+}
+
+fn read<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
+    let short = serde_json::from_slice(json).ok()?;
+    let mut long = serde_json::from_slice(&without_env_map(json)).ok()?;
+    expand(short, &mut long).ok().map(|()| long)
+}
+
+/// The commands send the long form, and the API expands it again. Returns whether there is a manifest.
+fn check<T: Serialize + DeserializeOwned>(manifest: Option<T>, expand: Expand<T>) -> bool {
+    let json = |manifest: T| serde_json::to_string(&manifest).expect("manifests are serialisable");
+    let Some(long) = manifest.map(json) else { return false };
+    assert_eq!(
+        read(long.as_bytes(), expand).map(json),
+        Some(long),
+        "a second expansion changes the manifest"
+    );
+    true
+}
+
+fn seeds() -> Vec<Seed> {
+    vec![
+        Seed::new(
+            "container",
+            "name: db\nimage: postgres:16\nrun: [a, b]\nuser: app\nenv: {A: 1.10, B: true}\ninstances: 2\n",
+        ),
+        Seed::new(
+            "host",
+            r#"{"name":"web","run":"a 'b;' 2>&1","env":{"A":1.10,
+"B":"c"},"setup":{"try":{"action":{"run":{"path":"d"}}}}}"#,
+        ),
+        Seed::new(
+            "task",
+            r#"{"task_guid":"t","image":"host:5000/a/b:1","run":"a | b","env":[{"name":"A","value":"b"}]}"#,
+        ),
+    ]
+}
