@@ -5,6 +5,7 @@
 //! this one, and everything in the namespace with that stage. All mounts end with them.
 
 mod crun;
+mod filter_cache;
 mod init;
 mod mounts;
 mod oci;
