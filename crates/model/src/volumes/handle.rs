@@ -104,7 +104,9 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
         return Err(Rejection::VolumeMounted { name: name.clone(), user });
     }
     sometimes!("a volume moves");
-    Ok(Volume { node: to, revision: state.index(), ..volume })
+    // A restore or a recovery removes the node, and may have lost the record of the first use.
+    let was_used = volume.was_used || state.is_gone(volume.node);
+    Ok(Volume { node: to, revision: state.index(), was_used, ..volume })
 }
 
 /// A node that is leaving would take a new volume with it.

@@ -41,7 +41,7 @@ pub struct Volume {
     /// The log index at which it was created or last moved. Reports name it, so that a late one cannot change
     /// a later volume of the same name.
     pub revision: u64,
-    /// Whether a cell has created the directory. From then on, a missing directory is an error.
+    /// Whether a cell may have created the directory. From then on, a missing directory is an error.
     pub was_used: bool,
     /// Whether its cell has to delete the directory. Nothing else allows that.
     pub is_removing: bool,

@@ -237,7 +237,7 @@ fn nothing_runs_before_the_release_and_all_waits_begin_there() {
 }
 
 #[test]
-fn a_restored_cluster_keeps_its_volumes_on_the_old_nodes() {
+fn a_restored_cluster_keeps_its_volumes_on_the_old_nodes_and_moves_them_as_used() {
     let mut world = World::new();
     world.raise(raise(versions::BUDGETS));
     world.add_cell(2);
@@ -247,6 +247,11 @@ fn a_restored_cluster_keeps_its_volumes_on_the_old_nodes() {
     world.begin_anew(restored());
     assert_eq!(world.replica.state.volumes, before);
     assert!(world.replica.state.is_gone(NodeId(2)), "so the volume may move");
+
+    world.add_cell(4);
+    world.accept(4, [Command::Volume(VolumeCommand::Move { name: "data".parse().unwrap(), to: NodeId(4) })]);
+    let moved = world.replica.state.volumes.get("data").unwrap();
+    assert!(moved.was_used, "its first use may have come after the backup");
 }
 
 #[test]
