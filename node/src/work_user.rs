@@ -40,7 +40,7 @@ impl WorkUser {
     pub(crate) async fn run(
         &self,
         program: &str,
-        Invocation { args, env }: Invocation,
+        Invocation { args, env, serves_containers }: Invocation,
         directory: &Path,
         limit: Duration,
     ) -> Result<String, ProgramFailed> {
@@ -58,6 +58,7 @@ impl WorkUser {
             output: Output::Held,
             place: ProcessPlacement::Beside,
             step: None,
+            serves_containers,
         };
         let guardian = self.guardian.clone();
         // A task, so that the guardian forgets the process even if the caller stops waiting.

@@ -20,7 +20,7 @@ const ENTER: &str = "__enter";
 const TRIAL: &str = "__container-trial";
 pub(crate) const SECOND_STAGE: &str = "__container-init";
 
-/// The number of a chunk follows. Keepers recognise the processes of this crate by the first one.
+/// The number of a chunk follows.
 const VARIABLE: &str = "CAPSTAN_CONTAINER_REQUEST_";
 /// Linux limits a variable to 128 KiB.
 const CHUNK_BYTES: usize = 100_000;
@@ -76,7 +76,7 @@ fn encode(argument: &str, request: &impl Serialize) -> Invocation {
         env.push((format!("{VARIABLE}{}", env.len()), chunk.to_owned()));
         // The empty chunk hides the further chunks of an inherited request.
         if chunk.is_empty() {
-            return Invocation { args: vec![argument.to_owned()], env };
+            return Invocation { args: vec![argument.to_owned()], env, serves_containers: true };
         }
         rest = after;
     }

@@ -14,6 +14,15 @@ use serde::{Deserialize, Serialize};
 pub struct Invocation {
     pub args: Vec<String>,
     pub env: Vec<(String, String)>,
+    /// Whether the process needs setuid programs and low ports, which the guardian may deny to others.
+    pub serves_containers: bool,
+}
+
+impl Invocation {
+    /// For a process that executes no request of this crate.
+    pub fn of_host(args: Vec<String>, env: Vec<(String, String)>) -> Self {
+        Self { args, env, serves_containers: false }
+    }
 }
 
 /// The images of a cell.

@@ -294,7 +294,7 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
         directory: spec.directory.clone().unwrap_or_default().into(),
         user: user.unwrap_or_default().into(),
         isolation: if user.is_some() { Isolation::Job } else { Isolation::None },
-        withheld: defaults.withheld,
+        withheld: defaults.withheld.unless(spec.serves_containers),
         cgroup_procs: Vec::new(),
         program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
         environment: defaults.environment_of_job(incarnation, spec),

@@ -3,19 +3,14 @@
 //! The unit of a cell with images allows setuid programs, for `newuidmap`, and low ports. Its variable
 //! `CONTAINERS_ONLY` lists which of them other programs lose. Without that variable nothing changes, so `sudo`
 //! works wherever the guardian's own sandbox allows it.
-//!
-//! This restrains a compromised program. It does not restrain the author of a manifest, who can set [`MARK`].
 
-use std::{env, ffi::OsString};
+use std::env;
 
 use nix::{errno::Errno, sys::prctl};
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
 use crate::capabilities;
-
-/// Holds the request of `__container`, `__enter` and `__image`, also if other programs wrap them.
-const MARK: &str = "CAPSTAN_CONTAINER_REQUEST_0";
 
 /// The rights that a program loses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,11 +27,13 @@ impl Withheld {
         Self { setuid: has("setuid"), low_ports: has("low-ports") }
     }
 
-    /// Drops the rights, unless `environment` is that of a container's process.
-    pub(crate) fn apply(self, environment: &[(OsString, OsString)]) -> Result<(), Errno> {
-        if environment.iter().any(|(name, _)| name == MARK) {
-            return Ok(());
-        }
+    /// A process that serves containers loses nothing.
+    pub(crate) fn unless(self, serves_containers: bool) -> Self {
+        if serves_containers { Self::default() } else { self }
+    }
+
+    /// Drops the rights.
+    pub(crate) fn apply(self) -> Result<(), Errno> {
         if self.low_ports {
             capabilities::remove(CapabilitySet::NET_BIND_SERVICE)?;
         }
@@ -57,13 +54,13 @@ mod tests {
             (!prctl::get_no_new_privs().unwrap(), permitted.contains(CapabilitySet::NET_BIND_SERVICE))
         };
         // Both are attributes of a thread.
-        let after = |setuid, low_ports, variable: &'static str| {
-            let apply = move || Withheld { setuid, low_ports }.apply(&[(variable.into(), "{}".into())]);
+        let after = |setuid, low_ports, serves_containers| {
+            let apply = move || Withheld { setuid, low_ports }.unless(serves_containers).apply();
             thread::spawn(move || apply().map(|()| rights())).join().unwrap().unwrap()
         };
         let (setuid, low_ports) = rights();
-        assert_eq!(after(true, false, "PATH"), (false, low_ports));
-        assert_eq!(after(false, true, "PATH"), (setuid, false));
-        assert_eq!(after(true, true, MARK), (setuid, low_ports));
+        assert_eq!(after(true, false, false), (false, low_ports));
+        assert_eq!(after(false, true, false), (setuid, false));
+        assert_eq!(after(true, true, true), (setuid, low_ports));
     }
 }

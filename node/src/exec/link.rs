@@ -85,10 +85,7 @@ pub(super) async fn start(
         user,
         env: term.map(|term| ("TERM".to_owned(), term)).into_iter().collect(),
         terminal: terminal.is_some(),
-        wrapper: Invocation {
-            args: vec![helper::ARGUMENT.to_owned()],
-            env: vec![(VARIABLE.to_owned(), json)],
-        },
+        wrapper: Invocation::of_host(vec![helper::ARGUMENT.to_owned()], vec![(VARIABLE.to_owned(), json)]),
     };
     let mut helper_end = drivers.exec(instance, process).await?.end;
     let (mut helper, descriptors) = tokio::select! {

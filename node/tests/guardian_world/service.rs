@@ -126,6 +126,7 @@ impl Service {
             output: Output::Held,
             place: ProcessPlacement::Inside { network: None },
             step,
+            serves_containers: false,
         }
     }
 

@@ -37,6 +37,7 @@ fn spec(world: &World, number: u32, text: &str) -> InstanceSpec {
         output: Output::Held,
         place: ProcessPlacement::Inside { network: None },
         step: None,
+        serves_containers: false,
     }
 }
 

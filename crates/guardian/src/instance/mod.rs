@@ -413,7 +413,7 @@ impl Instance {
             directory: spec.directory.clone().unwrap_or_default().into(),
             user: defaults.user_of_instance(spec).unwrap_or_default().into(),
             isolation: if defaults.work.is_some() { Isolation::Instance } else { Isolation::None },
-            withheld: defaults.withheld,
+            withheld: defaults.withheld.unless(spec.serves_containers),
             cgroup_procs: cgroup_procs.into_iter().map(OsString::from).collect(),
             program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
             environment: defaults.environment_of_instance(incarnation, spec),

@@ -164,7 +164,7 @@ fn prepare(plan: &Plan, network: Option<&File>) -> Result<(), StartFailure> {
     if !geteuid().is_root() {
         capabilities::give_up().map_err(failed(StartStep::User))?;
     }
-    plan.withheld.apply(&plan.environment).map_err(failed(StartStep::User))?;
+    plan.withheld.apply().map_err(failed(StartStep::User))?;
     if !is_early {
         enter(&directory)?;
     }

@@ -86,6 +86,9 @@ pub struct InstanceSpec {
     /// process the new number, and repeats all its earlier reports about that process. `None` for a process
     /// that no other incarnation continues, such as a health check: it ends with its node.
     pub step: Option<StepId>,
+    /// Whether it keeps the rights that the guardian has only for containers. Only for Capstan's own code that
+    /// runs containers or handles images.
+    pub serves_containers: bool,
 }
 
 /// The limits of an instance, where the machine supports them.

@@ -28,6 +28,9 @@ pub struct StartSpec {
     /// Whether it keeps the user of the node while other work is isolated. Only for Capstan's own code that
     /// holds a secret, which other processes of the work user could read.
     pub is_trusted: bool,
+    /// Whether it keeps the rights that the guardian has only for containers. Only for Capstan's own code that
+    /// runs containers or handles images.
+    pub serves_containers: bool,
 }
 
 impl StartSpec {
@@ -43,6 +46,7 @@ impl StartSpec {
             limits: Limits::default(),
             deadline: None,
             is_trusted: false,
+            serves_containers: false,
         }
     }
 }

@@ -39,7 +39,7 @@ impl Command {
     }
 
     /// Lets a process of the `capstan` binary run this command, which it finds after its own arguments.
-    fn wrap(&mut self, Invocation { mut args, env }: Invocation) {
+    fn wrap(&mut self, Invocation { mut args, env, .. }: Invocation) {
         args.push(mem::replace(&mut self.program, PROGRAM.to_owned()));
         self.invocation.args.splice(..0, args);
         self.invocation.env.extend(env);
@@ -84,10 +84,7 @@ impl HostDriver {
         if self.contents.container.is_none() {
             return Ok(Command {
                 program: process.path.to_string(),
-                invocation: Invocation {
-                    args: args.collect(),
-                    env: self.environment.of_process(&process.env),
-                },
+                invocation: Invocation::of_host(args.collect(), self.environment.of_process(&process.env)),
                 directory: process.dir.to_string(),
                 user: self.cell.user(&process.user)?,
                 open_files: process.open_files,

@@ -95,7 +95,7 @@ impl HostDriver {
         }
         let args = ["-c", HOLD_LOCKS, "sh"].map(str::to_owned).into_iter().chain(files).collect();
         let spec =
-            self.spec("/bin/sh", Invocation { args, env: vec![] }, self.cell.volumes.user.name.clone());
+            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.volumes.user.name.clone());
         match self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope).await? {
             (0, _) => Ok(()),
             (_, output) => Err(format!("cannot lock a volume: {output}")),

@@ -82,7 +82,7 @@ impl HostDriver {
             self.transfer(&["unpack", &archive, &download.to], &download.user)?
         } else {
             let args = ["-c", SCRIPT, "sh", &archive, &download.to].map(str::to_owned).into();
-            self.spec("/bin/sh", Invocation { args, env: Vec::new() }, self.cell.user(&download.user)?)
+            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.user(&download.user)?)
         };
         let (status, output) = self.run(spec, scope).await?;
         if status != 0 {

@@ -265,7 +265,7 @@ impl HostDriver {
     fn spec(
         &self,
         program: &str,
-        Invocation { args, env }: Invocation,
+        Invocation { args, env, serves_containers }: Invocation,
         user: Option<String>,
     ) -> InstanceSpec {
         InstanceSpec {
@@ -282,6 +282,7 @@ impl HostDriver {
             // Processes of the cell use the network of the machine.
             place: ProcessPlacement::Inside { network: None },
             step: None,
+            serves_containers,
         }
     }
 

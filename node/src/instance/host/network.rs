@@ -88,7 +88,7 @@ impl HostDriver {
     /// Starts the process of the relay, or continues it.
     async fn relay(&self, order: Vec<String>) -> Result<RelayEnd, String> {
         let args = [relay::ARGUMENT.to_owned()].into_iter().chain(order).collect();
-        let spec = self.spec(PROGRAM, Invocation { args, env: Vec::new() }, None);
+        let spec = self.spec(PROGRAM, Invocation::of_host(args, Vec::new()), None);
         let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
         let (_, started) = self.spawn(spec, Some(StepId::ROOT.named("relay")))?;
         Ok(why_ended(started.await?.end).boxed().shared())

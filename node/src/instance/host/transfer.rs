@@ -73,7 +73,7 @@ impl TransferOptions {
         let args = [ARGUMENT].iter().chain(args).map(ToString::to_string).collect();
         // Only a path that is not UTF-8 fails, and the process rejects empty options.
         let options = serde_json::to_string(self).unwrap_or_default();
-        Invocation { args, env: vec![(OPTIONS.to_owned(), options)] }
+        Invocation::of_host(args, vec![(OPTIONS.to_owned(), options)])
     }
 }
 

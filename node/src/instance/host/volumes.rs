@@ -115,7 +115,7 @@ impl Volumes {
     ) -> Result<String, String> {
         let paths = paths.iter().map(|path| path.to_string_lossy().into_owned());
         let args = ["-c", script, "sh"].map(str::to_owned).into_iter().chain(paths).collect();
-        let ran = user.run("/bin/sh", Invocation { args, env: Vec::new() }, &self.directory, limit).await;
+        let ran = user.run("/bin/sh", Invocation::of_host(args, Vec::new()), &self.directory, limit).await;
         ran.map_err(|failed| failed.to_string())
     }
 }

@@ -72,7 +72,7 @@ impl Secrets {
             .map(|(name, value)| (format!("{}{name}", launcher::FILE), STANDARD.encode(value)));
         let env: Vec<_> = variables.chain(files).collect();
         let args = vec![launcher::ARGUMENT.to_owned(), directory.to_owned()];
-        (self.are_lost || !env.is_empty()).then_some(Invocation { args, env })
+        (self.are_lost || !env.is_empty()).then_some(Invocation::of_host(args, env))
     }
 
     /// The names of the variables that the launcher sets.

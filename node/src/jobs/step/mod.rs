@@ -87,10 +87,8 @@ impl Launch {
         let has_outputs = self.step.as_ref().is_some_and(|step| !step.names.is_empty());
         let has_directory = self.workspace.is_some() || self.dir.is_some() || !self.files.is_empty();
         let has_secrets = !self.secrets.is_empty() || !self.secret_files.is_empty();
-        if let Some(container) = &self.container {
-            // By these variables the keeper knows that the process needs the rights of a container.
-            spec.env = container.invocation().env;
-        } else if !has_outputs && !has_directory && !has_secrets {
+        spec.serves_containers = self.container.is_some();
+        if !spec.serves_containers && !has_outputs && !has_directory && !has_secrets {
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
         }
