@@ -13,6 +13,7 @@ use std::{
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -23,6 +24,7 @@ use capstan_container::{
     request::{ImageRequest, Invocation, Launch, Membership, Store},
 };
 use capstan_types::Container;
+use tokio::sync::Semaphore;
 
 use self::{networks::NetworkFiles, pulls::Pulls};
 use crate::{
@@ -43,6 +45,9 @@ pub struct Images {
     pub(crate) user: WorkUser,
     pub(crate) networks: NetworkFiles,
     pub(crate) pulls: Pulls,
+    /// The turn of [`Self::discard`]. It comes after the trial, because a starting node ends each process of its
+    /// guardian that it does not know.
+    discarding: Semaphore,
     cluster_dns: Option<(SocketAddr, String)>,
     link_local: bool,
 }
@@ -71,6 +76,7 @@ impl Images {
             user,
             networks,
             pulls: Pulls::default(),
+            discarding: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,
         })
@@ -103,7 +109,9 @@ impl Images {
 
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
     pub(crate) async fn try_out(&self) -> Result<(), ProgramFailed> {
-        self.run(capstan_container::trial(self.store.dir.join("trial")), TRIAL_MAX).await.map(drop)
+        self.run(capstan_container::trial(self.store.dir.join("trial")), TRIAL_MAX).await?;
+        self.discarding.add_permits(1);
+        Ok(())
     }
 
     /// The present digest of a tag.
@@ -124,6 +132,14 @@ impl Images {
     /// Removes a directory with files that containers own. It may be missing.
     pub(crate) async fn remove(&self, dir: PathBuf) -> Result<(), ProgramFailed> {
         self.run(ImageRequest::Remove { dir }.invocation(), REMOVAL_MAX).await.map(drop)
+    }
+
+    /// As [`Self::remove`], for the background: one directory at a time.
+    pub(crate) async fn discard(self: Arc<Self>, dir: PathBuf) {
+        let _turn = self.discarding.acquire().await;
+        if let Err(error) = self.remove(dir).await {
+            tracing::warn!(%error, "cannot remove the files of a container");
+        }
     }
 
     async fn run(&self, invocation: Invocation, limit: Duration) -> Result<String, ProgramFailed> {

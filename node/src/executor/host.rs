@@ -39,6 +39,7 @@ use super::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started, outcome::Context, result_file,
 };
+use crate::images::Images;
 
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
@@ -58,6 +59,8 @@ struct Shared {
     data: PathBuf,
     /// The work directory, if work is isolated.
     work: OnceLock<PathBuf>,
+    /// Removes the files of containers, if the guardian cannot.
+    images: OnceLock<Arc<Images>>,
     client: Client,
     /// Whether the guardian is a service, which outlives this node.
     is_service: bool,
@@ -99,6 +102,7 @@ impl HostExecutor {
         let shared = Arc::new(Shared {
             data,
             work: OnceLock::new(),
+            images: OnceLock::new(),
             client,
             is_service: process.is_none(),
             has_hung_up: AtomicBool::new(false),
@@ -133,6 +137,14 @@ impl HostExecutor {
     /// `None` unless work is isolated.
     pub fn work_directory(&self) -> Option<&Path> {
         self.shared.work.get().map(PathBuf::as_path)
+    }
+
+    /// Lets `images` remove the files that killed containers leave. Only a guardian that isolates work has the
+    /// rights to do that itself.
+    pub(crate) fn clean_up_with(&self, images: &Arc<Images>) {
+        if self.work_directory().is_none() {
+            self.shared.images.get_or_init(|| Arc::clone(images));
+        }
     }
 
     /// Runs the processes of instances.
@@ -361,7 +373,7 @@ impl Shared {
 
     /// Forgets the jobs of earlier incarnations, which the guardian has killed, and removes their folders.
     /// Jobs of this incarnation start after that.
-    async fn forget_all(&self) {
+    async fn forget_all(self: &Arc<Self>) {
         {
             let mut known = self.known();
             known.calls.clear();
@@ -369,12 +381,12 @@ impl Shared {
             known.ended.clear();
             known.workspaces.clear();
         }
-        let (root, client) = (scratch::root(self.jobs_in()), self.client.clone());
+        let (root, shared) = (scratch::root(self.jobs_in()), Arc::clone(self));
         let removed = spawn_blocking(move || {
             // Listed first, because a removal may rename a folder.
             let folders: Vec<_> = fs::read_dir(root).into_iter().flatten().flatten().collect();
             for folder in folders {
-                remove_folder(&client, &folder.path());
+                shared.remove_folder(&folder.path());
             }
         });
         // Removing a folder does not panic.
@@ -420,10 +432,25 @@ impl Shared {
     }
 
     /// Removes an ended process from the guardian's register and from the disk.
-    fn discard(&self, key: ProcessKey) {
+    fn discard(self: &Arc<Self>, key: ProcessKey) {
         self.client.forget(key);
-        let (folder, client) = (scratch::folder(self.jobs_in(), &key), self.client.clone());
-        spawn_blocking(move || remove_folder(&client, &folder));
+        let (folder, shared) = (scratch::folder(self.jobs_in(), &key), Arc::clone(self));
+        spawn_blocking(move || shared.remove_folder(&folder));
+    }
+
+    /// Blocks, but never waits for the guardian: [`Self::follow`] would not read its reply meanwhile.
+    fn remove_folder(&self, folder: &Path) {
+        let removed = match self.images.get() {
+            None => self.client.remove(folder),
+            Some(images) => self.client.remove_or_rename(folder).map(|renamed| {
+                if let Some(renamed) = renamed {
+                    tokio::spawn(Arc::clone(images).discard(renamed));
+                }
+            }),
+        };
+        if let Err(error) = removed {
+            tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
+        }
     }
 
     /// Kills the processes that the guardian left, and fails all calls.
@@ -494,11 +521,5 @@ impl Known {
             Some(Registered { key, standing })
         };
         tries.filter_map(standing).collect()
-    }
-}
-
-fn remove_folder(client: &Client, folder: &Path) {
-    if let Err(error) = client.remove(folder) {
-        tracing::warn!(folder = %folder.display(), %error, "cannot remove a scratch directory");
     }
 }

@@ -118,6 +118,7 @@ impl Preparation {
         let images = cell::images(&config, &executor, doors.dns.as_ref())?;
         let (mut job_types, surface) = job_types(&config, &doors, &executor)?;
         if let Some(images) = &images {
+            executor.clean_up_with(images);
             job_types.run_images(Arc::clone(images) as _);
         }
 

@@ -1,6 +1,6 @@
 //! Instances and tasks run in containers, from images in a registry on loopback.
 
-use std::{fs, net::SocketAddr, process::Command};
+use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt, process::Command};
 
 use capstan_client::{Image, receptor::ActualLrp};
 use capstan_testing::{Registry, allow_containers};
@@ -183,4 +183,42 @@ async fn a_node_that_cannot_run_containers_does_not_start() {
     assert_eq!(node.exit().await.code(), Some(78));
     let log = node.log();
     assert!(log.contains("cannot run containers") && log.contains("/etc/subuid"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_privileges_removes_the_files_of_a_killed_job() {
+    if !allow_containers() {
+        return;
+    }
+    let registry = Registry::start();
+    let mut cluster = Cluster::place(1).await;
+    let top = cluster.directory.path().to_owned();
+    let [binary, wrapper, steps] = ["capstan", "as-nobody", "steps.yaml"].map(|name| top.join(name));
+    let node = cluster.node(1);
+    node.configure_alone();
+    fs::copy(&node.program, &binary).unwrap();
+    let as_nobody = "setpriv --reuid nobody --regid 65534 --clear-groups";
+    fs::write(&wrapper, format!("#!/bin/sh\nHOME={top:?} exec {as_nobody} {binary:?} \"$@\"\n")).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+    std::os::unix::fs::chown(&top, Some(65_534), None).unwrap();
+    node.program = wrapper;
+    let arguments = ["--found", "--cell-enabled", "true", "--cell-images", "true"];
+    node.start_with(&arguments);
+    node.ready().await;
+
+    let run = "mkdir /mine; touch /mine/planted; sleep 600";
+    let file = json!({ "steps": { "slow": { "image": registry.image("busybox"), "run": run } } });
+    fs::write(&steps, file.to_string()).unwrap();
+    let token = fs::read_to_string(node.data.join("admin-token")).unwrap();
+    let _running = User::of(&[node.http]).with_token(token.trim()).follow(&["run", steps.to_str().unwrap()]);
+    let jobs = node.data.join("jobs");
+    let has =
+        |name| !Command::new("find").arg(&jobs).args(["-name", name]).output().unwrap().stdout.is_empty();
+    until("the file of the job", async || has("planted").then_some(())).await;
+    node.kill();
+    assert!(has("planted"));
+
+    node.start_with(&arguments[1..]);
+    node.ready().await;
+    until("the removal of its files", async || (!has("planted") && !has("ended-*")).then_some(())).await;
 }

@@ -131,15 +131,25 @@ impl Client {
     /// # Errors
     /// A file cannot be removed.
     pub fn remove(&self, folder: &Path) -> io::Result<()> {
+        if let Some(aside) = self.remove_or_rename(folder)? {
+            self.order(&ToGuardian::Remove { folder: aside });
+        }
+        Ok(())
+    }
+
+    /// As [`Client::remove`], but the caller has to remove the files of other users. Returns their new directory.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn remove_or_rename(&self, folder: &Path) -> io::Result<Option<PathBuf>> {
         match scratch::remove_tree(folder) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let aside =
                     folder.with_file_name(format!("ended-{}-{}", BootTime::now().0, self.next_question()));
                 fs::rename(folder, &aside)?;
-                self.order(&ToGuardian::Remove { folder: aside });
-                Ok(())
+                Ok(Some(aside))
             }
-            removed => removed,
+            removed => removed.map(|()| None),
         }
     }
 
