@@ -6,6 +6,7 @@ use std::{
         fd::OwnedFd,
         unix::{net::UnixListener, process::CommandExt},
     },
+    path::PathBuf,
     process::Command,
 };
 
@@ -40,6 +41,11 @@ fn crun(verb: &str) -> io::Result<Command> {
 pub(super) fn create(pipes: [OwnedFd; 3]) -> io::Result<Spawned> {
     // A user may have only 200 keyrings. The seccomp profile hides ours.
     spawn(crun("create")?.arg("--no-new-keyring"), pipes)
+}
+
+/// The seccomp filter that [`create`] has compiled.
+pub(super) fn filter() -> PathBuf {
+    format!("{BUNDLE}/state/{ID}/seccomp.bpf").into()
 }
 
 pub(super) fn start() -> io::Result<()> {

@@ -16,7 +16,7 @@ use nix::{
     unistd::dup2_stdin,
 };
 
-use super::{Plan, crun, mounts, oci, process::Template, signals, supervisor::Supervisor};
+use super::{Plan, crun, filter_cache, mounts, oci, process::Template, signals, supervisor::Supervisor};
 use crate::{
     channel::{receive, receive_fd},
     network, relay,
@@ -46,10 +46,9 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
     let binds = mounts::prepare(&plan, &identity)?;
     let process = template.process(&identity, &plan.command, &[], None)?;
-    fs::write(
-        "config.json",
-        oci::config(&plan.launch, process, binds, template.capabilities())?.to_string(),
-    )?;
+    let mut config = oci::config(&plan.launch, process, binds, template.capabilities())?;
+    let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
+    fs::write("config.json", config.to_string())?;
 
     let mut streams = Streams::new()?;
     let (silence, _kept_open) = io::pipe()?;
@@ -59,6 +58,10 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         Ok(container) => container,
         Err(code) => return Ok(code),
     };
+    if let Some(filter) = missing_filter {
+        // After an error the next container compiles it again.
+        let _ = filter.store(&crun::filter());
+    }
     let slirp = network::start(&plan.launch, container, listeners, connections)?;
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;

@@ -120,3 +120,15 @@ fn a_process_of_the_cell_joins_as_a_user_of_the_container() {
     assert_eq!(stdout(cell.command(invocation).output().unwrap()), "mine: true\n/etc/other: false\n");
     assert_eq!(cell.run("box", "stat -c %U:%G /home/app/mine"), "app:app\n");
 }
+
+#[test]
+fn a_reused_seccomp_filter_holds_for_all_programs() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    for name in ["compiled", "reused"] {
+        let _launcher = cell.spawn(cell.launch(name, "").invocation());
+        let script = "grep -h ^Seccomp: /proc/1/status /proc/self/status | xargs; unshare -U true 2>&- || echo refused";
+        let mut program = cell.spawn(cell.enter(name, script).invocation());
+        assert_eq!(program.end(), (Some(0), "Seccomp: 2 Seccomp: 2\nrefused\n".into()), "{name}");
+        assert_eq!(std::fs::read_dir(cell.at("images/seccomp")).unwrap().count(), 1);
+    }
+}
