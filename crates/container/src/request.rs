@@ -9,6 +9,10 @@ use std::{
 use capstan_types::Container;
 use serde::{Deserialize, Serialize};
 
+/// The prefix of the variables of [`Launch::inherit`] in the launcher's environment. Under its own name, a
+/// variable such as `LD_PRELOAD` or `PATH` would act on the launcher, outside of the container.
+pub const INHERITED: &str = "CAPSTAN_CONTAINER_ENV_";
+
 /// The arguments and variables with which the `capstan` binary executes a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invocation {
@@ -81,8 +85,8 @@ pub struct Launch {
     pub idle: bool,
     /// Variables beside those of the image.
     pub env: Vec<(String, String)>,
-    /// Variables that the container takes from the launcher's environment. Secrets arrive this way, and reach
-    /// no disk.
+    /// Variables that the container takes from the launcher's environment, where they have the prefix
+    /// [`INHERITED`]. Secrets arrive this way, and reach no disk.
     pub inherit: Vec<String>,
     pub mounts: Vec<Bind>,
     pub files: Vec<FileContent>,

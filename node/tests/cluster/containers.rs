@@ -124,7 +124,8 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
         (rootfs(&registry.image("busybox")), json!([{ "name": "data", "path": "/data" }]));
     let lrp = json!({
         "process_guid": GUID, "domain": "tests", "instances": 1, "rootfs": busybox, "ports": [8080],
-        "secrets": { "TOKEN": "token" }, "secret_files": { "token": "token" }, "volumes": volumes,
+        "secrets": { "TOKEN": "token", "LD_PRELOAD": "token" }, "secret_files": { "token": "token" },
+        "volumes": volumes,
         "setup": { "serial": { "actions": [download, shell("app", report), upload] } },
         "action": shell("app", "exec httpd -f -p $PORT -h /home/app/site"),
         "monitor": shell("root", "wget -q -O /dev/null http://$CF_INSTANCE_INTERNAL_IP:8080/hello"),
@@ -137,6 +138,7 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     assert_eq!(String::from_utf8_lossy(&asked[1].1), "app 13 13 seed\n");
     let output = logs(&cluster).await;
     assert!(output.contains("***") && !output.contains("correct-horse"), "{output}");
+    assert!(!output.contains("ld.so"), "no secret acts on the launcher: {output}");
     let found = Command::new("grep").args(["-rls", "correct-horse"]).arg(cluster.directory.path()).output();
     assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");
 

@@ -51,7 +51,7 @@ use crate::{
     image::{self, ImageConfig},
     invocation::{PROGRAM, SECOND_STAGE},
     network,
-    request::{BindSource, FileContent, Launch, Store},
+    request::{BindSource, FileContent, INHERITED, Launch, Store},
     tools, userns,
 };
 
@@ -144,7 +144,7 @@ impl Plan {
             })
         };
         for name in &launch.inherit {
-            launch.env.push((name.clone(), variable(name)?));
+            launch.env.push((name.clone(), variable(&format!("{INHERITED}{name}"))?));
         }
         let mut copies = Vec::new();
         for mount in &launch.mounts {

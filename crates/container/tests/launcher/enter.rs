@@ -36,7 +36,8 @@ fn a_program_gets_streams_and_signals_and_ends_with_its_caller() {
         let mut program = Process::spawn(cell.command(enter.invocation()).stdin(Stdio::piped()));
         let mut launch = cell.launch("box", "");
         launch.inherit = vec!["SECRET".into()];
-        let mut launcher = Process::spawn(cell.command(launch.invocation()).env("SECRET", "s"));
+        let mut launcher =
+            Process::spawn(cell.command(launch.invocation()).env("CAPSTAN_CONTAINER_ENV_SECRET", "s"));
         program.child.stdin.take().unwrap().write_all(&vec![0; 300_000]).unwrap();
         assert_eq!(program.end(), (Some(9), "app /www /home/app own s 77\n300000\n".into()));
         assert_eq!(cell.run("box", "head -c 3000000 /dev/zero").len(), 3_000_000);

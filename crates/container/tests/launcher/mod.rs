@@ -42,7 +42,8 @@ fn a_container_gets_its_settings_with_and_without_root() {
         };
         fs::write(cell.at("input"), "input\n").unwrap();
         let mut command = cell.command(launch.invocation());
-        command.env("SECRET", "s").env("OTHER", "o").stdin(fs::File::open(cell.at("input")).unwrap());
+        command.env("CAPSTAN_CONTAINER_ENV_SECRET", "s").env("OTHER", "o");
+        command.stdin(fs::File::open(cell.at("input")).unwrap());
         let output = command.output().unwrap();
         let stderr = String::from_utf8(output.stderr).unwrap();
         let expected = "1 input box uid=1000(app) gid=1000(app) groups=50(staff),1000(app) /new/dir /home/app plain s none 99\n\
@@ -133,7 +134,11 @@ fn a_failed_start_names_its_reason() {
         (with(json!({"user": "missing"})), 125, "the container has no user missing"),
         (with(json!({"tmpfs": ["/t:size=much"]})), 125, "mount `tmpfs`"),
         (Launch { ports: vec![port], ..with(json!({})) }, 125, "cannot listen on 127.0.0.1:8000"),
-        (Launch { inherit: vec!["GONE".into()], ..with(json!({})) }, 125, "the variable GONE is not set"),
+        (
+            Launch { inherit: vec!["GONE".into()], ..with(json!({})) },
+            125,
+            "the variable CAPSTAN_CONTAINER_ENV_GONE is not set",
+        ),
     ];
     for (launch, code, reason) in cases {
         let failure = cell.failure(launch.invocation());

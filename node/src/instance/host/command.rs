@@ -107,7 +107,8 @@ impl HostDriver {
         mut command: Command,
         process: Process,
     ) -> Result<Running, String> {
-        if let Some(launcher) = self.secrets().launcher(&command.directory) {
+        let is_container = self.contents.container.is_some();
+        if let Some(launcher) = self.secrets().launcher(&command.directory, is_container) {
             command.directory.clear();
             command.wrap(launcher);
         }

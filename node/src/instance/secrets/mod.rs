@@ -61,11 +61,12 @@ impl Secrets {
 
     /// The arguments and variables of the launcher, which runs a program in `directory`. `None` if there are
     /// no secrets.
-    pub(super) fn launcher(&self, directory: &str) -> Option<Invocation> {
+    pub(super) fn launcher(&self, directory: &str, is_container: bool) -> Option<Invocation> {
+        let prefix = if is_container { capstan_container::request::INHERITED } else { "" };
         let variables = self
             .variables
             .iter()
-            .map(|(name, value)| (format!("{}{name}", launcher::VARIABLE), value.clone()));
+            .map(|(name, value)| (format!("{}{prefix}{name}", launcher::VARIABLE), value.clone()));
         let files = self
             .files
             .iter()

@@ -74,7 +74,8 @@ fn run(launch: &Launch, masks: &Masks) -> Result<ExitCode, String> {
         command.envs(launch.env.iter().cloned()).envs(reports);
         command
     };
-    command.envs(launch.secrets.iter().map(|(name, value)| (&**name, value)));
+    let prefix = if launch.container.is_some() { capstan_container::request::INHERITED } else { "" };
+    command.envs(launch.secrets.iter().map(|(name, value)| (format!("{prefix}{name}"), value)));
     let _in_memory = secret_files(launch, &scratch, &mut command)
         .map_err(|error| format!("cannot provide the secret files: {error}"))?;
     let keeps_stdout = launch.step.as_ref().is_some_and(StepOutputs::reads_stdout);
