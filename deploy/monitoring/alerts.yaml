@@ -282,6 +282,62 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot pull an image. Run capstan cluster doctor."
 
+      - alert: CapstanWorkerBrake
+        expr: max(capstan_workers_brake) == 1
+        for: 30s
+        labels:
+          severity: critical
+          problem: worker_brake
+        annotations:
+          summary: Most workers are unreachable, and their work does not move. Run capstan cluster doctor.
+
+      - alert: CapstanUnreachableWorkers
+        expr: max(capstan_workers_unhealthy{reason="unreachable"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: unreachable_workers
+        annotations:
+          summary: Some workers send no heartbeats. Run capstan cluster doctor.
+
+      - alert: CapstanWorkerAlarm
+        expr: max(capstan_workers_unhealthy{reason="alarm"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+          problem: worker_alarm
+        annotations:
+          summary: Some workers have an alarm. Run capstan cluster doctor.
+
+      - alert: CapstanWorkerBinary
+        # An upgrade of many workers takes hours.
+        expr: max(capstan_workers_unhealthy{reason="other_binary"}) > 0
+        for: 1d
+        labels:
+          severity: warning
+          problem: worker_binary
+        annotations:
+          summary: Some workers run another binary than the leader. Run capstan cluster doctor.
+
+      - alert: CapstanUnmatchedJobs
+        # Such jobs fail after ten minutes.
+        expr: max(capstan_requests_unmatched) > 0
+        for: 2m
+        labels:
+          severity: warning
+          problem: unmatched_jobs
+        annotations:
+          summary: No available machine can run some jobs. Run capstan cluster doctor.
+
+      - alert: CapstanManyServers
+        expr: sum(max by (role) (capstan_members)) >= 0.8 * max(capstan_servers_max)
+        for: 1h
+        labels:
+          severity: warning
+          problem: many_servers
+        annotations:
+          summary: The cluster is near its limit of servers. Run capstan cluster doctor.
+
       - alert: CapstanAlarm
         expr: capstan_alarms > 0
         for: 5m

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use capstan_api::ports::{ImageTags, ResolveError};
-use capstan_model::ids::NodeId;
+use capstan_model::{ids::NodeId, lrp::cell::Cell, state::State};
 use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
-use capstan_types::{IMAGE_SCHEME, cluster::RESOLVE_TIME_MAX};
+use capstan_types::cluster::RESOLVE_TIME_MAX;
 use futures::future::{BoxFuture, FutureExt, ready};
 
 use crate::{cell::Drivers, peer_calls::RESOLVE_IMAGE};
+
+/// The most workers that are asked for one tag, each after the other has failed.
+const WORKERS_ASKED_MAX: usize = 3;
 
 #[derive(Clone)]
 pub struct TagResolver {
@@ -18,23 +21,27 @@ pub struct TagResolver {
     pub transport: Arc<dyn Transport>,
 }
 
-impl TagResolver {
-    /// Asks the registry, with the logins of this node.
-    pub fn of_this_node(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
-        match &self.drivers {
-            Some(drivers) => drivers.resolve_image(image),
-            None => ready(Err(ResolveError::NoCell)).boxed(),
-        }
+/// Asks the registry, with the logins of this node. It has no `drivers` if it is no cell.
+pub(crate) fn of_this_node(
+    drivers: Option<&dyn Drivers>,
+    image: String,
+) -> BoxFuture<'static, Result<String, ResolveError>> {
+    match drivers {
+        Some(drivers) => drivers.resolve_image(image),
+        None => ready(Err(ResolveError::NoCell)).boxed(),
     }
+}
 
-    /// The live cells with images, this node first. Only releases that know the call announce images.
+impl TagResolver {
+    /// The live cells with images: this node, other servers, then a few workers. Only releases that know the
+    /// call announce images.
     fn cells(&self) -> Vec<NodeId> {
         let view = self.cluster.view();
-        let cells = view.state().lrps.cells().filter(|(_, cell)| {
-            !cell.silent && cell.rootfs.schemes.iter().any(|scheme| &**scheme == IMAGE_SCHEME)
-        });
-        let mut nodes: Vec<NodeId> = cells.map(|(node, _)| node).collect();
+        let state = view.state();
+        let is_live = |node: &NodeId| image_cell(state, *node).is_some_and(|cell| !is_absent(state, cell));
+        let mut nodes: Vec<NodeId> = state.nodes.keys().copied().filter(is_live).collect();
         nodes.sort_by_key(|node| *node != self.cluster.node_id());
+        nodes.extend(state.workers.iter().map(|(node, _)| node).filter(is_live).take(WORKERS_ASKED_MAX));
         nodes
     }
 
@@ -42,24 +49,16 @@ impl TagResolver {
     fn awaits_cell(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();
-        state
-            .nodes
-            .keys()
-            .filter_map(|node| state.lrps.cell_on(*node))
-            .any(|cell| cell.rootfs.runs_images() && (cell.silent || state.lrps.is_away(cell.incarnation)))
+        let mut cells = state.records().filter_map(|record| image_cell(state, record.incarnation.node));
+        cells.any(|cell| is_absent(state, cell))
     }
 
     /// The first cell that responds decides.
     async fn ask_cells(self, image: String) -> Result<String, ResolveError> {
-        // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
-        let mut error = if self.awaits_cell() {
-            ResolveError::Unreachable("no cell that runs images is reachable".to_owned())
-        } else {
-            ResolveError::NoCell
-        };
+        let mut error = ResolveError::NoCell;
         for node in self.cells() {
             let reply = if node == self.cluster.node_id() {
-                Ok(self.of_this_node(image.clone()).await)
+                Ok(of_this_node(self.drivers.as_deref(), image.clone()).await)
             } else {
                 RESOLVE_IMAGE.call(&*self.transport, node, &image, RESOLVE_TIME_MAX).await
             };
@@ -72,8 +71,22 @@ impl TagResolver {
                 }
             }
         }
+        // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
+        if matches!(error, ResolveError::NoCell) && self.awaits_cell() {
+            error = ResolveError::Unreachable("no cell that runs images is reachable".to_owned());
+        }
         Err(error)
     }
+}
+
+/// The cell of a node, if it runs images. A reserved worker is not trusted to choose the image of other cells.
+fn image_cell(state: &State, node: NodeId) -> Option<&Cell> {
+    let is_reserved = state.labels.get(node).is_some_and(|labels| labels.is_reserved);
+    state.lrps.cell_on(node).filter(|cell| cell.rootfs.runs_images() && !is_reserved)
+}
+
+fn is_absent(state: &State, cell: &Cell) -> bool {
+    cell.silent || state.lrps.is_away(cell.incarnation)
 }
 
 impl ImageTags for TagResolver {

@@ -28,26 +28,27 @@ pub struct Outputs {
     pub transport: Arc<dyn Transport>,
 }
 
-impl Outputs {
-    /// Reads from the files of this node.
-    pub fn of_this_node(&self, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, String>> {
-        let folder = match query.task() {
-            Some(guid) => self.folders.outputs.join(task_output_name(guid.as_str())),
-            None => self.folders.output_of(query.key.guid.as_str(), query.key.index),
-        };
-        async move {
-            let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
-            read.flatten().map_err(|error| error.to_string())
-        }
-        .boxed()
+/// Reads from the files of this node.
+pub(crate) fn of_this_node(
+    folders: &Folders,
+    query: ReadOutput,
+) -> BoxFuture<'static, Result<OutputPage, String>> {
+    let folder = match query.task() {
+        Some(guid) => folders.outputs.join(task_output_name(guid.as_str())),
+        None => folders.output_of(query.key.guid.as_str(), query.key.index),
+    };
+    async move {
+        let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
+        read.flatten().map_err(|error| error.to_string())
     }
+    .boxed()
 }
 
 impl InstanceOutput for Outputs {
     fn read(&self, node: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
         let unreadable = move |reason| OutputError::Unreadable { node, reason };
         if node == self.me {
-            return self.of_this_node(query).map(move |read| read.map_err(unreadable)).boxed();
+            return of_this_node(&self.folders, query).map(move |read| read.map_err(unreadable)).boxed();
         }
         let call = self.transport.call(node, Channel::Forward, READ_OUTPUT.request(&query), CALL_MAX);
         async move {
@@ -111,7 +112,7 @@ mod tests {
                 (NodeId(1), PeerRequest::Application(message)) => {
                     let query =
                         READ_OUTPUT.read_request(&message).expect("the message is a query for output");
-                    self.0.of_this_node(query).map(|page| Ok(READ_OUTPUT.reply(&page))).boxed()
+                    of_this_node(&self.0.folders, query).map(|page| Ok(READ_OUTPUT.reply(&page))).boxed()
                 }
                 (node, _) => {
                     let reason = "no connection".to_owned();

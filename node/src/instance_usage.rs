@@ -27,25 +27,25 @@ pub struct Usages {
     pub transport: Arc<dyn Transport>,
 }
 
-impl Usages {
-    /// Measures instances of this node.
-    pub fn of_this_node(&self, mut instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
-        instances.truncate(INSTANCES_MAX);
-        let guardian = self.guardian.clone();
-        async move {
-            let asked = guardian.measure(instances.into_iter().map(InstanceId).collect());
-            // No instance runs without a guardian.
-            let Ok(Ok(usages)) = timeout(ANSWER_MAX, asked).await else { return Vec::new() };
-            usages.into_iter().map(measured).collect()
-        }
-        .boxed()
+/// Measures instances of this node.
+pub(crate) fn of_this_node(
+    guardian: InstanceClient,
+    mut instances: Vec<u128>,
+) -> BoxFuture<'static, Vec<MeasuredInstance>> {
+    instances.truncate(INSTANCES_MAX);
+    async move {
+        let asked = guardian.measure(instances.into_iter().map(InstanceId).collect());
+        // No instance runs without a guardian.
+        let Ok(Ok(usages)) = timeout(ANSWER_MAX, asked).await else { return Vec::new() };
+        usages.into_iter().map(measured).collect()
     }
+    .boxed()
 }
 
 impl InstanceUsage for Usages {
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
         if node == self.me {
-            return self.of_this_node(instances);
+            return of_this_node(self.guardian.clone(), instances);
         }
         let request = MEASURE_INSTANCES.request(&instances);
         let call = self.transport.call(node, Channel::Forward, request, ANSWER_MAX);

@@ -8,7 +8,6 @@ use std::{
     process::Command,
 };
 
-use capstan_raft_store::data_files::IDENTITY;
 use nix::unistd::{Uid, User};
 
 use crate::config::{DataDirectoryError, FileError, Settings, data_directory, directory, home};
@@ -61,7 +60,7 @@ pub fn run(args: &IsolateArgs) -> Result<(), Failure> {
     let config = if is_of_units { Some(Path::new(UNITS_CONFIG)) } else { args.config.as_deref() };
     let data = data_directory(args.data.as_deref(), config)?;
     let data = data.canonicalize().map_err(at(&data))?;
-    if !data.join(IDENTITY).try_exists().map_err(at(&data))? {
+    if !directory::has_owner(&data).map_err(at(&data))? {
         return Err(Failure::Other(format!(
             "no node has used {}: name its directory with --data",
             data.display()

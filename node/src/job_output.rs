@@ -7,7 +7,7 @@ use capstan_api::ports::{
     JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput,
 };
 use capstan_guardian::output::Stream;
-use capstan_model::ids::NodeId;
+use capstan_model::{assignment::Assignment, ids::NodeId, workflow::command::TryId};
 use capstan_raft_store::{
     handle::ClusterHandle,
     peer::{Channel, Transport},
@@ -32,23 +32,42 @@ pub struct JobOutputs {
 impl JobOutputs {
     /// Reads from the processes of this node.
     pub fn of_this_node(&self, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
-        let ReadJobOutput { request, job, try_no, after, index } = *selection;
         let view = self.cluster.view();
-        let running = view.state().running_try(self.cluster.incarnation(), request, job);
-        let Some(id) = running.map(|running| running.id).filter(|id| id.try_no == try_no) else {
-            // Only a newer state than that of the caller shows that the try has ended. An older one can lack
-            // the try.
-            let read = if view.index() > index {
-                JobOutputRead::Ended { index: view.index() }
-            } else {
-                JobOutputRead::Written(Vec::new())
-            };
-            return ready(read).boxed();
-        };
-        let after = OutputPlace { stdout: after.stdout, stderr: after.stderr };
-        let read = self.executor.output(TryKey::from(&id).into(), after);
-        read.map(|pieces| JobOutputRead::Written(pieces.into_iter().map(piece).collect())).boxed()
+        let running = view.state().running_try(self.cluster.incarnation(), selection.request, selection.job);
+        read(running.map(|running| running.id), view.index(), &*self.executor, selection)
     }
+}
+
+/// Reads from the processes of a worker.
+pub fn of_worker(
+    assignment: &Assignment,
+    executor: &dyn Executor,
+    selection: &ReadJobOutput,
+) -> BoxFuture<'static, JobOutputRead> {
+    let given = assignment.tries.get(&(selection.request, selection.job));
+    read(given.map(|given| given.id), assignment.index, executor, selection)
+}
+
+/// `running` is the try of the job on this machine at the log index `known`.
+fn read(
+    running: Option<TryId>,
+    known: u64,
+    executor: &dyn Executor,
+    selection: &ReadJobOutput,
+) -> BoxFuture<'static, JobOutputRead> {
+    let ReadJobOutput { try_no, after, index, .. } = *selection;
+    let Some(id) = running.filter(|id| id.try_no == try_no) else {
+        // Only a newer state than that of the caller shows that the try has ended. An older one can lack the try.
+        let read = if known > index {
+            JobOutputRead::Ended { index: known }
+        } else {
+            JobOutputRead::Written(Vec::new())
+        };
+        return ready(read).boxed();
+    };
+    let after = OutputPlace { stdout: after.stdout, stderr: after.stderr };
+    let read = executor.output(TryKey::from(&id).into(), after);
+    read.map(|pieces| JobOutputRead::Written(pieces.into_iter().map(piece).collect())).boxed()
 }
 
 impl JobOutput for JobOutputs {

@@ -3,7 +3,7 @@
 //! | part | modules |
 //! |---|---|
 //! | a whole node | [`server`], [`config`], [`telemetry`]; [`dev`]: several on one machine; [`recover`] |
-//! | the work of a node, from the replicated state | [`actors`] |
+//! | the work of a node, from the replicated state | [`actors`]; [`link`]: their assignment and their reports |
 //! | jobs | [`jobs`]: their types; [`executor`]: their processes |
 //! | the process that outlives a node | [`guardian`] |
 //! | process 1 of a container | [`init`] |
@@ -11,6 +11,7 @@
 //! | instances and tasks | [`cell`]: those of this node; [`instance`]: a single one; [`callbacks`] |
 //! | containers, and the files of the work user | [`images`], [`work_user`] |
 //! | other nodes | [`peer_net`]: connections; [`peer_calls`], [`peers_answered`]: calls and answers |
+//! | machines without a Raft log | [`worker`]; [`gateway`]: their connections on a server |
 //! | status and output of running work, on any node | [`live_status`], [`instance_output`], [`job_output`] |
 //! | the status of other nodes | [`node_status`] |
 //! | the resources that instances use, on any node | [`instance_usage`] |
@@ -34,6 +35,7 @@ pub mod dns;
 pub mod entropy;
 pub mod exec;
 pub mod executor;
+pub mod gateway;
 pub mod guardian;
 pub mod image_tags;
 pub mod images;
@@ -46,6 +48,7 @@ pub mod job_output;
 pub mod jobs;
 pub mod keyring;
 pub mod leave;
+pub mod link;
 pub mod live_status;
 pub mod local_node;
 pub mod lost;
@@ -63,3 +66,4 @@ pub mod telemetry;
 pub mod tls;
 mod traces;
 pub mod work_user;
+pub mod worker;

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::{LiveStatus, TryStatus};
 use capstan_model::{
+    assignment::Assignment,
     ids::{NodeId, RequestId},
     workflow::view::RunningTry,
 };
@@ -19,9 +20,8 @@ use futures::{
 use tokio::time::sleep;
 
 use crate::{
-    actors::sequence::prepare,
     executor::{Executor, ProcessKey, TryKey},
-    jobs::{JobTypes, Run, RunInput},
+    jobs::{JobTypes, Run, RunInput, container},
     peer_calls::LIVE_STATUS,
 };
 
@@ -63,26 +63,15 @@ impl Statuses {
             }
             None => state.running_under(me).filter_map(|r| self.source(&r)).take(TRIES_MAX).collect(),
         };
-        let executor = Arc::clone(&self.executor);
-        let read = move |(key, source): (TryKey, Source)| {
-            let executor = Arc::clone(&executor);
-            async move {
-                let status = match source {
-                    Source::Fixed(status) => status.to_owned(),
-                    Source::Process(key) => executor.status(key).await?,
-                };
-                let TryKey { request, job, try_no, .. } = key;
-                (!status.is_empty()).then_some(TryStatus { request, job, try_no, status })
-            }
-        };
-        let statuses = stream::iter(sources).map(read).buffer_unordered(READS_AT_ONCE);
-        within_bounds(statuses.filter_map(ready)).boxed()
+        read(sources, Arc::clone(&self.executor))
     }
 
     fn source(&self, running: &RunningTry<'_>) -> Option<(TryKey, Source)> {
         let key = TryKey::from(&running.id);
-        if prepare::is_needed(running) {
-            let job_type = &*running.spec.job_type;
+        let (terms, job_type) = (&running.live.terms, &*running.spec.job_type);
+        let has_secrets = terms.jobs.get(&running.place).is_some_and(|job| job.secrets.is_some());
+        // The bytes of these jobs do not describe their runs.
+        if terms.frame.is_some() || has_secrets || job_type == container::NAME {
             return Some((
                 key,
                 if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
@@ -111,6 +100,33 @@ impl Statuses {
         }
         .boxed()
     }
+}
+
+/// The statuses of the tries on a worker, of one request or of all. All placed tries are processes.
+pub fn of_worker(
+    assignment: &Assignment,
+    executor: Arc<dyn Executor>,
+    request: Option<RequestId>,
+) -> BoxFuture<'static, Vec<TryStatus>> {
+    let keys = assignment.tries.values().map(|given| TryKey::from(&given.id));
+    let keys = keys.filter(|key| request.is_none_or(|request| request == key.request)).take(TRIES_MAX);
+    read(keys.map(|key| (key, Source::Process(key.into()))).collect(), executor)
+}
+
+fn read(sources: Vec<(TryKey, Source)>, executor: Arc<dyn Executor>) -> BoxFuture<'static, Vec<TryStatus>> {
+    let read = move |(key, source): (TryKey, Source)| {
+        let executor = Arc::clone(&executor);
+        async move {
+            let status = match source {
+                Source::Fixed(status) => status.to_owned(),
+                Source::Process(key) => executor.status(key).await?,
+            };
+            let TryKey { request, job, try_no, .. } = key;
+            (!status.is_empty()).then_some(TryStatus { request, job, try_no, status })
+        }
+    };
+    let statuses = stream::iter(sources).map(read).buffer_unordered(READS_AT_ONCE);
+    within_bounds(statuses.filter_map(ready)).boxed()
 }
 
 /// The statuses that come within [`READ_MAX`], up to [`STATUS_BYTES_MAX`].

@@ -7,19 +7,18 @@
 
 use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Command, time::Duration};
 
+use capstan_model::assignment::Standing;
 use capstan_raft_store::handle::ClusterHandle;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Waits until the state of this node has its incarnation as lost.
+/// Waits until the state of this server has its incarnation as lost. A worker learns that from its connection.
 pub async fn declared(cluster: ClusterHandle) {
     let me = cluster.incarnation();
     let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {
         looks.tick().await;
-        let view = cluster.view();
-        let record = view.state().nodes.get(&me.node);
-        if record.is_some_and(|record| record.lost && record.incarnation == me) {
+        if Standing::of(cluster.view().state(), me).is_lost {
             return;
         }
     }

@@ -134,6 +134,7 @@ fn run_server(args: ServerArgs) -> ExitCode {
                 println!("the settings are valid, but the node will not start with these files");
             }
             Start::Node(node) => println!("the configuration of node {node} is fine"),
+            Start::Worker(node) => println!("the configuration of worker {node} is fine"),
             Start::Found => println!("the configuration is fine: the node bootstraps a cluster"),
             Start::Join(_) => println!("the configuration is fine: the node joins a cluster"),
             Start::Restore(_) => println!("the configuration is fine: the node restores a cluster"),

@@ -8,9 +8,10 @@ use capstan_api::{
 };
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{Channel, PeerReply, Transport};
+use capstan_types::cluster::ImagePull;
 use futures::future::{BoxFuture, FutureExt};
 
-use crate::peer_calls::NODE_STATUS;
+use crate::peer_calls::{IMAGE_PULLS, NODE_STATUS};
 
 /// The time limit of a call.
 const CALL_MAX: Duration = Duration::from_secs(1);
@@ -29,6 +30,17 @@ impl OtherNodes for AskedNodes {
         }
         .boxed()
     }
+
+    fn pulls_of_worker(&self, node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
+        let call = IMAGE_PULLS.call(&*self.transport, node, &(), CALL_MAX);
+        call.map(|reply| reply.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
+            .boxed()
+    }
+}
+
+/// The reply of a worker to [`IMAGE_PULLS`].
+pub(crate) fn pulls_of_worker(pulls: &[ImagePull]) -> PeerReply {
+    IMAGE_PULLS.reply(&serde_json::to_vec(pulls).expect("wire types are plain data with text keys"))
 }
 
 /// The answer of this node. `api` is `None` until the node serves callers.

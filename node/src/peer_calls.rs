@@ -17,6 +17,8 @@ use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transpor
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::gateway::{Batch, CallError, Verdicts, protocol::Numbered};
+
 /// Gets the statuses of the tries that run on a node, of one request or of all.
 pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::new(9, 7);
 /// Reads the output of an instance on a node. The error is the reason that the files cannot be read.
@@ -53,6 +55,18 @@ pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, Exe
     PeerCall::new(20, 18);
 /// Waits for the output of a session after an offset.
 pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
+
+/// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
+/// [`capstan_model::versions::BUDGETS`] on.
+pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
+/// Asks the leader for the gateway of a worker.
+pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
+/// Passes another call to a worker of this gateway, with the time for which its caller waits.
+pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, CallError>> =
+    PeerCall::new(24, 22);
+
+/// Gets the images that a worker is pulling, as a JSON list. Servers have them in their [`NODE_STATUS`].
+pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
 
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {

@@ -42,14 +42,15 @@ impl Transport for WithRequestIds {
     }
 }
 
-/// The call inside a message of node `from`, and the span of the HTTP request that it serves, if any.
-pub(crate) fn unwrap(from: NodeId, message: Opaque) -> (Opaque, Span) {
+/// The call inside a message, and the span of the HTTP request that it serves, if any. A worker does not know
+/// which node it is `from`.
+pub(crate) fn unwrap(from: Option<NodeId>, message: Opaque) -> (Opaque, Span) {
     let Some((id, number, content)) = FOR_HTTP_REQUEST.read_request(&message) else {
         return (message, Span::none());
     };
     let id = HttpRequestId::parse(id.as_bytes());
     (
         Opaque { number, content },
-        id.map_or_else(Span::none, |id| error_span!("http", id = %id.as_str(), node = %from)),
+        id.map_or_else(Span::none, |id| error_span!("http", id = %id.as_str(), node = from.map(display))),
     )
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use capstan_api::Api;
+use capstan_guardian::client::InstanceClient;
 use capstan_model::{
     auth::token::SecretHash,
     ids::NodeId,
@@ -15,10 +16,12 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use tracing::Instrument;
 
 use crate::{
+    cell::Drivers,
     exec::Sessions,
-    image_tags::TagResolver,
-    instance_output::Outputs,
-    instance_usage::Usages,
+    gateway::Gateway,
+    image_tags,
+    instance::host::Folders,
+    instance_output, instance_usage,
     job_output::JobOutputs,
     keyring::Keyring,
     live_status::Statuses,
@@ -30,24 +33,32 @@ use crate::{
     peer_spans,
 };
 
+/// Serves the calls about instances and tasks, on servers and workers alike.
+#[derive(Clone)]
+pub struct CellCalls {
+    /// For [`READ_OUTPUT`].
+    pub folders: Folders,
+    /// For [`MEASURE_INSTANCES`].
+    pub guardian: InstanceClient,
+    /// For [`RESOLVE_IMAGE`]; `None` if the node is no cell.
+    pub drivers: Option<Arc<dyn Drivers>>,
+    /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
+    pub sessions: Sessions,
+}
+
 /// The service of the store, and the calls that the store only passes on.
 pub struct PeersAnswered {
     /// Answers all other calls.
     pub store: Arc<dyn PeerService>,
     /// Answers [`LIVE_STATUS`].
     pub statuses: Statuses,
-    /// Answers [`READ_OUTPUT`].
-    pub outputs: Outputs,
     /// Answers [`READ_JOB_OUTPUT`].
     pub job_outputs: JobOutputs,
-    /// Answers [`MEASURE_INSTANCES`].
-    pub usages: Usages,
     /// Answers [`GET_KEY`] and [`STORE_KEY`].
     pub keyring: Keyring,
-    /// Serves [`RESOLVE_IMAGE`].
-    pub image_tags: TagResolver,
-    /// Serves [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
-    pub sessions: Sessions,
+    pub cell: CellCalls,
+    /// Serves the calls of other gateways.
+    pub gateway: Gateway,
     /// Answers [`NODE_STATUS`], once this node serves callers.
     pub api: Arc<OnceLock<Api>>,
 }
@@ -91,32 +102,23 @@ impl PeerService for PeersAnswered {
 
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
         let PeerRequest::Application(message) = request else { return self.store.handle(from, request) };
-        let (message, span) = peer_spans::unwrap(from, message);
+        let (message, span) = peer_spans::unwrap(Some(from), message);
         tracing::debug!(parent: &span, call = message.number, "serving a call of another node");
-        self.serve(&message).instrument(span).boxed()
+        self.serve(from, &message).instrument(span).boxed()
     }
 }
 
 impl PeersAnswered {
-    fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+    fn serve(&self, from: NodeId, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+        if let Some(reply) = self.gateway.serve_call(from, message) {
+            return reply;
+        }
         if let Some(request) = LIVE_STATUS.read_request(message) {
             return self.statuses.of_this_node(request).map(|statuses| LIVE_STATUS.reply(&statuses)).boxed();
-        }
-        if let Some(query) = READ_OUTPUT.read_request(message) {
-            let reply = |page: Result<_, String>| {
-                READ_OUTPUT.reply(
-                    &page.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance")),
-                )
-            };
-            return self.outputs.of_this_node(query).map(reply).boxed();
         }
         if let Some(selection) = READ_JOB_OUTPUT.read_request(message) {
             let read = self.job_outputs.of_this_node(&selection);
             return read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed();
-        }
-        if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
-            let measured = self.usages.of_this_node(instances);
-            return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
         }
         if let Some(id) = GET_KEY.read_request(message) {
             return ready(GET_KEY.reply(&self.keyring.own(id))).boxed();
@@ -125,8 +127,31 @@ impl PeersAnswered {
             let keyring = self.keyring.clone();
             return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
         }
+        if NODE_STATUS.read_request(message).is_some() {
+            return ready(node_status::of_this_node(self.api.get())).boxed();
+        }
+        self.cell.serve(message)
+    }
+}
+
+impl CellCalls {
+    /// Fails all other calls as unknown.
+    pub(crate) fn serve(&self, message: &Opaque) -> BoxFuture<'static, PeerReply> {
+        if let Some(query) = READ_OUTPUT.read_request(message) {
+            let reply = |page: Result<_, String>| {
+                READ_OUTPUT.reply(
+                    &page.inspect_err(|error| tracing::warn!(error, "cannot read the output of an instance")),
+                )
+            };
+            return instance_output::of_this_node(&self.folders, query).map(reply).boxed();
+        }
+        if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
+            let measured = instance_usage::of_this_node(self.guardian.clone(), instances);
+            return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
+        }
         if let Some(image) = RESOLVE_IMAGE.read_request(message) {
-            return self.image_tags.of_this_node(image).map(|digest| RESOLVE_IMAGE.reply(&digest)).boxed();
+            let digest = image_tags::of_this_node(self.drivers.as_deref(), image);
+            return digest.map(|digest| RESOLVE_IMAGE.reply(&digest)).boxed();
         }
         if let Some((owner, instance, start)) = CREATE_EXEC.read_request(message) {
             return ready(CREATE_EXEC.reply(&self.sessions.create(owner, instance, start))).boxed();
@@ -136,9 +161,6 @@ impl PeersAnswered {
         }
         if let Some((session, offset)) = READ_EXEC.read_request(message) {
             return self.sessions.clone().read(session, offset).map(|read| READ_EXEC.reply(&read)).boxed();
-        }
-        if NODE_STATUS.read_request(message).is_some() {
-            return ready(node_status::of_this_node(self.api.get())).boxed();
         }
         let reason = format!("this node does not know call {}: it may run an older release", message.number);
         ready(PeerReply::Failed(reason)).boxed()

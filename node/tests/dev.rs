@@ -41,6 +41,28 @@ async fn get(node: &ReadyNode, name: &str) -> bytes::Bytes {
 }
 
 #[tokio::test]
+async fn workers_join_and_come_back_with_their_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut ids = Vec::new();
+    // The second start has other ports, and finds the number of workers by itself.
+    for more in [&["--workers", "2"][..], &[]] {
+        let mut dev = Dev::start(directory.path(), 1, more);
+        let ready = dev.ready(|_| true).await;
+        assert_eq!(ready.workers.iter().map(|worker| &*worker.name).collect::<Vec<_>>(), ["w1", "w2"]);
+        for worker in &ready.workers {
+            let machine = client(&ready.nodes[0]).machine(&worker.id.to_string()).await.unwrap();
+            assert_eq!((&machine.name, machine.state.name()), (&worker.name, "up"));
+            ids.push(worker.id);
+        }
+        dev.signal(Signal::SIGTERM);
+        assert!(until("the end of the cluster", || dev.process.try_wait().unwrap()).await.success());
+        assert!(ready.workers.iter().all(|worker| !is_alive(worker.pid)));
+        std::fs::remove_file(directory.path().join("ready.json")).unwrap();
+    }
+    assert_eq!(ids[..2], ids[2..]);
+}
+
+#[tokio::test]
 async fn a_cluster_starts_heals_and_ends_with_its_supervisor() {
     let directory = tempfile::tempdir().unwrap();
     let mut dev = Dev::start(directory.path(), 3, &[]);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 /// The shortest period; openraft counts in milliseconds.
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The longest period: far above any useful one, and sums of these do not overflow.
@@ -129,6 +131,17 @@ impl Timing {
         (SYNC_MAX * 5).max(self.election_max * 5)
     }
 
+    /// The periods of workers. Their lease and the silence before their loss are both doubled, so they meet
+    /// the condition of [`Self::check`] too.
+    pub fn workers(&self) -> WorkerTiming {
+        WorkerTiming {
+            heartbeat: (self.node_heartbeat * 4).min(self.lease / 5),
+            lease: self.lease * 2,
+            lost_after: self.owner_lost_after * 2,
+        }
+        .bounded()
+    }
+
     fn periods(&self) -> [(&'static str, Duration); 10] {
         [
             ("raft_heartbeat", self.raft_heartbeat),
@@ -145,6 +158,50 @@ impl Timing {
     }
 }
 
+/// The periods of workers. Servers send them to their workers, so a released field never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerTiming {
+    pub heartbeat: Duration,
+    /// A worker may run jobs for this long after it sent its last acknowledged heartbeat.
+    pub lease: Duration,
+    /// After this silence of a worker, its jobs start elsewhere.
+    pub lost_after: Duration,
+}
+
+impl WorkerTiming {
+    /// Without periods that make a loop spin or a sum overflow.
+    pub fn bounded(self) -> Self {
+        let heartbeat = self.heartbeat.clamp(PERIOD_MIN * 10, PERIOD_MAX);
+        Self { heartbeat, lease: self.lease.min(PERIOD_MAX), ..self }
+    }
+
+    /// A worker that gets no acknowledgement for this long tries another server. An election takes less.
+    pub fn response_max(&self) -> Duration {
+        (self.heartbeat * 3 / 2).max(Duration::from_secs(1))
+    }
+
+    /// A gateway closes a connection without a heartbeat for this long.
+    pub fn connection_idle_max(&self) -> Duration {
+        self.response_max() * 2
+    }
+
+    /// After this silence of a worker, its instances start elsewhere. The leader waits twice as long unless
+    /// the gateway has seen the worker fail.
+    pub fn silent_after(&self) -> Duration {
+        (self.heartbeat * 5).max(self.response_max() * 3)
+    }
+
+    /// After this silence a worker counts as unreachable, for the brake and for operators.
+    pub fn unreachable_after(&self) -> Duration {
+        (self.silent_after() / 2).min(self.lost_after / 2)
+    }
+
+    /// The longest time for which the leader judges no worker, because most are unreachable.
+    pub fn brake_max(&self) -> Duration {
+        self.lost_after * 10
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,6 +209,27 @@ mod tests {
     #[test]
     fn the_defaults_fit_together() {
         Timing::default().check().expect("defaults");
+    }
+
+    #[test]
+    fn the_periods_of_workers_are_those_of_the_manual_and_meet_the_condition_of_leases() {
+        let workers = Timing::default().workers();
+        let periods = [
+            workers.heartbeat,
+            workers.response_max(),
+            workers.unreachable_after(),
+            workers.silent_after(),
+            workers.lease,
+            workers.lost_after,
+            workers.brake_max(),
+        ];
+        assert_eq!(periods, [2, 3, 5, 10, 20, 30, 300].map(Duration::from_secs));
+        for owner_lost_after in [2, 8, 15, 600].map(Duration::from_secs) {
+            let timing = Timing { owner_lost_after, ..Timing::default() };
+            let WorkerTiming { lease, lost_after, .. } =
+                Timing { lease: timing.lease_max(), ..timing }.workers();
+            Timing { lease, owner_lost_after: lost_after, ..Timing::default() }.check().expect("it fits");
+        }
     }
 
     #[test]

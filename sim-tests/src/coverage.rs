@@ -36,6 +36,8 @@ const RARE: &[&str] = &[
     "a restart gives a node no more time",
     "a silent cell announces a restart",
     "a disk is rolled back",
+    "a part fails because no machine matches",
+    "a worker needs a token to find its servers",
 ];
 
 /// How often a sweep reached a place.
@@ -76,17 +78,18 @@ impl Coverage {
         self.reached.iter().map(|(name, reached)| (*name, *reached))
     }
 
-    /// The places that a sweep of this size must reach, and did not. Those of pipelines or volumes count
-    /// only if enough runs had these, and the others only if some had neither.
+    /// The places that a sweep of this size must reach, and did not. Those of pipelines, volumes or workers
+    /// count only if enough runs had these, and the others only if some had none of them.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
         let with_pipelines = self.reached[HAS_PIPELINES].seeds;
         let with_volumes = self.reached[HAS_VOLUMES].seeds;
+        let with_workers = self.reached[HAS_WORKERS].seeds;
         let is_due = |name: &str| match name {
+            _ if RARE.contains(&name) && seeds < RARE_JUDGED_FROM => false,
             _ if of_pipelines().any(|known| known == name) => with_pipelines >= JUDGED_FROM / 2,
             _ if OF_VOLUMES.contains(&name) => with_volumes >= JUDGED_FROM / 4,
-            _ => {
-                with_pipelines + with_volumes < seeds && (seeds >= RARE_JUDGED_FROM || !RARE.contains(&name))
-            }
+            _ if of_workers().any(|known| known == name) => with_workers >= JUDGED_FROM / 2,
+            _ => with_workers.max(with_pipelines + with_volumes) < seeds,
         };
         self.iter()
             .filter(|(name, reached)| reached.times == 0 && is_due(name))
@@ -103,7 +106,12 @@ impl Coverage {
 }
 
 fn expected() -> impl Iterator<Item = &'static str> {
-    EXPECTED.iter().copied().chain(faults::names()).chain(of_pipelines()).chain(OF_VOLUMES.iter().copied())
+    let of_all = EXPECTED.iter().copied().chain(faults::names());
+    of_all.chain(of_pipelines()).chain(OF_VOLUMES.iter().copied()).chain(of_workers())
+}
+
+fn of_workers() -> impl Iterator<Item = &'static str> {
+    OF_WORKERS.iter().copied().chain(faults::names_of_workers())
 }
 
 fn of_pipelines() -> impl Iterator<Item = &'static str> {
@@ -124,6 +132,7 @@ const OF_PIPELINES: &[&str] = &[
     "work of a higher priority overtakes older work",
     "a node loses the keys of its secrets",
     "a process gets a secret",
+    "a worker receives a secret",
     "a secret is encrypted with a new key",
     "a secret was sealed with a key that is no longer current",
     "a schedule has missed several due times",
@@ -139,11 +148,51 @@ const HAS_VOLUMES: &str = "a run has volumes";
 const OF_VOLUMES: &[&str] = &[
     HAS_VOLUMES,
     "a cell deletes the directory of a removed volume",
-    "a job with an image gets an owner",
+    "a job with an image gets a machine",
     "a pull fails",
     "a volume moves",
     "an instance waits for the end of one with its volume or its port",
     "the directory of a used volume is missing",
+];
+
+const HAS_WORKERS: &str = "a run has workers";
+/// Runs with workers and their clients reach these.
+const OF_WORKERS: &[&str] = &[
+    HAS_WORKERS,
+    "a connection breaks between a commit and its response",
+    "a connection of a worker displaces an older one",
+    "a gateway lacks the state that its worker has seen",
+    "a gateway without a current state closes its connections",
+    "a host runs a placed try",
+    "a machine wants a name that is taken",
+    "a part continues on another host",
+    "a part fails because no machine matches",
+    "a placed try is lost with its host",
+    "a rebalance moves an instance",
+    "a server calls a worker",
+    "a system LRP follows a new cell",
+    "a system LRP leaves a cell",
+    "a waiting job loses its host",
+    "a worker asks again to join and keeps its node id",
+    "a worker connects while its former incarnation seems connected",
+    "a worker is forgotten",
+    "a worker learns that it was removed, and ends",
+    "a worker needs a token to find its servers",
+    "a worker receives the mark of its work",
+    "a worker reconnects and keeps its assignment",
+    "a worker returns after it was declared lost",
+    "a worker sends nonsense",
+    "an instance leaves a cell whose labels have changed",
+    "buggify: a gateway follows the state late",
+    "buggify: a piece of a message is small",
+    "no machine matches a part",
+    "placed tries continue while their request changes its owner",
+    "the cell of a worker is unreachable",
+    "the copy of a worker gives up",
+    "the leader stops judging workers",
+    "the lie of a worker is refused",
+    "the placement of a part is out of date",
+    "the window of a worker's connection is full",
 ];
 
 /// Every large sweep must reach these, and every kind of fault.

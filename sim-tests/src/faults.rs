@@ -16,6 +16,7 @@ mod schedule;
 mod staged;
 mod target;
 mod versions;
+mod workers;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -36,6 +37,7 @@ pub use self::{
     staged::StagedFault,
     target::Target,
     versions::VersionsFault,
+    workers::WorkerFault,
 };
 pub(crate) use self::{
     disk::await_repairs,
@@ -68,6 +70,8 @@ pub enum Fault {
     Members(MembersFault),
     /// A fault while nodes run different programs.
     Versions(VersionsFault),
+    /// A fault between workers and their gateways.
+    Worker(WorkerFault),
 }
 
 impl Fault {
@@ -83,6 +87,7 @@ impl Fault {
             Self::Staged(fault) => fault.into(),
             Self::Members(fault) => fault.into(),
             Self::Versions(fault) => fault.into(),
+            Self::Worker(fault) => fault.into(),
         }
     }
 }
@@ -116,6 +121,13 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     let all = families().into_iter().chain(newer).flatten();
     let kinds = all.map(move |kind| (kind.draw)(&mut draw).name());
     kinds.chain(Failpoint::all().map(Failpoint::name))
+}
+
+/// The same for those that only runs with workers have.
+pub(crate) fn names_of_workers() -> impl Iterator<Item = &'static str> {
+    let mut draw = Draw { rng: SmallRng::seed_from_u64(0), nodes: 1 };
+    let kinds = workers::KINDS.iter().map(move |kind| (kind.draw)(&mut draw).name());
+    kinds.chain(failpoint::OF_WORKERS.iter().copied())
 }
 
 /// Draws the details of faults.
@@ -194,6 +206,7 @@ async fn one(strike: Strike, fault: Fault) {
         Fault::Staged(fault) => fault.carry_out(strike).await,
         Fault::Members(fault) => fault.carry_out(strike).await,
         Fault::Versions(fault) => fault.carry_out(strike).await,
+        Fault::Worker(fault) => fault.carry_out(strike).await,
     }
 }
 
@@ -254,7 +267,7 @@ pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
 
 fn end_all(world: &World) {
     world.machines.net.heal();
-    for node in world.machines.net.nodes() {
+    for node in world.machines.all() {
         world.machines.disk(node).heal();
         world.machines.set_clock(node, 0);
         world.machines.set_scarcity(node, 0);

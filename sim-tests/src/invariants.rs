@@ -4,6 +4,7 @@
 mod acknowledged_are_kept;
 mod applied_grows;
 mod approvals_are_decided;
+mod assignments_are_true;
 mod budget_is_kept;
 mod cells_report_truly;
 mod chain;
@@ -67,6 +68,8 @@ mod votes_grow;
 mod votes_move_by_rule;
 mod what_is_kept_stays;
 mod wishes_are_done_once;
+mod worker_leases_are_true;
+mod workers_see_only_their_work;
 mod workspaces_stay;
 
 use capstan_model::invariant::log;
@@ -201,5 +204,8 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
         Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),
         Box::<jobs_find_images::JobsFindImages>::default(),
+        Box::<assignments_are_true::AssignmentsAreTrue>::default(),
+        Box::<worker_leases_are_true::WorkerLeasesAreTrue>::default(),
+        Box::<workers_see_only_their_work::WorkersSeeOnlyTheirWork>::default(),
     ]
 }

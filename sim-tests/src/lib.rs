@@ -5,8 +5,8 @@
 //! their versions ([`rollout_load`]), [`events`], specs ([`specs_load`]), tokens ([`auth_load`]), finished
 //! requests ([`retention`]) and pages of the web UI ([`pages_load`]). In some runs operators change the nodes
 //! ([`members_load`]) or their programs ([`versions_load`]), restart them ([`restart_load`]), or save backups
-//! ([`backup_load`]). Other runs have [`pipelines`], or volumes and images ([`volume_load`]). Then it heals
-//! the cluster, which must make progress.
+//! ([`backup_load`]). Other runs have [`pipelines`], volumes and images ([`volume_load`]), or workers
+//! ([`worker_load`]). Then it heals the cluster, which must make progress.
 //!
 //! The [`oracle`] checks all [`invariants`] meanwhile. It sees the committed log ([`ledger`]) and all
 //! [`processes`]. At the end the run judges the [`history`] of the clients. [`mutants`] are planted bugs,
@@ -61,6 +61,7 @@ pub mod trace;
 mod trigger_load;
 pub mod versions_load;
 pub mod volume_load;
+pub mod worker_load;
 pub mod workload;
 pub mod world;
 

@@ -13,7 +13,7 @@ use rand::{SeedableRng, rngs::SmallRng, seq::index};
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::plan::{PIPELINE_SEEDS, VOLUME_SEEDS};
+use crate::plan::{PIPELINE_SEEDS, VOLUME_SEEDS, WORKER_SEEDS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
@@ -119,12 +119,15 @@ pub enum Area {
     Trigger,
     /// Images, volumes, pins and fixed ports
     Container,
+    /// Workers, labels and placed jobs
+    Workers,
 }
 
 impl Area {
-    /// A hunt adds this to its seeds, because only runs with pipelines or volumes reach the last areas.
+    /// A hunt adds this to its seeds, because only runs with pipelines, volumes or workers reach the last areas.
     pub fn seed_offset(self) -> u64 {
         match self {
+            Self::Workers => WORKER_SEEDS.start,
             Self::Container => VOLUME_SEEDS.start,
             _ if self >= Self::Step => PIPELINE_SEEDS.start,
             _ => 0,
@@ -444,7 +447,29 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("started-before-old-ended", "A cell starts an instance while an old one has its volume or port."),
         ("port-given-twice", "Two instances on one cell get the same fixed port."),
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
-        ("job-on-node-without-images", "A request with a job in an image gets an owner without images."),
+        ("job-on-node-without-images", "A job in an image starts on a machine without images."),
+    ]),
+    (Area::Workers, &[
+        ("older-assignment-accepted", "A worker takes an older assignment from a gateway that lags."),
+        ("report-answered-before-assignment", "A worker gets the response to a report before the assignment that shows it."),
+        ("placed-try-takes-owner-epoch", "A placed try has the epoch of its request, so a new owner starts it again."),
+        ("gateway-acknowledges-alone", "A gateway that reaches no leader renews the leases of its workers."),
+        ("lease-from-answer", "The lease of a worker counts from the response to its heartbeat."),
+        ("revoke-ends-at-once", "The jobs of a revoked worker move before its lease has ended."),
+        ("stop-not-in-difference", "The difference between two assignments leaves out the stops."),
+        ("half-assignment-used", "A worker acts on an assignment of which it has only some pieces."),
+        ("whole-chain-sent", "A worker gets the args of all jobs of a request."),
+        ("reserved-ignored", "A reserved worker takes work that names none of its labels."),
+        ("report-sender-unchecked", "A report counts as one of the machine that has the work."),
+        ("worker-token-admits-member", "The token of a worker admits a server."),
+        ("labels-not-rechecked", "An instance is placed although its cell has lost a label since the auction."),
+        ("part-labels-not-rechecked", "A part starts on a machine without its labels."),
+        ("slots-counted-on-owner", "A placed try takes a slot of its request's owner, and none of its host."),
+        ("per-cell-ignored", "A cell gets more instances of an LRP than per_cell allows."),
+        ("relabelled-not-evacuated", "An instance stays on a cell that no longer has its labels."),
+        ("take-over-ends-placed-tries", "The loss of an owner ends the tries of its request on other machines."),
+        ("gateway-loss-counts-as-silence", "The workers of a failed gateway get no extra time to reconnect."),
+        ("system-index-not-retired", "A system LRP keeps its index for a cell that is gone or no longer matches."),
     ]),
 ];
 

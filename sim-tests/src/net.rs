@@ -3,6 +3,7 @@
 //! Every message is encoded. `rules.rs` decides on it, and `post.rs` delivers it at its time. On one
 //! connection for Raft or snapshots no message overtakes another. `transport.rs` has the connections that
 //! nodes dial, `hello.rs` how they begin, and `joining.rs` the machines that want to become nodes.
+//! `pipes.rs` has the connections of workers.
 //!
 //! A handler runs as a task of its node, so a crash ends it. The caller then gets no answer at first. A peer
 //! gets an error later, when its kernel would give the connection up.
@@ -11,6 +12,7 @@ mod delivery;
 mod hello;
 mod joining;
 mod latency;
+mod pipes;
 mod post;
 mod rules;
 mod streams;
@@ -26,6 +28,7 @@ use std::{
 use bytes::Bytes;
 use capstan_api::Api;
 use capstan_client::IDEMPOTENCY_HEADER;
+use capstan_node::gateway::Gateway;
 use capstan_raft_store::{
     handle::{ClusterHandle, View},
     peer::{Channel, PeerService, Transport},
@@ -39,20 +42,21 @@ use tokio::{
     time::Instant,
 };
 
-pub(crate) use self::{hello::Endpoint, joining::NotJoined};
+pub(crate) use self::{hello::Endpoint, joining::NotJoined, pipes::SimDialer};
 pub use self::{
     latency::Latency,
     rules::{Place, Rule, Stranger},
     streams::{Item, Opened, Pieces},
 };
 use self::{
+    pipes::{Pipes, Segment},
     post::{NOTICED_WITHIN, Post},
     rules::{Leg, Way},
     streams::{Line, Part},
     transport::{Connections, NodeTransport},
     waiting::{Expected, PeerWaiting, Waiting},
 };
-use crate::{oracle::Oracle, trace::Trace};
+use crate::{disk::Loss, oracle::Oracle, trace::Trace};
 
 /// The place of all clients.
 pub const CLIENTS: Place = 0;
@@ -71,6 +75,8 @@ pub struct Services {
     pub peers: Arc<dyn PeerService>,
     /// For clients.
     pub api: Api,
+    /// For workers.
+    pub gateway: Gateway,
     /// For checks.
     pub cluster: ClusterHandle,
 }
@@ -85,7 +91,7 @@ pub enum NoResponse {
 }
 
 pub struct Net {
-    /// The nodes of the world, in order.
+    /// The servers of the world, in order.
     nodes: Mutex<Vec<Place>>,
     inner: Mutex<Inner>,
     posted: Notify,
@@ -104,6 +110,7 @@ struct Inner {
     waiting_peers: BTreeMap<(Place, Place), usize>,
     /// Connections of clients with a stream, or with a call that may start one.
     lines: BTreeMap<u64, Line>,
+    pipes: Pipes,
     /// Nodes that peers may refuse.
     distrusted: BTreeSet<Place>,
     /// Pairs of incarnations that have exchanged a hello.
@@ -145,6 +152,10 @@ enum Parcel {
     Streamed { call: u64, part: Part },
     /// A lost part of a stream is sent again.
     Again { call: u64, part: Part },
+    /// Bytes between a worker and a server.
+    Segment(Segment),
+    /// Lost ones are sent again.
+    SegmentAgain(Segment),
 }
 
 /// A call between nodes. It is for one incarnation only, because a connection does not outlive the process.
@@ -170,6 +181,7 @@ impl Net {
             waiting: BTreeMap::new(),
             waiting_peers: BTreeMap::new(),
             lines: BTreeMap::new(),
+            pipes: Pipes::default(),
             distrusted: BTreeSet::new(),
             introduced: BTreeSet::new(),
             baffled: BTreeSet::new(),
@@ -186,18 +198,18 @@ impl Net {
         })
     }
 
-    /// All nodes, up or down.
+    /// All servers, up or down.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = Place> + Clone + use<> {
         self.nodes.lock().expect("nothing panics while holding it").clone().into_iter()
     }
 
-    /// One of the nodes, up or down.
+    /// One of the servers, up or down.
     pub(crate) fn any(&self, rng: &mut SmallRng) -> Place {
         let nodes = self.nodes.lock().expect("nothing panics while holding it");
         nodes[rng.random_range(0..nodes.len())]
     }
 
-    /// Adds a node, which is down.
+    /// Adds a server, which is down.
     pub(crate) fn add(&self, node: Place) {
         let mut nodes = self.nodes.lock().expect("nothing panics while holding it");
         nodes.push(node);
@@ -244,10 +256,19 @@ impl Net {
         Some(services.cluster.view())
     }
 
+    /// The transport of a server that reaches workers too; `None` if it answers no calls.
+    pub(crate) fn transport_to_workers(&self, node: Place) -> Option<Arc<dyn Transport>> {
+        let inner = self.lock();
+        let station = inner.stations.get(&node)?;
+        let servers = NodeTransport { net: self.arc(), node, incarnation_no: station.incarnation_no };
+        Some(station.services.as_ref()?.gateway.transport(Arc::new(servers)))
+    }
+
     /// Disconnects a node that has ended. Messages to it and from it are lost.
-    pub fn disconnect(&self, node: Place) {
+    pub fn disconnect(&self, node: Place, loss: Loss) {
         let inner = &mut *self.lock();
         inner.stations.remove(&node);
+        inner.close_pipes_of(node, loss);
         inner.lose_calls_to(node);
         inner.break_streams_of(node);
         self.posted.notify_one();

@@ -11,9 +11,12 @@ use std::{
 
 use capstan_guardian::protocol::End;
 use capstan_model::secrets::Key;
-use capstan_model::{command::Entry, state::State, time::Timestamp};
+use capstan_model::{
+    assignment::Assignment, command::Entry, event::Event, ids::Incarnation, state::State, time::Timestamp,
+};
 use capstan_raft_store::{
     handle::View,
+    timing::WorkerTiming,
     witness::{Position, StorageChange, Voters},
 };
 use tokio::sync::{Notify, mpsc};
@@ -32,6 +35,7 @@ use crate::{
     tally::{LogCounter, Tally},
     trace::Trace,
     volume_load::directories::DirectoryChange,
+    world::is_copy,
 };
 
 /// All disks, also those of nodes that are down or gone.
@@ -68,13 +72,36 @@ pub enum Observation<'a> {
         /// The index in the answer.
         index: u64,
     },
-    /// A node applies an entry.
+    /// A server applies an entry, or a worker gets the assignment at its index.
     Applied {
         node: u64,
         index: u64,
         /// In microseconds of virtual time.
         at_us: u64,
     },
+    /// An actor of a worker reads a new assignment.
+    Assigned {
+        worker: Incarnation,
+        assignment: &'a Assignment,
+        /// The committed state at its index.
+        state: Option<&'a State>,
+    },
+    /// A worker has opened a connection.
+    WorkerDialled { worker: Place },
+    /// A server writes to the connection of a worker.
+    SentToWorker { worker: Place, bytes: &'a [u8] },
+    /// A worker has a new lease. All three times are readings of its monotonic clock.
+    LeaseRenewed {
+        worker: Incarnation,
+        /// The start of the lease.
+        since: Duration,
+        /// When it wrote the newest bytes that have reached a server.
+        heard: Duration,
+        now: Duration,
+        timing: WorkerTiming,
+    },
+    /// The server at the other end of a worker's only connection has crashed.
+    GatewayLost { worker: Place, silent_after: Duration },
     /// A node stands still.
     Paused { node: u64 },
     /// A node continues after it stood still.
@@ -88,7 +115,8 @@ pub enum Observation<'a> {
     /// A monotonic clock runs at another rate from now on.
     RateOff,
     /// Leases no longer hold: a machine stands still with its processes, or its clock runs at a rate that
-    /// leases do not allow for. From now on a process may still run after its lease has ended.
+    /// leases do not allow for, or the copy of a worker has taken the place of the disconnected original. From
+    /// now on a process may still run when the cluster regards it as ended.
     LeasesOff { node: u64 },
     /// A fault has damaged the data of a node for good.
     Damaged { node: u64 },
@@ -135,7 +163,7 @@ pub enum Observation<'a> {
         processes: &'a [Process],
         /// The processes of instances and tasks that still run.
         units: &'a [UnitProcess],
-        /// The nodes without damaged data.
+        /// The servers without damaged data, and the workers.
         serving: &'a [Place],
     },
     /// From now on the run keeps fewer finished requests than the settings say.
@@ -191,6 +219,8 @@ pub struct Oracle {
     at_snapshot_step: Mutex<Option<mpsc::UnboundedSender<u64>>>,
     /// Notified when a node appends the first part of a change of voters.
     voters_change: Notify,
+    /// Notified of each committed entry.
+    commit: Notify,
     violated: Notify,
 }
 
@@ -265,6 +295,7 @@ impl Oracle {
             at_acknowledgement: Mutex::default(),
             at_snapshot_step: Mutex::default(),
             voters_change: Notify::new(),
+            commit: Notify::new(),
             violated: Notify::new(),
         })
     }
@@ -278,6 +309,19 @@ impl Oracle {
     /// Waits until a leader begins to change the voters. At that moment the change is in its log alone.
     pub(crate) async fn next_change_of_voters(&self) {
         self.voters_change.notified().await;
+    }
+
+    /// Waits until the first node applies the next entry.
+    pub(crate) async fn next_commit(&self) {
+        self.commit.notified().await;
+    }
+
+    /// Takes a new assignment of a worker.
+    pub(crate) fn assigned(&self, worker: Incarnation, assignment: &Assignment) {
+        let (index, state) = (assignment.index, self.state_at(assignment.index));
+        self.trace.event(worker.node.0, "assigned", &[index], &[]);
+        self.observe(&Observation::Assigned { worker, assignment, state: state.as_ref() });
+        self.observe(&Observation::Applied { node: worker.node.0, index, at_us: self.trace.now_us() });
     }
 
     /// Gives an observation to all invariants.
@@ -340,7 +384,15 @@ impl Oracle {
         let heeded = self.lock().ledger.heed(step);
         match heeded {
             Ok(Some(committed)) => {
+                for event in &committed.events {
+                    if let Event::NodeJoined(joined) = event
+                        && is_copy(joined.incarnation)
+                    {
+                        self.observe(&Observation::LeasesOff { node: joined.node().0 });
+                    }
+                }
                 self.observe(&Observation::Committed(&committed));
+                self.commit.notify_waiters();
                 if let Some(log) = &mut self.lock().log {
                     log.push(committed);
                 }

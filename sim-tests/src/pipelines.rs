@@ -15,6 +15,7 @@ use crate::{
     lock_load,
     requests::specs,
     secret_load, steps_load, trigger_load,
+    worker_load::WorkerLoad,
     world::World,
 };
 
@@ -78,6 +79,7 @@ pub(crate) struct Pipelines {
     pub(crate) world: World,
     pub(crate) calls: Calls,
     load: PipelineLoad,
+    workers: WorkerLoad,
     specs_seed: u64,
     is_closed: Rc<Cell<bool>>,
 }
@@ -90,10 +92,10 @@ pub(crate) struct PipelineClient {
 }
 
 impl Pipelines {
-    pub(crate) fn new(world: World, load: PipelineLoad, specs_seed: u64) -> Self {
+    pub(crate) fn new(world: World, load: PipelineLoad, workers: WorkerLoad, specs_seed: u64) -> Self {
         let calls =
             Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "pipelines");
-        Self { world, calls, load, specs_seed, is_closed: Rc::default() }
+        Self { world, calls, load, workers, specs_seed, is_closed: Rc::default() }
     }
 
     /// Pushes the specs, and runs all clients until they are closed.
@@ -144,8 +146,9 @@ impl PipelineClient {
 
     /// Pushes the specs of the run, and those of its loads.
     pub(crate) async fn push(&mut self) {
-        let Pipelines { load, specs_seed, .. } = &self.shared;
+        let Pipelines { load, workers, specs_seed, .. } = &self.shared;
         let mut files = specs::files(*specs_seed).to_vec();
+        files.extend(workers.specs());
         files.extend((load.steps > 0).then(|| steps_load::files(*specs_seed)).into_iter().flatten());
         files.extend((load.locks > 0).then(lock_load::files).into_iter().flatten());
         files.extend((load.triggers > 0).then(|| trigger_load::files(&mut self.rng)).into_iter().flatten());

@@ -6,6 +6,7 @@ mod narrow;
 mod pipelines;
 mod swarm;
 mod volumes;
+mod workers;
 
 use std::{fs, path::Path, time::Duration};
 
@@ -13,7 +14,7 @@ use anyhow::Context;
 use capstan_raft_store::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-pub use self::{pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS};
+pub use self::{pipelines::PIPELINE_SEEDS, volumes::VOLUME_SEEDS, workers::WORKER_SEEDS};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -33,6 +34,7 @@ use crate::{
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
+    worker_load::WorkerLoad,
     workload::Load,
 };
 
@@ -98,6 +100,9 @@ pub struct Plan {
     /// The load of the clients of volumes, and the nodes that run images.
     #[serde(default)]
     pub volumes: VolumeLoad,
+    /// The workers, and the load of the clients that place work by labels.
+    #[serde(default)]
+    pub workers: WorkerLoad,
     /// The seed of the random specs.
     pub specs_seed: u64,
     /// The periods of the nodes.
@@ -122,12 +127,16 @@ impl Plan {
     /// The plan of a seed. More than half of the plans are about one moment; the others combine everything.
     pub fn from_seed(seed: u64) -> Self {
         if pipelines::has_pipelines(seed) {
-            return pipelines::draw(seed);
+            return workers::add(pipelines::draw(seed));
         }
         if volumes::has_volumes(seed) {
-            return volumes::draw(seed);
+            return workers::add(volumes::draw(seed));
         }
-        narrow::moment(seed).map_or_else(|| swarm::draw(seed), |moment| narrow::draw(seed, moment))
+        if workers::is_about_workers(seed) {
+            return workers::draw(seed);
+        }
+        narrow::moment(seed)
+            .map_or_else(|| workers::add(swarm::draw(seed)), |moment| narrow::draw(seed, moment))
     }
 
     /// Reads a plan. The error names the file and the place.
@@ -140,7 +149,10 @@ impl Plan {
 
     /// Whether it has no faults. Operators that stop nodes count as faults.
     pub(crate) fn is_faultless(&self) -> bool {
-        let is_changing = self.members.is_on() || self.versions.is_on() || self.restarts.operators > 0;
+        let is_changing = self.members.is_on()
+            || self.versions.is_on()
+            || self.restarts.operators > 0
+            || self.workers.removes;
         self.schedule.is_empty() && self.heal == Heal::All && self.buggify == Buggify::Off && !is_changing
     }
 
@@ -161,7 +173,9 @@ mod tests {
 
     #[test]
     fn a_plan_is_the_same_after_it_was_written_and_read() {
-        for seed in (0..200).chain(PIPELINE_SEEDS.take(20)).chain(VOLUME_SEEDS.take(20)) {
+        for seed in
+            (0..200).chain(PIPELINE_SEEDS.take(20)).chain(VOLUME_SEEDS.take(20)).chain(WORKER_SEEDS.take(20))
+        {
             let plan = Plan::from_seed(seed);
             let read: Plan = ron::from_str(&plan.to_text()).expect("it was just written");
             assert_eq!(read, plan, "seed {seed}");

@@ -28,10 +28,11 @@ pub fn failure(plan: &Plan, replay: &str) -> String {
     line(painted(&format!("violated: {}", first.invariant), Style::new().red().bold()));
     line(format!("  {}", first.found.lines().next().unwrap_or_default()));
     line(format!(
-        "  seed {}, at {:.6} s; {} nodes, {:?}, {:?}, clients: {} of variables, {} of requests",
+        "  seed {}, at {:.6} s; {} servers, {} workers, {:?}, {:?}, clients: {} of variables, {} of requests",
         plan.seed,
         Duration::from_micros(first.at_us).as_secs_f64(),
         plan.nodes,
+        plan.workers.machines,
         plan.latency,
         plan.buggify,
         plan.load.clients,

@@ -183,7 +183,7 @@ where
         restarts: plan.restarts.clone(),
         latency: plan.latency,
         timing: plan.timing.clone(),
-        specs: Directories::new(plan.nodes, plan.specs_seed, &plan.specs),
+        specs: Directories::new(plan.nodes, plan.specs_seed, &plan.specs, plan.workers),
         slots: plan.requests.slots,
         cells: plan.lrps.cells.clone(),
     };
@@ -215,7 +215,7 @@ where
         auth,
         readers,
         backups: Backups::new(world.clone()),
-        pipelines: Pipelines::new(world.clone(), plan.pipelines.clone(), plan.specs_seed),
+        pipelines: Pipelines::new(world.clone(), plan.pipelines.clone(), plan.workers, plan.specs_seed),
     };
     let playing = participants.run_phases(rng, scenario);
     if options.ends_at_violation {

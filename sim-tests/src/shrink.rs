@@ -73,6 +73,11 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.pipelines.triggers = 0);
         is_smaller |= self.try_plan(|plan| plan.volumes.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.volumes.clients = plan.volumes.clients.min(1));
+        is_smaller |= self.try_plan(|plan| plan.workers.machines = 0);
+        is_smaller |= self.try_plan(|plan| plan.workers.machines = plan.workers.machines.div_ceil(2));
+        is_smaller |= self.try_plan(|plan| plan.workers.clients = plan.workers.clients.saturating_sub(1));
+        is_smaller |= self.try_plan(|plan| plan.workers.liars = 0);
+        is_smaller |= self.try_plan(|plan| plan.workers.removes = false);
         is_smaller |= self.try_plan(|plan| plan.members = MembersLoad::default());
         is_smaller |= self.try_plan(|plan| plan.members.operators = plan.members.operators.min(1));
         is_smaller |= self.try_plan(|plan| plan.versions = VersionsLoad::default());

@@ -9,6 +9,8 @@ mod guardians;
 mod host;
 mod machine;
 mod node;
+mod peers;
+mod worker;
 
 use std::{
     cell::RefCell,
@@ -22,7 +24,12 @@ use std::{
 };
 
 use capstan_model::{command, sometimes, versions};
-use capstan_raft_store::{handle::ClusterHandle, timing::Timing, witness::Position};
+use capstan_node::worker::connection::WorkerLink;
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    timing::{Timing, WorkerTiming},
+    witness::Position,
+};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -35,6 +42,7 @@ pub(crate) use self::{
     clock::{EPOCH_NS, MachineClock, RIGHT, SimEntropy},
     machine::Machine,
     node::NodeParts,
+    worker::is_copy,
 };
 use crate::{
     budget_load::BudgetLoad,
@@ -83,6 +91,11 @@ pub struct Machines {
     /// The nodes among them whose last incarnation has begun.
     last_incarnations: Mutex<BTreeSet<Place>>,
     handles: Mutex<BTreeMap<Place, ClusterHandle>>,
+    /// The workers, up or down, without those that are gone. The network lists the servers.
+    workers: Mutex<BTreeSet<Place>>,
+    links: Mutex<BTreeMap<Place, WorkerLink>>,
+    /// The periods of workers.
+    timing: WorkerTiming,
     /// The processes of jobs that really run.
     pub processes: Arc<Processes>,
     /// The processes of instances and tasks that really run.
@@ -100,9 +113,16 @@ impl Machines {
             self.incarnations.lock().expect("nothing panics while holding it").remove(&node).is_some();
         if is_up {
             self.trace.event(node, if loss == Loss::Power { "power lost" } else { "killed" }, &[], &[]);
-            self.net.disconnect(node);
+            for worker in
+                self.workers().into_iter().filter(|worker| self.net.gateway_of(*worker) == Some(node))
+            {
+                self.oracle
+                    .observe(&Observation::GatewayLost { worker, silent_after: self.timing.silent_after() });
+            }
+            self.net.disconnect(node, loss);
             self.disk(node).crash(loss);
             self.handles.lock().expect("nothing panics while holding it").remove(&node);
+            self.links.lock().expect("nothing panics while holding it").remove(&node);
         }
         let has_guardian = self.strike_guardian(node, loss, is_up);
         if loss == Loss::Power && (is_up || has_guardian) {
@@ -118,7 +138,7 @@ impl Machines {
         }
     }
 
-    /// Cuts the power of all machines.
+    /// Cuts the power of all servers.
     pub fn strike_all(&self) {
         for node in self.net.nodes() {
             self.strike(node, Loss::Power);
@@ -140,6 +160,31 @@ impl Machines {
         self.handles.lock().expect("nothing panics while holding it").get(&node).cloned()
     }
 
+    /// The link of a worker that has started.
+    pub fn link(&self, worker: Place) -> Option<WorkerLink> {
+        self.links.lock().expect("nothing panics while holding it").get(&worker).cloned()
+    }
+
+    /// All workers, up or down.
+    pub fn workers(&self) -> Vec<Place> {
+        self.workers.lock().expect("nothing panics while holding it").iter().copied().collect()
+    }
+
+    /// All servers, and then all workers.
+    pub fn all(&self) -> Vec<Place> {
+        self.net.nodes().chain(self.workers()).collect()
+    }
+
+    /// A server or a worker, up or down.
+    pub(crate) fn any(&self, rng: &mut SmallRng) -> Place {
+        let all = self.all();
+        all[rng.random_range(0..all.len())]
+    }
+
+    pub(crate) fn is_worker(&self, node: Place) -> bool {
+        self.machine(node).is_worker()
+    }
+
     pub fn disk(&self, node: Place) -> Arc<SimDisk> {
         Arc::clone(&self.machine(node).disk)
     }
@@ -152,13 +197,17 @@ impl Machines {
 
     /// Makes a machine that of a node. Returns `false` if another machine has this id.
     fn add(&self, node: Place, machine: Arc<Machine>) -> bool {
-        let disk = Arc::clone(&machine.disk);
+        let (disk, is_worker) = (Arc::clone(&machine.disk), machine.is_worker());
         match self.by_place.lock().expect("nothing panics while holding it").entry(node) {
             Entry::Occupied(_) => return false,
             Entry::Vacant(vacant) => vacant.insert(machine),
         };
-        self.oracle.watch_disk(node, disk);
-        self.net.add(node);
+        if is_worker {
+            self.workers.lock().expect("nothing panics while holding it").insert(node);
+        } else {
+            self.oracle.watch_disk(node, disk);
+            self.net.add(node);
+        }
         true
     }
 
@@ -173,14 +222,16 @@ impl Machines {
         if self.gone.lock().expect("nothing panics while holding it").insert(node) {
             self.trace.event(node, "gone", &[], &[]);
             self.net.forget(node);
+            self.workers.lock().expect("nothing panics while holding it").remove(&node);
         }
         self.strike(node, Loss::Process);
         self.end_units(node);
     }
 
-    /// The nodes that are no part of the world any more.
+    /// The servers that are no part of the world any more.
     pub(crate) fn gone(&self) -> Vec<Place> {
-        self.gone.lock().expect("nothing panics while holding it").iter().copied().collect()
+        let gone = self.gone.lock().expect("nothing panics while holding it").clone();
+        gone.into_iter().filter(|node| !self.is_worker(*node)).collect()
     }
 
     fn is_gone(&self, node: Place) -> bool {
@@ -201,7 +252,8 @@ impl Machines {
     /// Makes the wall clock of a node wrong by this much.
     pub fn set_clock(&self, node: Place, off_ms: i64) {
         self.machine(node).clock.set_wall(off_ms);
-        if off_ms != 0 {
+        // The clocks of workers must not affect log time.
+        if off_ms != 0 && !self.is_worker(node) {
             self.oracle.observe(&Observation::ClockOff { node });
         }
     }
@@ -210,7 +262,7 @@ impl Machines {
     /// of the clock change, which decide about leases and silence.
     pub(crate) fn set_clock_rate(&self, node: Place, rate: u32) {
         self.machine(node).clock.set_rate(rate);
-        if rate != RIGHT {
+        if rate != RIGHT && !self.is_worker(node) {
             self.oracle.observe(&Observation::RateOff);
         }
         if let Some(guardian) = self.guardians.lock().expect("nothing panics while holding it").get(&node) {
@@ -389,6 +441,9 @@ impl World {
             hurt: Mutex::default(),
             last_incarnations: Mutex::default(),
             handles: Mutex::default(),
+            workers: Mutex::default(),
+            links: Mutex::default(),
+            timing: ground.timing.workers(),
             processes: Arc::new(Processes::new(Arc::clone(&trace), Arc::clone(&oracle))),
             instances: Arc::new(Instances::new(Arc::clone(&trace), Arc::clone(&oracle))),
             directories: Arc::new(VolumeDirectories::new(Arc::clone(&trace), Arc::clone(&oracle))),
@@ -467,7 +522,11 @@ impl World {
             ground: self.ground.clone(),
         };
         let tasks = LocalSet::new();
-        tasks.spawn_local(started.run(given));
+        if machine.is_worker() {
+            tasks.spawn_local(started.run_worker(given));
+        } else {
+            tasks.spawn_local(started.run(given));
+        }
         let host = Rc::new(Host::new(node, tasks, self.rng.borrow_mut().random()));
         self.hosts.borrow_mut().insert(node, Rc::clone(&host));
         let machines = Arc::clone(&self.machines);
@@ -497,7 +556,7 @@ impl World {
         self.machines.kept_down.lock().expect("nothing panics while holding it").clear();
     }
 
-    /// The nodes without damaged data.
+    /// The servers without damaged data.
     pub fn serving(&self) -> Vec<Place> {
         self.machines.net.nodes().filter(|node| self.machines.is_sound(*node)).collect()
     }
@@ -509,7 +568,7 @@ impl World {
 
     /// Starts all nodes that are down.
     pub fn boot_all(&self) {
-        self.machines.net.nodes().for_each(|node| self.boot(node));
+        self.machines.all().into_iter().for_each(|node| self.boot(node));
     }
 
     /// A machine with an empty disk, which belongs to no cluster yet.
@@ -593,14 +652,15 @@ impl World {
 
     /// Cuts the power of all nodes for good.
     pub(crate) fn switch_off(&self) {
-        self.machines.strike_all();
-        self.machines.net.nodes().for_each(|node| self.keep_down(node));
+        let all = self.machines.all();
+        all.iter().for_each(|node| self.machines.strike(*node, Loss::Power));
+        all.into_iter().for_each(|node| self.keep_down(node));
         self.bury_dead();
     }
 
     /// Ends all nodes, at the end of a run.
     pub fn end(&self) {
-        for node in self.machines.net.nodes().chain(self.machines.gone()) {
+        for node in self.machines.all().into_iter().chain(self.machines.gone()) {
             self.machines.strike(node, Loss::Process);
         }
         self.bury_dead();

@@ -122,7 +122,7 @@ fn find(api: &Context, head: &Head<'_>, id: &str) -> Result<(NodeId, SessionKey)
     };
     let (node, number) = id.split_once('-').and_then(parse).ok_or(ExecError::NoSession)?;
     let view = api.parts.cluster.view();
-    if !view.state().nodes.contains_key(&node) {
+    if view.state().record(node).is_none() {
         return Err(ExecError::NoSession);
     }
     Ok((node, SessionKey { number, caller: caller(head) }))

@@ -7,6 +7,7 @@ use crate::{
     context::{Context, read},
     http::{
         error::{ApiError, InputError, lrps::Refusal},
+        query,
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
@@ -14,13 +15,14 @@ use crate::{
 };
 
 pub(crate) async fn explain(api: &Context, head: &Head<'_>, guid: &str) -> Result<Response, ApiError> {
-    let guid = decode_segment(guid)?;
+    let (guid, only) = (decode_segment(guid)?, query::index(head.query)?);
     let view = read::view(&api.parts.cluster, head).await?;
     let found = guid.parse().ok().and_then(|guid| explained(view.state(), &guid));
     let no_such_lrp = || InputError::from(Refusal::NoSuchLrp { guid: guid.into_owned() });
     let mut explanation = found.ok_or_else(no_such_lrp)?;
     let index = view.index();
     drop(view);
-    add_reports(api, &mut explanation).await;
+    explanation.records.retain(|record| only.is_none_or(|only| record.index == only));
+    add_reports(api, &mut explanation, 0..u32::MAX).await;
     Ok(at_index(response::json(StatusCode::OK, &explanation), index))
 }

@@ -15,6 +15,7 @@ pub(crate) mod export;
 pub(crate) mod health;
 pub(crate) mod hooks;
 pub(crate) mod lrps;
+pub(crate) mod machines;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod past_events;

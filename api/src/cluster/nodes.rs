@@ -13,7 +13,7 @@ use crate::{
         response::{self, Response, at_index},
     },
     ops::{
-        nodes::{node_id, views},
+        nodes::{resolve, views},
         volumes::pinned_to,
     },
 };
@@ -29,7 +29,7 @@ pub(crate) async fn drain(
     id: &str,
     draining: bool,
 ) -> Result<Response, ApiError> {
-    let node = node_id(id)?;
+    let node = resolve(api, id).await?;
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
     let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
@@ -39,8 +39,14 @@ pub(crate) async fn drain(
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.
 pub(crate) async fn lead(api: &Context, id: &str) -> Result<Response, ApiError> {
-    let (cluster, node) = (&api.parts.cluster, node_id(id)?);
+    let (cluster, node) = (&api.parts.cluster, resolve(api, id).await?);
     let view = cluster.read(Consistency::Linearizable).await?;
+    if view.state().is_worker(node) {
+        return Err(Refusal::NotFit { node, reason: "it is a worker".to_owned() }.into());
+    }
+    if view.state().is_worker(node) {
+        return Err(Refusal::NotFit { node, reason: "it is a worker".to_owned() }.into());
+    }
     if !view.state().nodes.contains_key(&node) {
         return Err(InputError::NoSuchNode { id: node.to_string() }.into());
     }

@@ -16,7 +16,7 @@ use capstan_model::{
     time::Timestamp,
     workflow::graph::{CreateCall, Created},
 };
-use capstan_types::cluster::{ClusterStatus, Diagnosis};
+use capstan_types::cluster::{ClusterStatus, Diagnosis, ImagePull};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +103,12 @@ pub struct MeasuredInstance {
 pub trait OtherNodes: Send + Sync + 'static {
     /// The status of another node, as it sees the cluster. The response takes about a second at most.
     fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason>;
+
+    /// The images that a worker is pulling; empty if it does not respond for about a second. Workers have no
+    /// status.
+    fn pulls_of_worker(&self, _node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// The status of a node, or the reason why there is none.

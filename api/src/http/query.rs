@@ -45,6 +45,17 @@ pub(crate) fn limit(query: &str, page_max: usize) -> Result<usize, InputError> {
     }
 }
 
+/// The parameter `index`, which names an instance.
+///
+/// # Errors
+/// [`InputError::Query`] for anything but a whole number.
+pub(crate) fn index(query: &str) -> Result<Option<u32>, InputError> {
+    let parse = |text: Cow<'_, str>| {
+        text.parse().map_err(|_| refused("index", &text, "is not the index of an instance"))
+    };
+    first(query, "index").map(parse).transpose()
+}
+
 /// A parameter that is `true` or `false`; false without it.
 ///
 /// # Errors

@@ -35,8 +35,11 @@ fn the_reference_of_manifests_is_current() {
 }
 
 fn table(schema: &Value) -> String {
+    let Some(fields) = schema["properties"].as_object() else {
+        return format!("Type: {}.\n", type_of(schema));
+    };
     let mut table = "| field | type | meaning |\n|---|---|---|\n".to_owned();
-    for (name, field) in schema["properties"].as_object().unwrap() {
+    for (name, field) in fields {
         writeln!(table, "| `{name}` | {} | {} |", type_of(field), description(name, field)).unwrap();
     }
     table

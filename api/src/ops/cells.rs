@@ -21,16 +21,13 @@ use crate::{
     ops::{
         self,
         lrps::shapes::{self, cell_id, placement_error, rootfs_providers},
+        machines,
     },
 };
 
-/// The status of each cell, by node.
-pub(crate) fn statuses(state: &State) -> Vec<CellStatus> {
-    cells(state).map(|(node, cell)| status(state, node, cell)).collect()
-}
-
-pub(crate) fn cells(state: &State) -> impl Iterator<Item = (NodeId, &Cell)> {
-    state.nodes.keys().filter_map(move |node| Some((*node, state.lrps.cell_on(*node)?)))
+/// The status of the cells of these nodes. Skips nodes that have none.
+pub(crate) fn statuses(state: &State, nodes: impl IntoIterator<Item = NodeId>) -> Vec<CellStatus> {
+    nodes.into_iter().filter_map(|node| Some(status(state, node, state.lrps.cell_on(node)?))).collect()
 }
 
 /// A cell with its instances, and the resources that they use now.
@@ -71,6 +68,10 @@ fn status(state: &State, node: NodeId, cell: &Cell) -> CellStatus {
         rootfs_providers: rootfs_providers(&cell.rootfs),
         isolation: isolation(&cell.isolation),
         restarted: restarted(state, cell),
+        name: Some(state.name(node).to_string()),
+        kind: Some(machines::kind(state, node)),
+        reserved: machines::is_reserved(state, node),
+        labels: machines::labels(state, node),
     }
 }
 

@@ -1,8 +1,15 @@
 //! Finds and reads the output of an instance, on any node.
 
+use std::time::Duration;
+
 use capstan_model::{
+    history::{self, EventPlace, PublicEvent, TaskNews},
     ids::NodeId,
-    lrp::actual::{ActualKey, Presence},
+    lrp::{
+        actual::{ActualKey, Presence},
+        event::LrpEvent,
+    },
+    rows::LoadError,
     state::State,
 };
 use capstan_raft_store::handle::View;
@@ -10,22 +17,41 @@ use capstan_types::receptor as wire;
 
 use crate::{
     context::{
-        Context,
+        Context, archive,
         ports::{OutputLine, OutputPage, ReadOutput},
     },
     http::{error::ApiError, times::utc},
 };
 
-/// The node with the output, and the first page. While an index waits for a cell, its last node is unknown.
-/// Then the first node with output counts, starting with this one.
+/// The most searches through the events for one response. Each reads at most 10,000 events of the cluster.
+pub(crate) const SEARCHES_MAX: u32 = 20;
+
+/// The node with the output, and the first page. The state has no cell for an index that waits, nor for a
+/// removed task. Workers are too many to ask them all, so the events must name the last one.
 pub(crate) async fn first_page(
     api: &Context,
     view: &View,
     selection: &ReadOutput,
 ) -> Result<(NodeId, OutputPage), ApiError> {
-    if let Some(node) = holder(view.state(), &selection.key) {
-        return Ok((node, api.parts.output.read(node, selection.clone()).await?));
+    let state = view.state();
+    let mut node = holder(state, &selection.key);
+    if node.is_none() && !state.workers.is_empty() {
+        let selection = selection.clone();
+        let last = archive::read(view.clone(), move |view| last_cell(view, &selection)).await?;
+        node = last.filter(|node| state.is_worker(*node));
     }
+    match node {
+        Some(node) => Ok((node, api.parts.output.read(node, selection.clone()).await?)),
+        None => of_servers(api, view, selection).await,
+    }
+}
+
+/// The first server with output, starting with this one, and its first page.
+pub(crate) async fn of_servers(
+    api: &Context,
+    view: &View,
+    selection: &ReadOutput,
+) -> Result<(NodeId, OutputPage), ApiError> {
     let me = api.parts.cluster.node_id();
     let mut nothing = api.parts.output.read(me, selection.clone()).await?;
     let others = view.state().nodes.iter().filter(|(id, record)| **id != me && !record.lost);
@@ -42,6 +68,33 @@ pub(crate) async fn first_page(
     }
     nothing.is_last |= !nothing.is_known;
     Ok((me, nothing))
+}
+
+/// The cell in the newest event about the index or the task.
+fn last_cell(view: &View, selection: &ReadOutput) -> Result<Option<NodeId>, LoadError> {
+    let host = |event: &PublicEvent| match event {
+        PublicEvent::Task(TaskNews::Changed { task, cell, .. }) if selection.task() == Some(&task.guid) => {
+            *cell
+        }
+        PublicEvent::Lrp(
+            LrpEvent::ActualChanged { key, before: actual, .. } | LrpEvent::ActualRemoved { key, actual, .. },
+        ) if *key == selection.key => actual.instance().map(|instance| instance.cell.node),
+        _ => None,
+    };
+    let mut range = view.state().history.range();
+    // The instance ended before the last change of its record, which may be long ago.
+    if let Some(actual) = view.state().lrps.group(&selection.key).and_then(|group| group.instance.as_ref()) {
+        range.end = history::first_since(view, &range, actual.since.after(Duration::from_nanos(1)))?;
+    }
+    let mut place = EventPlace::Newest;
+    for _ in 0..SEARCHES_MAX {
+        let found = history::find_events(view, range.clone(), place, 1, |event| host(event).is_some())?;
+        match (found.events.first(), found.older) {
+            (None, Some(older)) => place = EventPlace::Before(older),
+            (newest, _) => return Ok(newest.and_then(|recorded| host(&recorded.event))),
+        }
+    }
+    Ok(None)
 }
 
 /// The node that runs or starts an instance of the index.

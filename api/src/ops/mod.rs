@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub(crate) mod instance_output;
 pub(crate) mod job_output;
 pub(crate) mod lrps;
+pub(crate) mod machines;
 pub(crate) mod nodes;
 pub(crate) mod requests;
 pub(crate) mod secrets;

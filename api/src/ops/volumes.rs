@@ -10,11 +10,14 @@ use capstan_model::{
 };
 use capstan_types::cluster::{VolumeEntry, VolumeState};
 
+use crate::ops::machines;
+
 pub(crate) fn shown(state: &State, name: &VolumeName, volume: &Volume) -> VolumeEntry {
     let Users { lrps, tasks } = volumes::users(state, name);
     VolumeEntry {
         name: name.to_string(),
         cell: cell_id(volume.node),
+        cell_name: machines::name(state, volume.node),
         state: match volume {
             _ if state.is_gone(volume.node) => VolumeState::Lost,
             Volume { is_removing: true, .. } => VolumeState::Removing,
@@ -41,9 +44,7 @@ pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume
 
 /// The LRPs with an instance that is pinned to a cell that takes no work, each with the reason.
 pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
-    let is_closed =
-        |node: &NodeId| state.lrps.cell_on(*node).is_none_or(|cell| cell.silent || cell.evacuating);
-    let placed = state.nodes.keys().copied().filter(is_closed).flat_map(|node| state.lrps.pinned_to(node));
+    let placed = state.lrps.closed_cells().flat_map(|cell| state.lrps.pinned_to(cell.node));
     let records = placed.chain(state.lrps.unplaced());
     records.filter_map(|record| Some((&record.key.guid, why_stranded(state, record.actual)?))).collect()
 }

@@ -10,9 +10,10 @@ use capstan_model::{
         validate::{self, ValidDesired},
     },
 };
+use capstan_types::DesiredLrpCreate;
 use http::{StatusCode, header::ETAG};
 
-use super::{at_index, enforcement, error, go_json, page::PageQuery, propose, tag};
+use super::{at_index, error, go_json, page::PageQuery, placement_tags, propose, tag};
 use crate::{
     context::{Context, read},
     http::{
@@ -28,9 +29,10 @@ use crate::{
 };
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
+    let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
+    placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
     let ValidDesired { process_guid: guid, definition, changeable } =
-        validate::desired(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
-    enforcement::reject_placement_tags(body)?;
+        validate::desired(&lrp).map_err(Refusal::Lrp)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
     let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);

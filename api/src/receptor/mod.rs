@@ -8,7 +8,6 @@ pub(crate) mod actual_lrps;
 pub(crate) mod cells;
 pub(crate) mod desired_lrps;
 pub(crate) mod domains;
-pub(crate) mod enforcement;
 pub(crate) mod error;
 pub(crate) mod events;
 pub(crate) mod logs;
@@ -19,6 +18,7 @@ pub(crate) mod version;
 mod go_json;
 mod max_age;
 mod page;
+mod placement_tags;
 pub(crate) mod tag;
 
 use capstan_model::command::Command;

@@ -10,9 +10,10 @@ use capstan_model::{
         validate,
     },
 };
+use capstan_types::TaskCreate;
 use http::StatusCode;
 
-use super::{at_index, enforcement, error, go_json, propose};
+use super::{at_index, error, go_json, placement_tags, propose};
 use crate::{
     context::{Context, read},
     http::{
@@ -29,8 +30,9 @@ use crate::{
 };
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
-    let (guid, definition) = validate::task(&go_json::from_body(body)?).map_err(Refusal::Task)?;
-    enforcement::reject_placement_tags(body)?;
+    let mut task: TaskCreate = go_json::from_body(body)?;
+    placement_tags::add_to(&mut task.selector, body)?;
+    let (guid, definition) = validate::task(&task).map_err(Refusal::Task)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };

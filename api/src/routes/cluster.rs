@@ -11,11 +11,12 @@ use capstan_types::{
     cluster::{
         ApprovalList, AuditPage, AuthChange, AuthStatus, CellDetail, CellStatus, ClusterRelease,
         ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
-        JobEvent, JobOutputLine, JobTry, LrpExplanation, LrpSummary, LrpUpdateEvent, NodeBundle, NodeDrain,
-        NodeEvent, NodeLead, NodeRemoval, NodeView, RequestDetail, RequestEvent, RequestOutline, RequestPlan,
-        RetryRequest, SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList,
-        SpecsContent, SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated,
-        TokenList, TriggerEvent, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
+        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpSummary, LrpUpdateEvent, Machine,
+        MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval, NodeView, RequestDetail,
+        RequestEvent, RequestOutline, RequestPlan, RetryRequest, SecretEvent, SessionCode, SessionCreate,
+        SessionCreated, SettingEntry, SettingList, SpecsContent, SpecsList, SpecsPush, SpecsPushed,
+        SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList, TriggerEvent, VariableEvent,
+        VariableList, VariablePut, VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -26,15 +27,15 @@ use super::{
     Route, delete, get, json,
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
-        LOCATION, LOSE_VOLUMES, LOST, NEXT, OF_EVENTS, OF_EXPORTS, OF_JOB_OUTPUT, OF_SUMMARIES, OPERATION,
-        PREFIX, STALE, WITHOUT_KEYS,
+        LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
+        OF_JOB_OUTPUT, OF_MACHINES, OF_SUMMARIES, OPERATION, PREFIX, STALE, WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
 use crate::{
     cluster::{
-        approvals, audit, auth, backup, bundle, cells, events, explain, export, health, lrps,
-        members::{authority, invitations, removal, version},
+        approvals, audit, auth, backup, bundle, cells, events, explain, export, health, lrps, machines,
+        members::{authority, invitations, labels, removal, version},
         nodes, release, requests, sessions, settings, specs, status, tokens, variables,
     },
     context::auth::permission::Permission::{BySpec, Granted, Known, Open},
@@ -52,6 +53,8 @@ const DECISION_BYTES_MAX: usize = 64 * 1024;
 const AUTH_BYTES_MAX: usize = 64 * 1024;
 /// The largest body of an HTTP request about members or the cluster version, in bytes.
 const MEMBERS_BYTES_MAX: usize = 4 * 1024;
+/// The largest body with labels, in bytes: it may replace all labels of a machine.
+const LABELS_BYTES_MAX: usize = 16 * 1024;
 /// The largest push of specs, in bytes. JSON writes some characters of a file with two bytes.
 pub(super) const SPECS_BYTES_MAX: usize = 2 * VERSION_BYTES_MAX;
 
@@ -267,7 +270,7 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(200, EventsOrJson(event, SchemaGenerator::subschema_for::<EventPage>))])
         .refuses(&[410])
         .by(serve!(|api, call| events::get(api, call.head).await)),
-    get("list_nodes", "/cluster/v1/nodes", Granted(Read), "Show the cluster as each of its nodes sees it")
+    get("list_nodes", "/cluster/v1/nodes", Granted(Read), "Show the cluster as each of its servers sees it")
         .responses(&[(200, json::<Vec<NodeView>>())])
         .by(serve!(|api, _| Ok(nodes::list(api).await))),
     drain(post(
@@ -297,10 +300,22 @@ pub(super) const ROUTES: &[Route] = &[
     delete("remove_node", "/cluster/v1/nodes/{node_id}", Granted(Administer), "Remove a node for ever")
         .counted_as("manage_node")
         .writes()
-        .with(&[LOST, LOSE_VOLUMES, IF_MEMBERS])
+        .with(&[LOST, NOW, LOSE_VOLUMES, IF_MEMBERS])
         .responses(&[(202, json::<NodeRemoval>())])
         .refuses(&[409, 410, 412])
         .by(serve!(|api, call| removal::remove(api, call.head, call.params[0]).await)),
+    patch(
+        "label_node",
+        "/cluster/v1/nodes/{node_id}/labels",
+        Granted(Administer),
+        "Change the name and the labels of a node",
+    )
+    .counted_as("manage_node")
+    .writes()
+    .takes(json::<LabelsChange>(), LABELS_BYTES_MAX)
+    .responses(&[(200, json::<Machine>())])
+    .refuses(&[409])
+    .by(serve!(|api, call| labels::change(api, call.head, call.params[0], &call.body).await)),
     post(
         "create_invitation",
         "/cluster/v1/invitations",
@@ -309,7 +324,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("manage_node")
     .writes()
-    .may_take(json::<InvitationCreate>(), MEMBERS_BYTES_MAX)
+    .may_take(json::<InvitationCreate>(), LABELS_BYTES_MAX)
     .responses(&[(201, json::<InvitationCreated>())])
     .refuses(&[404, 409, 410])
     .by(serve!(|api, call| invitations::create(api, call.head, &call.body).await)),
@@ -342,9 +357,21 @@ pub(super) const ROUTES: &[Route] = &[
         .responses(&[(202, json::<VersionChanged>())])
         .refuses(&[404, 409])
         .by(serve!(|api, call| version::change(api, &call.body).await)),
-    get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List all cells with their capacity and use")
+    get("list_machines", "/cluster/v1/machines", Granted(Read), "List servers and workers with their labels")
+        .reads()
+        .with(OF_MACHINES)
+        .responses(&[(200, json::<MachineList>())])
+        .by(serve!(|api, call| machines::list(api, call.head).await)),
+    get("get_machine", "/cluster/v1/machines/{machine}", Granted(Read), "Show a server or a worker")
+        .counted_as("list_machines")
+        .reads()
+        .responses(&[(200, json::<Machine>())])
+        .by(serve!(|api, call| machines::get(api, call.head, call.params[0]).await)),
+    get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List cells with their capacity and use")
         .counted_as("list_lrps")
         .reads()
+        .with(OF_CELLS)
+        .with_headers(&[NEXT])
         .responses(&[(200, json::<Vec<CellStatus>>())])
         .by(serve!(|api, call| cells::list(api, call.head).await)),
     get(
@@ -371,6 +398,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("read_lrp")
     .reads()
+    .with(OF_EXPLANATIONS)
     .responses(&[(200, json::<LrpExplanation>())])
     .by(serve!(|api, call| explain::explain(api, call.head, call.params[0]).await)),
     // Backups and support.

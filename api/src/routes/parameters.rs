@@ -1,7 +1,10 @@
 //! The parameters of calls: segments of paths, parameters of queries, and headers.
 
 use capstan_model::auth::Operation;
-use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER, cluster::ALL_EVENT_KINDS};
+use capstan_types::{
+    IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER,
+    cluster::{ALL_EVENT_KINDS, MachineState},
+};
 use serde_json::{Value, json};
 
 /// A name in braces in the path of a route.
@@ -50,14 +53,15 @@ pub(crate) enum Form {
 /// All names in braces. One name means one thing in every path.
 pub(crate) const SEGMENTS: &[Segment] = &[
     segment("asset", "A script or a style, with the hash of its content in its name", "a.js"),
-    segment("cell_id", "The cell, as GET /cluster/v1/cells names it", "cell-1"),
+    segment("cell_id", "The cell: its id, or the name of its machine", "cell-1"),
     segment("domain", "The domain", "d"),
     segment("folder", "The first part of the name of a secret", "shop"),
     segment("index", "The index of the instance, counted from 0", "0"),
     segment("invitation_id", "The invitation: 16 hexadecimal digits", "0000000000000000"),
     segment("job_id", "The job: four characters", "abcd"),
+    segment("machine", "The machine: its node id or its name", "9"),
     segment("name", "The variable: 1 to 256 characters of A-Z a-z 0-9 . _ -", "a"),
-    segment("node_id", "The node, a whole number", "9"),
+    segment("node_id", "The node: its id, a whole number, or its name", "9"),
     segment("object", "An object of the page, such as the id of a request", "x"),
     segment("page", "The page, such as `requests`", "requests"),
     segment("process_guid", "The LRP", "p"),
@@ -148,6 +152,8 @@ pub(super) const IF_CHANGED: Parameter =
 
 pub(super) const LOST: Parameter =
     query("lost", Form::Flag, "Remove the node at once, because it will never return");
+pub(super) const NOW: Parameter =
+    query("now", Form::Flag, "Revoke the key of a worker at once, without waiting for its work to move");
 pub(super) const LOSE_VOLUMES: Parameter =
     query("lose_volumes", Form::Flag, "Remove the node although it has volumes, and give them up");
 
@@ -238,6 +244,22 @@ pub(super) const OF_SUMMARIES: &[Parameter] = &[
     query("after", Form::Text, "Begin after this LRP: X-Capstan-Next of the page before"),
     LIMIT,
 ];
+const WHERE: Parameter =
+    query("where", Form::Text, "Only machines with these labels, such as `role=db,gpu=a100|h100`");
+const MACHINE_STATES: Parameter =
+    query("state", Form::SomeOf(MachineState::NAMES), "Only machines in these states");
+const NODES: Parameter = query("node", Form::Texts, "Only the nodes with these ids");
+const AFTER_NODE: Parameter = query("after", Form::From(0), "Begin after the node with this id");
+pub(super) const OF_MACHINES: &[Parameter] = &[WHERE, MACHINE_STATES, NODES, AFTER_NODE, LIMIT];
+pub(super) const OF_CELLS: &[Parameter] = &[
+    WHERE,
+    MACHINE_STATES,
+    NODES,
+    AFTER_NODE,
+    query("limit", Form::From(1), "The most cells, up to 1,000; without it the list is whole"),
+];
+pub(super) const OF_EXPLANATIONS: &[Parameter] =
+    &[query("index", Form::From(0), "Only the records of this index")];
 const TAIL: Parameter = query("tail", Form::From(0), "Only this many of the last lines");
 const STREAM: Parameter = query("stream", Form::OneOf(&["stdout", "stderr"]), "Only lines of this stream");
 pub(super) const OF_OUTPUT: &[Parameter] = &[

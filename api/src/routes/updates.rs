@@ -1,7 +1,9 @@
-//! The calls that update long-running processes to new versions.
+//! The calls that update long-running processes to new versions, or move their instances.
 
 use capstan_model::auth::Operation::{Read, WriteLrps};
-use capstan_types::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions};
+use capstan_types::cluster::{
+    LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, Rebalance, Rebalanced,
+};
 
 use super::{
     Content, Route, get, json,
@@ -9,13 +11,13 @@ use super::{
     post, put,
 };
 use crate::{
-    cluster::lrps::{changes, versions},
+    cluster::lrps::{changes, rebalance, versions},
     context::auth::permission::Permission::Granted,
 };
 
 /// The largest manifest, in bytes. The cluster keeps ten versions of it.
 const MANIFEST_BYTES_MAX: usize = 256 * 1024;
-/// The largest body of a revert, in bytes.
+/// The largest body of a revert or a rebalance, in bytes.
 const REVERT_BYTES_MAX: usize = 1024;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -67,6 +69,18 @@ pub(super) const ROUTES: &[Route] = &[
         "Do a rolling restart of an LRP",
     ))
     .by(serve!(|api, call| changes::restart(api, call.head, call.params[0]).await)),
+    post(
+        "rebalance",
+        "/cluster/v1/rebalance",
+        Granted(WriteLrps),
+        "Spread running instances over the cells again",
+    )
+    .counted_as("write_lrp")
+    .writes()
+    .may_take(json::<Rebalance>(), REVERT_BYTES_MAX)
+    .responses(&[(202, json::<Rebalanced>())])
+    .refuses(&[404, 409])
+    .by(serve!(|api, call| rebalance::rebalance(api, call.head, &call.body).await)),
 ];
 
 /// An HTTP request that changes the update of an LRP.

@@ -1,12 +1,12 @@
 //! `GET /api/v1/status/running`: the jobs that run now, with the status that they report.
 //!
 //! Jobs that wait for a retry or a slot are listed too. The status of a job comes from the node that runs it,
-//! and is empty if that node does not respond in time.
+//! and is empty if that node does not respond in time, or is not among the first 100.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use capstan_model::{
-    ids::{JobId, NodeId, RequestId},
+    ids::{JobId, RequestId},
     workflow::{
         chain::{JobPlace, JobSpec},
         job::{Job, Phase, is_child},
@@ -19,7 +19,7 @@ use super::requests;
 use crate::{
     context::{Context, read},
     http::{error::ApiError, query, request::Head, response::Response, times::unix_nanos},
-    ops::requests::shapes,
+    ops::{machines, requests::shapes},
 };
 
 /// The status that running jobs report.
@@ -51,12 +51,12 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, 
 }
 
 async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Statuses {
-    let owners: BTreeSet<NodeId> = wanted.iter().filter_map(|live| Some(live.progress.owner?.node)).collect();
-    if owners.is_empty() {
+    let nodes = machines::called_for(wanted);
+    if nodes.is_empty() {
         return Statuses::new();
     }
     let request = wanted.first().filter(|_| only_one).map(|live| live.id());
-    let reported = api.parts.live_status.statuses(owners.into_iter().collect(), request).await;
+    let reported = api.parts.live_status.statuses(nodes, request).await;
     reported.into_iter().map(|job| ((job.request, job.job), job.status)).collect()
 }
 

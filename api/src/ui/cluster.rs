@@ -1,7 +1,8 @@
-//! `/ui/cluster`: all nodes, and the problems of the cluster. With the parameter `drain`, the page shows what
-//! would move if that node were drained.
+//! `/ui/cluster`: all servers, a page of all machines, and the problems of the cluster. The parameters `where`,
+//! `state` and `after` select the machines. With `drain`, the page shows what would move if that node were
+//! drained.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     auction::{Item, after_drain},
@@ -11,19 +12,29 @@ use capstan_model::{
     nodes::NodeRecord,
     state::State,
 };
-use capstan_types::{cluster::ClusterStatus, doctor};
+use capstan_types::{
+    cluster::{ClusterStatus, MachineList},
+    doctor, words,
+};
 use capstan_ui::{
     page::Page,
     pages::cluster::{
         self as ui, Cluster,
         drain::{Drain, NAMED_MAX, Staying},
+        machines::{Machines, ROWS_MAX},
     },
 };
 
 use super::Reading;
 use crate::{
     http::{error::ApiError, query},
-    ops::{cells, lrps::shapes::cell_id, nodes, volumes::pinned_to},
+    ops::{
+        cells,
+        lrps::shapes::cell_id,
+        machines::{self, MachineFilter},
+        nodes,
+        volumes::pinned_to,
+    },
 };
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
@@ -33,18 +44,39 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let views = nodes::views(&reading.api).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::findings(&statuses, reading.now);
-    let records = state.nodes.iter().filter(|(node, record)| {
-        !state.is_gone(**node) && !record.lost && (record.draining || planned == Some(**node))
-    });
-    let drains = records.map(|(node, record)| drain(state, *node, record)).collect();
+    let servers = nodes::servers(state);
+    // Drained workers may be many, so the page shows only the one that the reader asks for.
+    let drains =
+        servers.iter().copied().chain(planned.filter(|node| state.is_worker(*node))).filter_map(|node| {
+            let record = state.record(node)?;
+            (!record.lost && (record.draining || planned == Some(node))).then(|| drain(state, node, record))
+        });
+    let drains = drains.collect();
+    let machines = selected(state, &reading.query);
+    let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
     Ok(ui::page(&Cluster {
         views,
-        cells: cells::statuses(state),
+        cells: cells::statuses(state, servers.into_iter().chain(listed).collect::<BTreeSet<_>>()),
+        machines,
         findings,
         drains,
         refused: reading.refusal(Operation::WriteCluster, None),
         now: reading.now,
     }))
+}
+
+/// A typing error in the filter must not replace the page that has its field.
+fn selected(state: &State, query: &str) -> Machines {
+    let list = match MachineFilter::of(query) {
+        Ok(filter) => machines::list(state, &filter, ROWS_MAX),
+        Err(error) => MachineList { unmatched: Some(error.to_string()), ..MachineList::default() },
+    };
+    let states = query::parameters(query).filter(|(name, _)| name == "state");
+    Machines {
+        selector: query::first(query, "where").unwrap_or_default().into_owned(),
+        states: states.map(|(_, state)| state.into_owned()).collect(),
+        list,
+    }
 }
 
 /// The work of a drained node, or the plan of its drain.
@@ -63,10 +95,11 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
     }
     let staying_count = staying.len() as u64;
     staying.truncate(NAMED_MAX);
-    let bound: Vec<String> =
-        state.requests.bound_to(&state.nodes, cell).map(|live| live.id().to_string()).collect();
+    let bound: Vec<String> = state.requests.bound_to(state, cell).map(|live| live.id().to_string()).collect();
     Drain {
         node: node.0,
+        name: machines::name(state, node),
+        jobs: machines::jobs(state, cell),
         is_on,
         requests: state.requests.owned_count(cell).into(),
         bound_count: bound.len() as u64,
@@ -82,11 +115,15 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
 /// The new cell of an instance, or the reason why there is none. The text is empty while the cell is unknown.
 type PlannedCell = Result<String, String>;
 
+fn named(state: &State, cell: Incarnation) -> String {
+    words::machine(cell_id(cell.node), machines::name(state, cell.node).as_deref())
+}
+
 fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let outcomes = after_drain(state, record.incarnation).into_iter();
     let places = outcomes.filter_map(|outcome| match outcome.item {
         Item::Instance { key, .. } => {
-            Some((key, outcome.result.map(|cell| cell_id(cell.node)).map_err(|reason| reason.to_string())))
+            Some((key, outcome.result.map(|cell| named(state, cell)).map_err(|reason| reason.to_string())))
         }
         Item::Task { .. } => None,
     });
@@ -96,20 +133,25 @@ fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Planned
 /// The places of the instances that a drained node still runs, and that may leave it.
 fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let from = record.incarnation;
-    let places = state.lrps.on_cell(from).filter(|record| !record.actual.is_pinned()).map(|record| {
-        let group = state.lrps.group(record.key);
-        let replacement = group.and_then(|group| group.get(Presence::Ordinary));
-        let place = replacement.map_or(Ok(String::new()), |replacement| place_of(replacement, from));
-        (record.key.clone(), place)
-    });
+    let places = state
+        .lrps
+        .on_cell(from)
+        .filter(|record| !record.actual.is_pinned() && !state.lrps.is_system(&record.key.guid))
+        .map(|record| {
+            let group = state.lrps.group(record.key);
+            let replacement = group.and_then(|group| group.get(Presence::Ordinary));
+            let place =
+                replacement.map_or(Ok(String::new()), |replacement| place_of(state, replacement, from));
+            (record.key.clone(), place)
+        });
     places.collect()
 }
 
 /// The place of the record that replaces an instance of the cell `from`, unless that is the instance itself.
-fn place_of(replacement: &Actual, from: Incarnation) -> PlannedCell {
+fn place_of(state: &State, replacement: &Actual, from: Incarnation) -> PlannedCell {
     match &replacement.phase {
         Phase::Claimed { instance, .. } | Phase::Running { instance, .. } if instance.cell != from => {
-            Ok(cell_id(instance.cell.node))
+            Ok(named(state, instance.cell))
         }
         Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             Err(placement_error.to_string())

@@ -1,6 +1,6 @@
 //! `/ui/nodes/{id}`: one node, its work and its last events.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
     auth::Operation,
@@ -11,7 +11,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
-    cluster::{CellDetail, ClusterStatus, EventPage},
+    cluster::{CellDetail, ClusterStatus, EventPage, NodeView},
     doctor,
 };
 use capstan_ui::{
@@ -28,7 +28,7 @@ use super::{Reading, around::others, events::types, listed::Remembered};
 use crate::{
     context::archive,
     http::error::{ApiError, InputError},
-    ops::{self, cells, events::filter::EventFilter, nodes},
+    ops::{self, cells, events::filter::EventFilter, machines, nodes},
 };
 
 /// The events on the page.
@@ -36,24 +36,18 @@ const EVENTS_MAX: usize = 10;
 
 pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
-    let node = nodes::node_id(id)?;
-    let incarnation = state.nodes.get(&node).map(|record| record.incarnation);
+    let node = nodes::find(state, id)?;
+    let machine = machines::shown(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+    let incarnation = state.record(node).map(|record| record.incarnation);
     let ui = Arc::clone(&reading.ui);
     let of_disk =
         archive::read(reading.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
-    let (views, cell, work) = join3(nodes::views(&reading.api), cell(reading, node), of_disk).await;
-    let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-    let best = doctor::best(&statuses).cloned();
-    let view = views.into_iter().find(|view| view.id == node.0);
-    // This node itself always answers.
-    let (Some(view), Some(best)) = (view, best) else {
-        return Err(InputError::NoSuchNode { id: node.to_string() }.into());
-    };
+    let (server, cell, work) = join3(server(reading, node), cell(reading, node), of_disk).await;
     let Work { requests, events, types } = work?;
     let address = others(reading, state).into_iter().find(|(other, _)| *other == node.0);
     Ok(ui::page(&Node {
-        view,
-        best,
+        machine,
+        server,
         address: address.map(|(_, address)| address),
         cell,
         requests,
@@ -62,6 +56,17 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
         refused: reading.refusal(Operation::WriteCluster, None),
         now: reading.now,
     }))
+}
+
+/// The view of a server, and the best status of all servers; `None` for a worker.
+async fn server(reading: &Reading, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
+    if reading.view.state().is_worker(node) {
+        return None;
+    }
+    let views = nodes::views(&reading.api).await;
+    let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
+    let best = doctor::best(&statuses)?.clone();
+    Some((views.into_iter().find(|view| view.id == node.0)?, best))
 }
 
 /// The cell of the node; `None` if it has none.
@@ -85,11 +90,16 @@ impl Work {
         node: NodeId,
         incarnation: Option<Incarnation>,
     ) -> Result<Self, LoadError> {
-        let owned = incarnation.into_iter().flat_map(|owner| view.state().requests.owned_by(owner));
-        let owned: Vec<RequestSummary> = owned.take(ROWS_MAX).map(LiveRequest::summary).collect();
+        let (state, requests) = (view.state(), &view.state().requests);
+        let owned = incarnation.into_iter().flat_map(|owner| requests.owned_by(owner)).take(ROWS_MAX);
+        let placed = incarnation.into_iter().flat_map(|host| state.placed_under(host));
+        let hosted = placed.filter_map(|running| requests.get(&requests.get(&running.id.request)?.root()));
+        let mut known = BTreeSet::new();
+        let listed = owned.chain(hosted).filter(|live| known.insert(live.id())).take(ROWS_MAX);
+        let listed: Vec<RequestSummary> = listed.map(LiveRequest::summary).collect();
         let filter = EventFilter { node: Some(node), ..EventFilter::default() };
         let events = ops::events::past::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;
         let types = types(view, &events.events)?;
-        Ok(Self { requests: remembered.list(view, &owned)?, events, types })
+        Ok(Self { requests: remembered.list(view, &listed)?, events, types })
     }
 }

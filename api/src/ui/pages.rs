@@ -123,7 +123,11 @@ impl Screen {
         }
         let requests = || !now.requests.is_unchanged(&before.requests) || now.archive != before.archive;
         let lrps = || !now.lrps.is_unchanged(&before.lrps);
-        let nodes = || now.nodes != before.nodes || now.members != before.members;
+        let nodes = || {
+            let has_same_workers =
+                now.workers.is_unchanged(&before.workers) && now.labels.is_unchanged(&before.labels);
+            now.nodes != before.nodes || now.members != before.members || !has_same_workers
+        };
         match self {
             Self::Now => requests() || lrps() || nodes(),
             // With `?start`, the page lists the requests that the specs define.

@@ -3,13 +3,15 @@
 mod output;
 mod past;
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use capstan_model::{
     auction::work::AGAIN_AFTER,
     auth::Operation,
+    ids::NodeId,
     lrp::{
         actual::{Actual, ActualKey},
+        cell::parse_cell_id,
         crash,
         guid::ProcessGuid,
     },
@@ -17,10 +19,13 @@ use capstan_model::{
     time::Timestamp,
     versions::UPDATES,
 };
-use capstan_types::receptor::{ActualLrp, OutputLine};
+use capstan_types::{
+    cluster::LrpExplanation,
+    receptor::{ActualLrp, OutputLine},
+};
 use capstan_ui::{
     page::Page,
-    pages::process::{self as ui, Crashing, Past, Process, VERSIONS_MAX, Version},
+    pages::process::{self as ui, Crashing, InstanceStep, Past, Process, VERSIONS_MAX, Version},
 };
 use futures::future::{join_all, join3, try_join};
 
@@ -56,23 +61,25 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
     let no_such_lrp = || InputError::from(Refusal::NoSuchLrp { guid: guid.to_owned() });
     let guid: ProcessGuid = guid.parse().map_err(|_| no_such_lrp())?;
     let mut explanation = explain::explained(state, &guid).ok_or_else(no_such_lrp)?;
-    let index = index(&reading.query)?;
+    let first = explanation.records.first().map_or(0, |record| record.index);
+    let index = query::index(&reading.query)?.unwrap_or(first);
     let indices = ui::indices_around(index);
     let (past, versions) = try_join(past::read(reading, &guid, &indices), versions(reading, &guid)).await?;
     let crashing = crashing(state, &guid, timestamp(reading.now));
     let key = ActualKey::new(&guid, index);
     let ((), output, crashes) = join3(
-        explain::add_reports(&reading.api, &mut explanation),
+        explain::add_reports(&reading.api, &mut explanation, indices.clone()),
         output::newest(reading, &key, &past, LINES_MAX),
         last_lines(reading, &guid, &crashing, &past),
     )
     .await;
+    let cells = cells::statuses(state, named_nodes(&explanation, &indices, &past));
     Ok(ui::page(&Process {
         explanation,
         desired: state.lrps.desired(guid.as_str()).map(|desired| shapes::desired(desired)),
         index,
         reachable: reachable(state, &guid, &indices),
-        cells: cells::statuses(state),
+        cells,
         past,
         crashing: crashes,
         crashing_count: crashing.len(),
@@ -85,10 +92,19 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
     }))
 }
 
-/// The parameter `index`; the first instance without it.
-fn index(query: &str) -> Result<u32, InputError> {
-    let Some(text) = query::first(query, "index") else { return Ok(0) };
-    text.parse().map_err(|_| query::refused("index", &text, "is not the index of an instance"))
+/// The nodes whose cells the page may name.
+fn named_nodes(explanation: &LrpExplanation, indices: &Range<u32>, past: &Past) -> BTreeSet<NodeId> {
+    let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
+    let verdicts = explanation.one_more.iter().flat_map(|one_more| &one_more.cells);
+    let cells = records
+        .filter_map(|record| record.cell_id.as_ref())
+        .chain(verdicts.map(|verdict| &verdict.cell_id))
+        .chain(explanation.desired.iter().filter_map(|desired| desired.pinned_to.as_ref()));
+    let former = past.news.iter().filter_map(|news| match news.step {
+        InstanceStep::Placed { node } => Some(NodeId(node)),
+        _ => None,
+    });
+    cells.filter_map(|cell| parse_cell_id(cell)).chain(former).collect()
 }
 
 /// The newest versions with their differences; none if no manifest was applied yet.
@@ -166,7 +182,8 @@ mod tests {
 
     #[test]
     fn an_index_is_a_number() {
-        assert_eq!([index("").unwrap(), index("index=7&index=8").unwrap()], [0, 7]);
+        let index = query::index;
+        assert_eq!([index("").unwrap(), index("index=7&index=8").unwrap()], [None, Some(7)]);
         for query in ["index=", "index=-1", "index=x", "index=4294967296"] {
             assert!(matches!(index(query), Err(InputError::Query { .. })), "{query}");
         }

@@ -21,7 +21,7 @@ use crate::{
         quote::excerpt,
         times::{timestamp, utc},
     },
-    ops::lrps::summary::summaries,
+    ops::{lrps::summary::summaries, machines},
 };
 
 /// The most processes with problems before the list of all.
@@ -98,12 +98,12 @@ fn tasks(state: &State, filter: &Filter) -> Vec<ListedTask> {
     let is_of_domain =
         |task: &Task| filter.domain.as_ref().is_none_or(|domain| *task.definition.domain == **domain);
     let searched = state.tasks.iter().take(TASKS_SEARCHED_MAX).filter(|task| is_of_domain(task));
-    let listed = searched.map(|task| listed(task));
+    let listed = searched.map(|task| listed(state, task));
     let has_problem = |task: &ListedTask| task.failure.is_some() || task.state == TaskState::Pending;
     listed.filter(|task| !filter.only_problems || has_problem(task)).take(ROWS_MAX + 1).collect()
 }
 
-fn listed(task: &Task) -> ListedTask {
+fn listed(state: &State, task: &Task) -> ListedTask {
     let outcome = task.completed().map(|completed| &completed.outcome);
     let cell = task.cell().filter(|_| task.completed().is_none());
     ListedTask {
@@ -115,6 +115,7 @@ fn listed(task: &Task) -> ListedTask {
             Phase::Resolving(_) => TaskState::Resolving,
         },
         node: cell.map(|cell| cell.node.0),
+        node_name: cell.and_then(|cell| machines::name(state, cell.node)),
         created_at: utc(task.created_at),
         failure: outcome.filter(|outcome| outcome.failed).map(|outcome| excerpt(&outcome.failure_reason)),
     }

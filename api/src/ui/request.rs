@@ -1,9 +1,6 @@
 //! The page of one request.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use capstan_model::{
     archive as model,
@@ -38,6 +35,7 @@ use crate::{
     ops::{
         events::{filter::EventFilter, past::past},
         job_output::last_lines,
+        machines,
         requests::{self, outline::outline, shapes, tries::tries},
     },
 };
@@ -199,14 +197,13 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
 /// The reports of running jobs, by job.
 async fn statuses(reading: &Reading, request: RequestId) -> BTreeMap<String, String> {
     let requests = &reading.view.state().requests;
-    let owners: BTreeSet<_> =
-        requests.family(request).filter_map(|live| Some(live.progress.owner?.node)).collect();
-    if owners.is_empty() {
+    let nodes = machines::called_for(&Vec::from_iter(requests.family(request)));
+    if nodes.is_empty() {
         return BTreeMap::new();
     }
     // A node reports on one request or on all, and children are requests of their own.
     let only = requests.children(request).next().is_none().then_some(request);
-    let reported = reading.api.parts.live_status.statuses(owners.into_iter().collect(), only);
+    let reported = reading.api.parts.live_status.statuses(nodes, only);
     let reported = timeout(STATUS_WITHIN, reported).await.unwrap_or_default();
     let own = reported
         .into_iter()

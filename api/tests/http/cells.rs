@@ -127,5 +127,5 @@ fn about_task(
         "done" => Outcome { result: text.into(), ..Outcome::default() },
         _ => Outcome { failed: true, failure_reason: text.into(), result: "".into() },
     };
-    Ok(TaskCommand::Ended { guid, cell, outcome })
+    Ok(TaskCommand::Ended { guid, cell, outcome, created_at: None })
 }

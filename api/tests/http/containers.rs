@@ -276,7 +276,7 @@ async fn a_database_waits_for_its_cell_until_an_operator_moves_its_volume() {
     let page = cluster.get("/ui/volumes").await.to_string();
     assert!(page.contains("node removed"), "{page}");
 
-    let moved = json!({ "name": "data", "cell": "cell-1", "state": "new", "lrps": ["db"], "tasks": [] });
+    let moved = json!({ "name": "data", "cell": "cell-1", "state": "used", "lrps": ["db"], "tasks": [] });
     assert_eq!(relocate(200).await, moved);
     let facts = cluster.diagnosis().await;
     assert_eq!([&facts["lost_volumes"], &facts["stranded_lrps"]], [&Value::Null; 2]);

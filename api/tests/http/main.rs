@@ -15,6 +15,7 @@ mod history;
 mod job_output;
 mod layers;
 mod logs;
+mod machines;
 mod members;
 mod node;
 mod openapi;

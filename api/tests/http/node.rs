@@ -14,13 +14,14 @@ use capstan_api::{
 };
 use capstan_model::{
     auth::token::SecretHash,
-    command::Command,
-    ids::{NodeId, RequestId},
-    members::{Admit, InvitationId, Invite, KeyHash, MembersCommand, Raise},
+    command::{Command, NodeJoined},
+    ids::{DiskId, Incarnation, NodeId, RequestId},
+    members::{Admit, InvitationId, Invite, KeyHash, MembersCommand, Raise, free_id},
     settings::PlainHttp,
     spec::Specs,
     time::Timestamp,
     versions,
+    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
     workflow::{
         graph::{CreateCall, CreateError, CreateOutput, Created},
         json::JsonText,
@@ -94,6 +95,36 @@ impl TestNode {
         let admit = Admit { invitation: id, hash, key: KeyHash([9; 32]), address: address.into() };
         for command in [MembersCommand::Invite(invite), MembersCommand::Admit(Box::new(admit))] {
             let committing = self.cluster.propose(Command::Members(command), ProposeOptions::progress());
+            committing.await.unwrap().reply.unwrap();
+        }
+    }
+
+    /// Adds a worker, as a gateway and the leader do.
+    pub(crate) async fn add_named_worker(&self, name: &str) {
+        let node = free_id(self.cluster.view().state()).unwrap();
+        let (id, hash) = (InvitationId(node.0.to_be_bytes()), SecretHash([0; 32]));
+        let (key, newest) = (KeyHash([u8::try_from(node.0 + 100).unwrap(); 32]), versions::NEWEST);
+        let invite = InviteWorkers { id, hash, lifetime_secs: 3_600, uses: 1, terms: WorkerTerms::default() };
+        let joined = NodeJoined {
+            incarnation: Incarnation { node, boot: 1, nonce: 1 },
+            disk: DiskId(1),
+            peer_address: "".into(),
+            http_address: "".into(),
+            slots: 4,
+            job_types: vec![],
+        };
+        for command in [
+            WorkersCommand::Invite(Box::new(invite)),
+            WorkersCommand::Admit(Box::new(AdmitWorker {
+                invitation: id,
+                hash,
+                key,
+                name: name.into(),
+                newest,
+            })),
+            WorkersCommand::Joined { joined: Box::new(joined), newest },
+        ] {
+            let committing = self.cluster.propose(Command::Workers(command), ProposeOptions::progress());
             committing.await.unwrap().reply.unwrap();
         }
     }

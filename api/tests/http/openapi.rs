@@ -128,6 +128,9 @@ async fn answers_about_members_are_as_described() {
     node.call("DELETE", "/cluster/v1/nodes/1", member, &nothing, 409).await;
     node.call("DELETE", "/cluster/v1/nodes/9", member, &nothing, 404).await;
     node.call("POST", "/cluster/v1/nodes/1/lead", lead, &nothing, 202).await;
+    node.node.raise_to(versions::BUDGETS).await;
+    let (labels, change) = ("/cluster/v1/nodes/{node_id}/labels", json!({ "labels": { "role": "db" } }));
+    node.call("PATCH", "/cluster/v1/nodes/1/labels", labels, &change, 200).await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@
 //! * `drain` drains the node.
 //! * `raise` raises the cluster to the version that has members, and `raise N` to version N.
 //! * `converge` takes the steps of updates that are due.
-//! * `admit ADDRESS` adds a member that never starts.
+//! * `admit ADDRESS` adds a member that never starts, and `worker NAME` a worker that has started.
 //! * [`cells::act`] lists those for LRPs and tasks.
 //!
 //! `UPDATE_GOLDENFILES=1` records the files again.
@@ -112,6 +112,11 @@ fn members() {
 }
 
 #[test]
+fn labels_and_workers() {
+    run("labels_and_workers");
+}
+
+#[test]
 fn desired_lrps() {
     run("desired_lrps");
 }
@@ -159,6 +164,11 @@ fn cells_and_explanations() {
 #[test]
 fn lrp_summaries() {
     run("lrp_summaries");
+}
+
+#[test]
+fn placement() {
+    run("placement");
 }
 
 #[test]
@@ -227,6 +237,11 @@ impl goldenscript::Runner for Script {
                 Ok(String::new())
             }
             "admit" => self.admit(command),
+            "worker" => {
+                let name = command.consume_args().next_pos().ok_or("with which name")?;
+                self.runtime.block_on(self.node.add_named_worker(name));
+                Ok(String::new())
+            }
             "follow" => self.follow(command),
             "events" => self.events(command),
             "wrote" => self.write(command, OutputStream::Stdout),

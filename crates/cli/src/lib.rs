@@ -35,6 +35,7 @@ mod exec;
 mod failure;
 mod keys;
 mod lrp;
+pub mod machines;
 pub mod manifest;
 mod node;
 mod options;

@@ -2,7 +2,9 @@
 
 use std::{
     io::{self, Write},
+    num::NonZeroU32,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -12,6 +14,7 @@ use capstan_client::{
     input,
 };
 use capstan_model::{
+    labels::Selector,
     spec::{self, Sequence, lint_ad_hoc},
     steps::{Action, Step},
 };
@@ -32,6 +35,8 @@ use crate::{
     text::arg,
 };
 
+/// The request type and the step of a command after `--`.
+pub(crate) const COMMAND: &str = "command";
 /// The longest wait for the start of a temporary node.
 const LOCAL_START_MAX: Duration = Duration::from_secs(30);
 
@@ -52,6 +57,18 @@ pub struct Run {
     /// Print the id of the request, and do not wait
     #[arg(short, long, conflicts_with = "local")]
     detach: bool,
+    /// Run the command on one machine with these labels, such as role=db,gpu=a100|h100
+    #[arg(long = "where", value_name = "LABELS", conflicts_with_all = ["file", "local", "everywhere"])]
+    selector: Option<Selector>,
+    /// Run the command on every machine with these labels; without labels, on all
+    #[arg(long, value_name = "LABELS", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["file", "local"])]
+    everywhere: Option<Selector>,
+    /// With --everywhere, the most machines at a time
+    #[arg(long, value_name = "COUNT", requires = "everywhere", conflicts_with_all = ["file", "selector"])]
+    parallel: Option<NonZeroU32>,
+    /// With --everywhere, skip machines that are unreachable or drained, instead of failing
+    #[arg(long, requires = "everywhere", conflicts_with_all = ["file", "selector"])]
+    skip_down: bool,
     /// Instead of a file, a program and its arguments after `--`
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -65,7 +82,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (spec, files) = match &run.file {
         Some(file) => read(file, tools)?,
-        None => of_command(&run.command),
+        None => of_command(&run),
     };
     let job_types = lint::job_types(run.jobs.as_deref(), tools).await?;
     let linted = lint_ad_hoc(
@@ -184,11 +201,28 @@ fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), F
     Ok((name.to_string_lossy().into_owned(), tools.read(file).map_err(unreadable)?.files))
 }
 
-fn of_command(command: &[String]) -> (String, Vec<SpecFile>) {
+fn of_command(run: &Run) -> (String, Vec<SpecFile>) {
     // JSON is YAML, and the words stay text.
-    let words: Vec<String> = command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
-    let spec = "command.yaml".to_owned();
-    (spec.clone(), vec![(spec, Ok(json!({ "steps": { "command": { "run": words } } }).to_string()))])
+    let words: Vec<String> = run.command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
+    let labels = |selector: &Selector| {
+        let values =
+            |values: &[Arc<str>]| values.iter().map(|value| Value::from(&**value)).collect::<Value>();
+        selector.terms().map(|(key, of_key)| (key.to_string(), values(of_key))).collect::<Value>()
+    };
+    let mut step = json!({ "run": words });
+    if let Some(selector) = &run.selector {
+        step["where"] = labels(selector);
+    }
+    if let Some(selector) = &run.everywhere {
+        step["everywhere"] = labels(selector);
+        step["skip_down"] = run.skip_down.into();
+        step["fail_fast"] = false.into();
+    }
+    if let Some(parallel) = run.parallel {
+        step["parallel"] = parallel.get().into();
+    }
+    let spec = format!("{COMMAND}.yaml");
+    (spec.clone(), vec![(spec, Ok(json!({ "steps": { COMMAND: step } }).to_string()))])
 }
 
 /// Waits until the node can run steps, and gives it the secrets of the file.

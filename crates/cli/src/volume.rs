@@ -75,7 +75,8 @@ fn show(volume: &VolumeEntry, output: Output, console: &mut Console) -> Result<(
     match output {
         Output::Json => console.json(volume)?,
         Output::Table => {
-            console.line(escape::line(&format!("volume {} is on {}", volume.name, volume.cell)))?;
+            let cell = capstan_client::words::machine(&volume.cell, volume.cell_name.as_deref());
+            console.line(escape::line(&format!("volume {} is on {cell}", volume.name)))?;
         }
     }
     Ok(())
@@ -88,15 +89,17 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
             console.note(&console.painted_for_error(Shade::Dim, "no volumes"))?;
         }
         Output::Table => {
-            let mut table = Table::new(&["NAME", "CELL", "STATE", "USED BY"]);
+            let has_names = volumes.iter().any(|volume| volume.cell_name.is_some());
+            let mut table = Table::with(&["NAME", "CELL", "STATE", "USED BY"], &["MACHINE"], has_names);
             for volume in volumes {
                 let shade = if volume.state == VolumeState::Lost { Shade::Bad } else { Shade::Plain };
-                table.row([
+                let cells = [
                     Cell::text(&volume.name),
                     Cell::text(&volume.cell),
                     Cell::text(volume.state.name()).shaded(shade),
                     Cell::maybe(users(volume)),
-                ]);
+                ];
+                table.row_with(cells, has_names.then(|| [Cell::maybe(volume.cell_name.as_ref())]));
             }
             console.line(table.draw(console))?;
         }

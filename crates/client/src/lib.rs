@@ -9,14 +9,14 @@
 mod http;
 
 pub use capstan_types::{
-    Container, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network, Ulimit, cluster,
-    doctor, input, receptor, short, spin_cycle, words,
+    Container, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network, Selector, Ulimit,
+    cluster, doctor, input, receptor, short, spin_cycle, words,
 };
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;
 pub use http::{
     AddressError, AuditQuery, BackupStream, Ca, CallError, Client, ClientOptions, Connection, Consistency,
     EndpointQuery, EventQuery, EventStream, ExportStream, InvalidToken, JobOutputQuery, JobOutputStream,
-    LogQuery, LogStream, Notice, Precondition, ReadOptions, Ready, RequestPage, Stream, Tried, Variable,
-    VariableQuery, Written, is_on_this_machine,
+    LogQuery, LogStream, MachineQuery, Notice, Precondition, ReadOptions, Ready, RequestPage, Stream, Tried,
+    Variable, VariableQuery, Written, is_on_this_machine,
 };

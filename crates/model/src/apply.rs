@@ -28,7 +28,7 @@ use crate::{
     state::State,
     task,
     time::Timestamp,
-    triggers, variables, volumes, workflow,
+    triggers, variables, volumes, workers, workflow,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -103,6 +103,11 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::Auth(command) => auth::handle(&state.auth, at, command)
             .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
         Command::Members(command) => members::handle(state, at, command),
+        Command::Workers(command) => workers::handle(state, at, command),
+        Command::PlaceParts(placements) => {
+            Ok(of_workflow((CommandOutput::Done, workflow::placing::place_parts(state, at, placements))))
+        }
+        Command::FailUnmatched(fail) => workflow::placing::fail_unmatched(state, at, fail).map(of_workflow),
         Command::StartChild(start) => workflow::children::start_child(state, at, start).map(of_workflow),
         Command::Secrets(command) => done(
             secrets::handle(&state.secrets, at, command)
@@ -141,12 +146,13 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
 }
 
 fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
+    let follow =
+        |node| workflow::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
     match event {
-        Event::NodeJoined(_)
-        | Event::NodeLost { .. }
-        | Event::NodeLeaving { .. }
-        | Event::NodeDrained { draining: true, .. }
-        | Event::Released { .. } => {
+        Event::NodeJoined(joined) => follow(joined.node()),
+        Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => follow(incarnation.node),
+        Event::NodeDrained { node, draining: true } | Event::LabelsChanged { node, .. } => follow(*node),
+        Event::Released { .. } => {
             workflow::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
         }
         Event::NodeDrained { node, draining: false } if !state.is_held() => {
@@ -176,6 +182,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         | Event::Secrets(_)
         | Event::Trigger(_)
         | Event::Volume(_)
+        | Event::WorkerChanged { .. }
         | Event::NewCluster { .. } => vec![],
     }
 }

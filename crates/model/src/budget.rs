@@ -21,6 +21,7 @@ use crate::{
     task::command::TaskCommand,
     triggers::TriggerCommand,
     volumes::VolumeCommand,
+    workers::WorkersCommand,
 };
 
 const MIB: u64 = 1024 * 1024;
@@ -93,7 +94,7 @@ impl Part {
         use Table as T;
         match table {
             T::Variable => Self::Variables,
-            T::Request | T::Chain | T::Job | T::Sequence | T::Parallel | T::Terms | T::Control => {
+            T::Request | T::Chain | T::Job | T::Sequence | T::Parallel | T::Terms | T::Control | T::Host => {
                 Self::Requests
             }
             T::LrpDefinition | T::LrpChangeable | T::ActualLrp | T::LrpVersion | T::Rollout => Self::Lrps,
@@ -216,7 +217,8 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
         Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
-        Command::Volume(VolumeCommand::Create { .. }) => !events.is_empty(),
+        Command::Volume(VolumeCommand::Create { .. })
+        | Command::Workers(WorkersCommand::Invite(_) | WorkersCommand::Admit(_)) => !events.is_empty(),
         Command::PushSpecs(push) => {
             let bytes: usize = push.files.iter().map(|file| file.text.len()).sum();
             !events.is_empty() && bytes as u64 > state.specs.current_bytes()

@@ -23,9 +23,10 @@ use crate::{
     triggers::TriggerCommand,
     versions,
     volumes::VolumeCommand,
+    workers::WorkersCommand,
     workflow::command::{
-        CreateRequest, CreateWithTerms, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest,
-        StartChild, StartRetry, StopRequest,
+        CreateRequest, CreateWithTerms, DecideApproval, Expire, FailUnmatched, FinishTry, PartPlacement,
+        PauseRequest, ResumeRequest, StartChild, StartRetry, StopRequest,
     },
 };
 
@@ -139,6 +140,12 @@ pub enum Command {
     Secrets(SecretsCommand),
     Trigger(TriggerCommand),
     Volume(VolumeCommand),
+    /// Changes workers, their invitations, or the names and labels of machines.
+    Workers(WorkersCommand),
+    /// Starts waiting jobs on hosts. Proposed by the leader; placements that are out of date are left out.
+    PlaceParts(Vec<PartPlacement>),
+    /// Fails jobs that no machine has matched for too long. Proposed by the leader; repeats change nothing.
+    FailUnmatched(FailUnmatched),
 }
 
 /// A condition that a variable must meet for a write.
@@ -346,6 +353,8 @@ impl Command {
             | Self::TrimRequests(_)
             | Self::ReportBudget { .. }
             | Self::StartChild(_)
+            | Self::PlaceParts(_)
+            | Self::FailUnmatched(_)
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -368,6 +377,7 @@ impl Command {
             Self::Task(command) => command.has_natural_key(),
             Self::Auth(command) => command.has_natural_key(),
             Self::Members(command) => command.has_natural_key(),
+            Self::Workers(command) => command.has_natural_key(),
         }
     }
 
@@ -412,8 +422,11 @@ impl Command {
             Self::Release => versions::MEMBERS,
             Self::ReportBudget { .. }
             | Self::StartChild(_)
+            | Self::PlaceParts(_)
+            | Self::FailUnmatched(_)
             | Self::Secrets(_)
             | Self::Trigger(_)
+            | Self::Workers(_)
             | Self::Volume(_) => versions::BUDGETS,
         }
     }

@@ -13,6 +13,7 @@ use crate::{
     cluster::Cluster,
     command::NodeJoined,
     ids::{Incarnation, NodeId, VariableName},
+    labels::Labels,
     lrp::event::LrpEvent,
     members::MembersEvent,
     new_cluster::Unreleased,
@@ -23,6 +24,7 @@ use crate::{
     time::Timestamp,
     triggers::TriggerEvent,
     volumes::VolumeEvent,
+    workers::Worker,
     workflow::event::WorkflowEvent,
 };
 
@@ -30,7 +32,7 @@ use crate::{
 pub enum Event {
     /// The cluster got its id.
     ClusterFounded(Cluster),
-    /// A node began a new incarnation, and its session opened.
+    /// A node began a new incarnation, and the session of a server opened.
     NodeJoined(NodeJoined),
     NodeLost {
         /// The newest incarnation of its node.
@@ -103,4 +105,14 @@ pub enum Event {
     Secrets(SecretsEvent),
     Trigger(TriggerEvent),
     Volume(VolumeEvent),
+    /// A worker was admitted, changed, or forgotten (`None`). The events of nodes change its record.
+    WorkerChanged {
+        node: NodeId,
+        now: Option<Arc<Worker>>,
+    },
+    /// A machine got another name or other labels, or was removed (`None`).
+    LabelsChanged {
+        node: NodeId,
+        now: Option<Arc<Labels>>,
+    },
 }

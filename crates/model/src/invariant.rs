@@ -9,7 +9,7 @@ use crate::{
     rows::{RowChange, RowSink},
     spec_store,
     state::State,
-    task, volumes, workflow,
+    task, volumes, workers, workflow,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +48,7 @@ fn check_content(state: &State) -> Result<(), Violation> {
     require(state.idempotency.index_matches(), "the time index holds exactly the idempotency keys", || {
         format!("{} keys", state.idempotency.len())
     })?;
-    workflow::check(&state.requests, &state.nodes)
+    workflow::check(state)
         .map_err(|found| violation("live requests agree with their chains, indexes and owners", found))?;
     spec_store::check(state)
         .map_err(|found| violation("versions of specs agree with their texts and their requests", found))?;
@@ -57,6 +57,7 @@ fn check_content(state: &State) -> Result<(), Violation> {
     task::check(&state.tasks).map_err(|found| violation("tasks agree with their indexes", found))?;
     auth::check(&state.auth).map_err(|found| violation("tokens and policy keep their bounds", found))?;
     members::check(state).map_err(|found| violation("members agree with their keys and nodes", found))?;
+    workers::check(state).map_err(|found| violation("machines have their own ids, keys and names", found))?;
     lrp::check(state)
         .map_err(|found| violation("records of LRPs agree with desired LRPs, indexes and cells", found))
 }

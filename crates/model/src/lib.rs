@@ -26,8 +26,10 @@
 //!   [`triggers`], each with its handlers, its `evolve` and its rows in one place.
 //! * The members of the cluster: [`members`]. The formats that they may use: [`versions`]. A cluster with the
 //!   content of another one: [`new_cluster`].
+//! * Machines without a Raft log: [`workers`]. Names and labels of all machines, and selectors: [`labels`].
 //! * The most memory that State may take: [`budget`].
 //! * Placement of instances and tasks: [`auction`].
+//! * The work of one machine, and its reports: [`assignment`].
 //! * Text and YAML from users' files: [`text_file`].
 //! * Request specs and their linter: [`spec`]. The steps format at run time: [`steps`]. Finished requests, read from rows: [`archive`]. Public events,
 //!   read from rows: [`history`].
@@ -113,6 +115,7 @@ macro_rules! failpoint {
 
 pub mod apply;
 pub mod archive;
+pub mod assignment;
 pub mod auction;
 pub mod auth;
 pub mod budget;
@@ -124,6 +127,7 @@ pub mod history;
 pub mod idempotency;
 pub mod ids;
 pub mod invariant;
+pub mod labels;
 pub mod log_time;
 pub mod lrp;
 pub mod members;
@@ -150,4 +154,5 @@ pub mod triggers;
 pub mod variables;
 pub mod versions;
 pub mod volumes;
+pub mod workers;
 pub mod workflow;

@@ -1,7 +1,7 @@
 //! A new cluster with the content of another one, which was restored from a backup or has lost its majority.
 //!
 //! The old cluster may have continued after the backup, and parts of it may still run. So both share no
-//! index, revision or tag from then on, and no node of the old cluster can return.
+//! index, revision or tag from then on, and no server of the old cluster can return.
 //!
 //! A restored cluster is *held*: nothing runs until an operator releases it, because jobs that have ended
 //! after the backup would run again. All nodes that join are drained, and the waits of tasks and requests
@@ -15,8 +15,7 @@ use crate::{
     event::Event,
     ids::NodeId,
     lrp::{self, event::LrpEvent, restart},
-    members::{self, Member, Role},
-    nodes,
+    members, nodes,
     reply::CommandOutput,
     rows::{Key, RowSink, Table},
     state::State,
@@ -63,7 +62,7 @@ fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
 /// lost after the usual silence.
 fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
     let cells = state.lrps.cells().map(|(_, cell)| LrpEvent::CellEnded { incarnation: cell.incarnation });
-    let ended = state.nodes.values().flat_map(|record| {
+    let ended = state.records().flat_map(|record| {
         let incarnation = record.incarnation;
         if new.is_held || incarnation.node == new.node {
             nodes::end(state, record)
@@ -88,7 +87,7 @@ fn replace_members(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event>
 
 /// The leader continues if one command cannot take over all requests.
 fn take_over(state: &State, at: Timestamp, _: &NewCluster) -> Vec<Event> {
-    workflow::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
+    workflow::handle::follow_all_nodes(state, at).into_iter().map(Event::Workflow).collect()
 }
 
 fn renew_lrps(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
@@ -105,12 +104,9 @@ pub(crate) fn release(state: &State, at: Timestamp) -> (CommandOutput, Vec<Event
     if !state.is_held() {
         return (CommandOutput::Done, vec![]);
     }
-    let is_leaving = |node: NodeId| match state.members.get(node) {
-        Some(Member::Present(present)) => present.role == Role::Leaving,
-        _ => state.is_gone(node),
-    };
-    let drained = state.nodes.iter().filter(|(node, record)| record.draining && !is_leaving(**node));
-    let undrained = drained.map(|(node, _)| Event::NodeDrained { node: *node, draining: false });
+    let stays = |node: &NodeId| !state.is_leaving(*node) && !state.is_gone(*node);
+    let drained = state.records().filter(|record| record.draining).map(|record| record.incarnation.node);
+    let undrained = drained.filter(stays).map(|node| Event::NodeDrained { node, draining: false });
     // The release comes last. So requests are spread over all nodes, and the first one does not get them all.
     (CommandOutput::Done, undrained.chain([Event::Released { at }]).collect())
 }

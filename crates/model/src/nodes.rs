@@ -1,7 +1,9 @@
-//! The node table: every node that ever joined, with its newest incarnation.
+//! The newest incarnation of each node. The rules hold for servers and workers, but the table has only
+//! servers: the record of a [worker](crate::workers) is a part of its row.
 
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// By id.
+/// Every server that ever joined, by id.
 pub type Nodes = imbl::OrdMap<NodeId, Arc<NodeRecord>>;
 
 /// Written when the node joins.
@@ -58,14 +60,16 @@ impl NodeRecord {
 /// Decides on `NodeJoined`. A higher boot count ends the incarnation before it, and a repeat changes nothing.
 /// Other incarnations, another disk and removed nodes are refused.
 pub(crate) fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection> {
-    if let Some(Member::Removed(_)) = state.members.get(joined.node()) {
-        return Err(Rejection::RemovedMember { node: joined.node() });
+    let node = joined.node();
+    let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
+    if is_revoked || state.is_forgotten(node) || matches!(state.members.get(node), Some(Member::Removed(_))) {
+        return Err(Rejection::RemovedMember { node });
     }
-    let Some(known) = state.nodes.get(&joined.node()) else {
+    let Some(known) = state.record(node) else {
         return Ok(admitted(state, joined));
     };
     if known.disk != joined.disk {
-        return Err(Rejection::OtherDisk { node: joined.node(), recorded: known.disk, found: joined.disk });
+        return Err(Rejection::OtherDisk { node, recorded: known.disk, found: joined.disk });
     }
     if known.incarnation == joined.incarnation {
         return Ok(vec![]);
@@ -83,15 +87,19 @@ pub(crate) fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rej
 /// A node that joins a held cluster is drained from its first moment.
 fn admitted(state: &State, joined: &NodeJoined) -> Vec<Event> {
     let node = joined.node();
-    let is_drained = state.nodes.get(&node).is_some_and(|known| known.draining);
+    let is_drained = state.record(node).is_some_and(|known| known.draining);
     let drained =
-        (drains_joining(state) && !is_drained).then_some(Event::NodeDrained { node, draining: true });
+        (drains_joining(state, node) && !is_drained).then_some(Event::NodeDrained { node, draining: true });
     [Event::NodeJoined(joined.clone())].into_iter().chain(drained).collect()
 }
 
-/// Whether nodes that join now take no work.
-pub(crate) fn drains_joining(state: &State) -> bool {
-    state.is_held() && !mutant!("hold-ignored")
+/// Whether a node that joins now takes no work.
+fn drains_joining(state: &State, node: NodeId) -> bool {
+    state.is_held() && !mutant!("hold-ignored") || is_leaving_worker(state, node)
+}
+
+fn is_leaving_worker(state: &State, node: NodeId) -> bool {
+    state.workers.get(node).is_some_and(|worker| worker.is_leaving)
 }
 
 /// Decides on `NodeLost`. An older incarnation, or one that is lost already, changes nothing. A leader that
@@ -132,9 +140,12 @@ pub(crate) fn leave(state: &State, incarnation: Incarnation) -> Result<Vec<Event
 /// Decides on `DrainNode` and `UndrainNode`. Repeats change nothing. While the cluster is held, no node is
 /// undrained.
 pub(crate) fn drain(state: &State, node: NodeId, draining: bool) -> Result<Vec<Event>, Rejection> {
-    let known = state.nodes.get(&node).ok_or(Rejection::NoSuchNode { node })?;
+    let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
     if !draining && state.is_held() {
         return Err(Rejection::NotReleased);
+    }
+    if !draining && is_leaving_worker(state, node) {
+        return Err(Rejection::BeingRemoved { node });
     }
     Ok(if known.draining == draining { vec![] } else { vec![Event::NodeDrained { node, draining }] })
 }
@@ -153,36 +164,44 @@ pub(crate) fn report_budget(
 /// The record of the incarnation's node, if it is the newest of that node.
 fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&NodeRecord>, Rejection> {
     let node = incarnation.node;
-    let known = state.nodes.get(&node).ok_or(Rejection::NoSuchNode { node })?;
-    Ok(Some(&**known).filter(|record| record.incarnation == incarnation))
+    let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
+    Ok(Some(known).filter(|record| record.incarnation == incarnation))
 }
 
-pub(crate) fn evolve_lost(nodes: &mut Nodes, incarnation: Incarnation, sink: &mut RowSink) {
-    change(nodes, incarnation.node, sink, |record| record.lost = true);
+pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
+    change(state, incarnation.node, sink, |record| record.lost = true);
 }
 
-pub(crate) fn evolve_leaving(nodes: &mut Nodes, incarnation: Incarnation, sink: &mut RowSink) {
-    change(nodes, incarnation.node, sink, |record| record.leaving = true);
+pub(crate) fn evolve_leaving(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
+    change(state, incarnation.node, sink, |record| record.leaving = true);
 }
 
-pub(crate) fn evolve_drained(nodes: &mut Nodes, node: NodeId, draining: bool, sink: &mut RowSink) {
-    change(nodes, node, sink, |record| record.draining = draining);
+pub(crate) fn evolve_drained(state: &mut State, node: NodeId, draining: bool, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.draining = draining);
 }
 
-pub(crate) fn evolve_budget(nodes: &mut Nodes, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
-    change(nodes, node, sink, |record| record.state_bytes_max = Some(bytes_max));
+pub(crate) fn evolve_budget(state: &mut State, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.state_bytes_max = Some(bytes_max));
 }
 
-fn change(nodes: &mut Nodes, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
-    let record = nodes.get_mut(&node).expect("only a known node changes");
-    let before = record.clone();
-    change(Arc::make_mut(record));
-    sink.replace(&key(node), Some(&*before), Some(&**record));
+fn change(state: &mut State, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
+    let mut record = state.record(node).expect("only a known node changes").clone();
+    change(&mut record);
+    store(state, record, sink);
 }
 
-/// `is_drained` is the result of [`drains_joining`].
-pub(crate) fn evolve_joined(nodes: &mut Nodes, joined: &NodeJoined, is_drained: bool, sink: &mut RowSink) {
-    let known = nodes.get(&joined.node());
+fn store(state: &mut State, record: NodeRecord, sink: &mut RowSink) {
+    let node = record.incarnation.node;
+    if state.is_worker(node) {
+        state.workers.evolve_record(record, state.log_time, sink);
+    } else {
+        sink.replace(&key(node), state.record(node), Some(&record));
+        state.nodes.insert(node, Arc::new(record));
+    }
+}
+
+pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut RowSink) {
+    let known = state.record(joined.node());
     let mut record = NodeRecord {
         incarnation: joined.incarnation,
         disk: joined.disk,
@@ -192,7 +211,7 @@ pub(crate) fn evolve_joined(nodes: &mut Nodes, joined: &NodeJoined, is_drained: 
         job_types: joined.job_types.clone(),
         lost: false,
         leaving: false,
-        draining: is_drained || known.is_some_and(|known| known.draining),
+        draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
         state_bytes_max: known.and_then(|known| known.state_bytes_max),
     };
     if mutant!("leave-kept-over-restart") {
@@ -201,8 +220,17 @@ pub(crate) fn evolve_joined(nodes: &mut Nodes, joined: &NodeJoined, is_drained: 
     if mutant!("drain-forgotten-at-restart") {
         record.draining = false;
     }
-    sink.replace(&key(joined.node()), known.map(|known| &**known), Some(&record));
-    nodes.insert(joined.node(), Arc::new(record));
+    store(state, record, sink);
+}
+
+/// The nodes whose values differ between two versions of a map. Skips the parts that both share.
+pub(crate) fn changed_between<'a, V: PartialEq>(
+    before: &'a imbl::OrdMap<NodeId, V>,
+    now: &'a imbl::OrdMap<NodeId, V>,
+) -> impl Iterator<Item = NodeId> + 'a {
+    before.diff(now).map(|item| match item {
+        DiffItem::Add(node, _) | DiffItem::Update { new: (node, _), .. } | DiffItem::Remove(node, _) => *node,
+    })
 }
 
 pub(crate) fn load_row(nodes: &mut Nodes, key: &[u8], value: &[u8]) -> Result<(), LoadError> {

@@ -323,6 +323,29 @@ pub enum Rejection {
         volumes: Vec<VolumeName>,
         count: u64,
     },
+    #[error(
+        "the cluster has {} servers, the most that it can have: add workers with capstan node invite --worker",
+        crate::members::SERVERS_MAX
+    )]
+    TooManyServers,
+    /// The token of a worker would admit a server, or the reverse. Or the key belongs to the other kind.
+    #[error(
+        "a server cannot become a worker, nor a worker a server: check the join token, and empty the data directory"
+    )]
+    OtherKind,
+    /// A worker that is leaving cannot be undrained.
+    #[error("node {node} is being removed: once it is gone, empty its data directory and join again")]
+    BeingRemoved { node: NodeId },
+    #[error("{reason}")]
+    InvalidLabels { reason: String },
+    #[error("node {node} has the name {name} already: choose another, or rename that node first")]
+    NameTaken { name: Arc<str>, node: NodeId },
+    #[error(
+        "LRP {guid} runs on every matching cell, so it cannot be scaled: change everywhere, or the labels"
+    )]
+    SystemLrpScaled { guid: ProcessGuid },
+    #[error("an update cannot add or remove everywhere: remove LRP {guid} first, or choose another name")]
+    LrpKindChanged { guid: ProcessGuid },
 }
 
 /// Refuses a text that is too long.

@@ -55,6 +55,10 @@ pub enum Table {
     Invitation = 0x0c,
     /// One row, until a restored cluster is released.
     Unreleased = 0x0d,
+    /// By node id.
+    Worker = 0x0e,
+    /// One row: the highest id that a worker ever had.
+    HighestWorker = 0x0f,
     /// By request: its mutable part.
     Request = 0x10,
     /// By request: its immutable chain.
@@ -69,6 +73,8 @@ pub enum Table {
     Terms = 0x15,
     /// By request: pauses and timeouts.
     Control = 0x16,
+    /// By request, kind, place: the host of a workspace, a part or a placed job.
+    Host = 0x17,
     /// By guid: the immutable part of a desired LRP.
     LrpDefinition = 0x20,
     /// By guid: the part of a desired LRP that its owner may change, and its tag.
@@ -115,6 +121,8 @@ pub enum Table {
     PendingTrigger = 0x3b,
     /// By name.
     Volume = 0x3c,
+    /// By node id: the name and the labels of a machine.
+    Labels = 0x3d,
     /// By request: a finished one.
     FinishedRequest = 0x80,
     /// By request: the chain of a finished one.
@@ -159,7 +167,7 @@ pub enum Table {
 pub const ARCHIVE_FROM: u8 = 0x80;
 
 impl Table {
-    const ALL: [Self; 63] = [
+    const ALL: [Self; 67] = [
         Self::Store,
         Self::Tick,
         Self::Cluster,
@@ -174,6 +182,8 @@ impl Table {
         Self::Member,
         Self::Invitation,
         Self::Unreleased,
+        Self::Worker,
+        Self::HighestWorker,
         Self::Request,
         Self::Chain,
         Self::Job,
@@ -181,6 +191,7 @@ impl Table {
         Self::Parallel,
         Self::Terms,
         Self::Control,
+        Self::Host,
         Self::LrpDefinition,
         Self::LrpChangeable,
         Self::ActualLrp,
@@ -204,6 +215,7 @@ impl Table {
         Self::Trigger,
         Self::PendingTrigger,
         Self::Volume,
+        Self::Labels,
         Self::FinishedRequest,
         Self::FinishedChain,
         Self::FinishedJobs,

@@ -17,10 +17,11 @@ use crate::{
     history::History,
     idempotency::IdempotencyKeys,
     ids::{CommandId, Incarnation, NodeId},
+    labels::LabelTable,
     lrp::{Lrps, cell::Used},
     members::{Member, Members},
     new_cluster::{self, Unreleased},
-    nodes::{self, Nodes},
+    nodes::{self, NodeRecord, Nodes},
     rows::{self, Key, LoadError, RowChange, RowSink, Table},
     secrets::Secrets,
     session::{SessionReply, Sessions},
@@ -32,6 +33,7 @@ use crate::{
     variables::Variables,
     versions,
     volumes::Volumes,
+    workers::Workers,
     workflow::{LiveRequests, event::WorkflowEvent},
 };
 
@@ -48,8 +50,11 @@ pub struct State {
     /// Set while the cluster is held.
     pub unreleased: Option<Unreleased>,
     pub settings: Settings,
-    /// Every node that ever joined.
+    /// Every server that ever joined.
     pub nodes: Nodes,
+    pub workers: Workers,
+    /// The names and labels of servers and workers.
+    pub labels: LabelTable,
     /// The commands of live incarnations, with their replies.
     pub sessions: Sessions,
     /// The replies to calls with an idempotency key.
@@ -141,14 +146,49 @@ impl State {
         self.tasks.callbacks().filter(move |_| !is_held)
     }
 
+    /// The record of a server or a worker that has started.
+    pub fn record(&self, node: NodeId) -> Option<&NodeRecord> {
+        let of_worker = || self.workers.get(node)?.record.as_ref();
+        self.nodes.get(&node).map(|record| &**record).or_else(of_worker)
+    }
+
+    /// The records of all servers that ever joined, then those of the workers.
+    pub fn records(&self) -> impl Iterator<Item = &NodeRecord> {
+        let workers = self.workers.iter().filter_map(|(_, worker)| worker.record.as_ref());
+        self.nodes.values().map(|record| &**record).chain(workers)
+    }
+
+    pub fn is_worker(&self, node: NodeId) -> bool {
+        self.workers.get(node).is_some()
+    }
+
+    /// Whether a server or a worker belongs to the cluster. It may not have started yet.
+    pub fn is_known(&self, node: NodeId) -> bool {
+        let is_server = self.members.get(node).is_some() || self.nodes.contains_key(&node);
+        self.is_worker(node) || is_server && !self.is_gone(node)
+    }
+
+    /// Whether a server or a worker hands over its work in order to be removed.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.members.is_leaving(node) || self.workers.get(node).is_some_and(|worker| worker.is_leaving)
+    }
+
     /// Whether a node can never return: it was removed, or the cluster got its members without it.
     pub fn is_gone(&self, node: NodeId) -> bool {
         match self.members.get(node) {
             Some(Member::Present(_)) => false,
             Some(Member::Removed(_)) => true,
-            // Later nodes are members before they have a record.
-            None => self.members.are_known() && self.nodes.contains_key(&node),
+            // Later servers are members before they have a record.
+            None => self.members.are_known() && self.nodes.contains_key(&node) || self.is_forgotten(node),
         }
+    }
+
+    /// Whether an id was given out, and has no row any more: it was that of a worker.
+    pub fn is_forgotten(&self, node: NodeId) -> bool {
+        (1..=self.workers.highest().0).contains(&node.0)
+            && !self.is_worker(node)
+            && self.members.get(node).is_none()
+            && !self.nodes.contains_key(&node)
     }
 
     /// The sum of the hashes of all live rows, modulo 2^128: equal on every node at the same index.
@@ -161,7 +201,7 @@ impl State {
         self.usage
     }
 
-    /// The smallest budget that a node has reported; `None` before the first report. A lost node counts,
+    /// The smallest budget that a server has reported; `None` before the first report. A lost node counts,
     /// because it may return.
     pub fn budget(&self) -> Option<Budget> {
         let reported = self
@@ -184,12 +224,16 @@ impl State {
         self.lrps.used(cell) + self.tasks.used(cell)
     }
 
-    /// Whether an incarnation owns requests, or hosts instances or tasks. After a restart, those of the
+    /// Whether an incarnation owns requests, or hosts jobs, instances or tasks. After a restart, those of the
     /// earlier incarnation count too until the cell is announced.
     pub(crate) fn has_work(&self, incarnation: Incarnation) -> bool {
         let is_host = |cell: Incarnation| self.used(cell) != Used::default();
         let cell = self.lrps.cell_on(incarnation.node).map(|cell| cell.incarnation);
-        self.requests.owned_count(incarnation) > 0 || is_host(incarnation) || cell.is_some_and(is_host)
+        self.requests.owned_count(incarnation) > 0
+            || self.requests.is_host(incarnation)
+            || self.workspaces_of(incarnation).next().is_some()
+            || is_host(incarnation)
+            || cell.is_some_and(is_host)
     }
 
     /// The state of a command that may have been applied.
@@ -211,7 +255,7 @@ impl State {
         }
         state.requests.finish_load()?;
         state.lrps.finish_load()?;
-        state.tasks.finish_load()?;
+        state.tasks.finish_load(&state.lrps)?;
         state.specs.finish_load()?;
         Ok(state)
     }
@@ -241,7 +285,8 @@ impl State {
             | Table::Sequence
             | Table::Parallel
             | Table::Terms
-            | Table::Control => {
+            | Table::Control
+            | Table::Host => {
                 self.requests.load_row(key, value)?;
             }
             Table::LrpDefinition
@@ -268,6 +313,8 @@ impl State {
                 self.triggers.load_row(table, key, value)?;
             }
             Table::Volume => self.volumes.load_row(key, value)?,
+            Table::Worker | Table::HighestWorker => self.workers.load_row(table, key, value)?,
+            Table::Labels => self.labels.load_row(key, value)?,
             Table::Store
             | Table::FinishedRequest
             | Table::FinishedChain
@@ -298,18 +345,17 @@ impl State {
         match event {
             Event::ClusterFounded(founded) => cluster::evolve(&mut self.cluster, *founded, sink),
             Event::NodeJoined(joined) => {
-                let is_drained = nodes::drains_joining(self);
-                nodes::evolve_joined(&mut self.nodes, joined, is_drained, sink);
-                self.sessions.evolve_opened(joined.incarnation, sink);
+                nodes::evolve_joined(self, joined, sink);
+                if !self.is_worker(joined.node()) {
+                    self.sessions.evolve_opened(joined.incarnation, sink);
+                }
             }
-            Event::NodeLost { incarnation } => nodes::evolve_lost(&mut self.nodes, *incarnation, sink),
-            Event::NodeLeaving { incarnation } => nodes::evolve_leaving(&mut self.nodes, *incarnation, sink),
-            Event::BudgetReported { node, bytes_max } => {
-                nodes::evolve_budget(&mut self.nodes, *node, *bytes_max, sink);
-            }
-            Event::NodeDrained { node, draining } => {
-                nodes::evolve_drained(&mut self.nodes, *node, *draining, sink);
-            }
+            Event::NodeLost { incarnation } => nodes::evolve_lost(self, *incarnation, sink),
+            Event::NodeLeaving { incarnation } => nodes::evolve_leaving(self, *incarnation, sink),
+            Event::BudgetReported { node, bytes_max } => nodes::evolve_budget(self, *node, *bytes_max, sink),
+            Event::NodeDrained { node, draining } => nodes::evolve_drained(self, *node, *draining, sink),
+            Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),
+            Event::LabelsChanged { node, now } => self.labels.evolve(*node, now.as_ref(), sink),
             Event::SessionEnded { incarnation } => self.sessions.evolve_ended(*incarnation, sink),
             Event::VariablePut { name, value, revision } => {
                 self.variables.evolve_put(name, value, *revision, sink);
@@ -325,7 +371,10 @@ impl State {
             Event::Secrets(event) => self.secrets.evolve(event, sink),
             Event::Trigger(event) => self.triggers.evolve(event, sink),
             Event::Volume(event) => self.volumes.evolve(event, sink),
-            Event::Lrp(event) => self.lrps.evolve(event, sink),
+            Event::Lrp(event) => {
+                self.lrps.evolve(event, sink);
+                self.tasks.follow(&self.lrps, event);
+            }
             Event::Task(event) => self.tasks.evolve(event, sink),
             Event::Auth(event) => self.auth.evolve(event, sink),
             Event::HistoryTrimmed { below } => self.history.evolve_trimmed(*below, sink),
@@ -354,6 +403,8 @@ impl State {
         }
         self.settings.dump(sink);
         nodes::dump(&self.nodes, sink);
+        self.workers.dump(sink);
+        self.labels.dump(sink);
         self.sessions.dump(sink);
         self.variables.dump(sink);
         self.idempotency.dump(sink);

@@ -266,3 +266,14 @@ fn a_thousand_cells_share_a_thousand_indices_evenly() {
     let winners: BTreeSet<_> = outcomes.iter().map(|outcome| outcome.result.clone().unwrap()).collect();
     assert_eq!(winners.len(), 1_000, "each cell gets one");
 }
+
+/// Only the emptiest cells compete in a large cluster, but a cell without an instance of the LRP still wins.
+#[test]
+fn a_large_cluster_spreads_instances_before_it_evens_out_load() {
+    let mut cells: Vec<Bidder> = (1..=300).map(|node| cell(node, "z", 1_000)).collect();
+    cells[100..].iter_mut().for_each(|cell| cell.used.memory_mb = 900);
+    let outcomes = plan(&mut Auction::new(cells), (0..600).map(|i| index("x", i, 1)).collect());
+    let mut by_cell = BTreeMap::<Incarnation, u32>::new();
+    outcomes.into_iter().for_each(|outcome| *by_cell.entry(outcome.result.unwrap()).or_default() += 1);
+    assert_eq!(by_cell.into_values().collect::<Vec<_>>(), [2; 300]);
+}

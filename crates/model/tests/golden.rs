@@ -102,9 +102,12 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::Task(_)
         | Command::Auth(_)
         | Command::StartChild(_)
+        | Command::PlaceParts(_)
+        | Command::FailUnmatched(_)
         | Command::Secrets(_)
         | Command::Trigger(_)
         | Command::Volume(_)
+        | Command::Workers(_)
         | Command::Members(_) => None,
         Command::NodeLost { .. } => Some(Command::TakeOver),
         Command::TakeOver => Some(Command::DrainNode { node: NodeId(300) }),
@@ -313,7 +316,14 @@ fn rejection_after(rejection: &Rejection) -> Option<Rejection> {
         Rejection::OneInstanceOnly { .. } => {
             Rejection::NodeHasVolumes { node, volumes: vec![volume()], count: 300 }
         }
-        Rejection::NodeHasVolumes { .. } => return None,
+        Rejection::NodeHasVolumes { .. } => Rejection::TooManyServers,
+        Rejection::TooManyServers => Rejection::OtherKind,
+        Rejection::OtherKind => Rejection::BeingRemoved { node },
+        Rejection::BeingRemoved { .. } => Rejection::InvalidLabels { reason: text() },
+        Rejection::InvalidLabels { .. } => Rejection::NameTaken { name: "db-7".into(), node },
+        Rejection::NameTaken { .. } => Rejection::SystemLrpScaled { guid: guid() },
+        Rejection::SystemLrpScaled { .. } => Rejection::LrpKindChanged { guid: guid() },
+        Rejection::LrpKindChanged { .. } => return None,
     })
 }
 

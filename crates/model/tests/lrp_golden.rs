@@ -59,6 +59,10 @@ fn stored_bytes_of_lrps_are_as_shipped() {
     lines.extend(updates());
     lines.extend(with_secrets().map(line));
     lines.extend(with_containers());
+    lines.extend(with_labels().map(Command::Lrp).map(line));
+    let (cell, created_at) = (incarnation(2, 1), Some(Timestamp(300)));
+    let ended = TaskCommand::Ended { guid: guid("a-task"), cell, outcome: outcome(), created_at };
+    lines.push(line(Command::Task(ended)));
     compare("lrps.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -127,8 +131,21 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
         LrpCommand::CellAway { .. } => {
             LrpCommand::AnnounceKept { announcement: Box::new(announcement()), kept: vec![7, 300] }
         }
-        LrpCommand::AnnounceKept { .. } => return None,
+        // `with_labels` has this one.
+        LrpCommand::AnnounceKept { .. } | LrpCommand::Rebalance { .. } => return None,
     })
+}
+
+fn with_labels() -> impl Iterator<Item = LrpCommand> {
+    let manifests = [
+        serde_json::json!({"where": {"gpu": ["a100", "h100"], "role": "db"}, "per_cell": 300}),
+        serde_json::json!({"everywhere": {}}),
+    ];
+    let applies =
+        manifests.map(|fields| LrpCommand::Apply(Arc::new(crate::placement::apply(&fields).unwrap())));
+    let moves =
+        vec![Placement { key: key(1), tag: ModificationTag { epoch: 1, index: 300 }, instance: instance(7) }];
+    applies.into_iter().chain([LrpCommand::Rebalance { moves, draw: 300 }])
 }
 
 fn of_version() -> OfVersion {
@@ -211,7 +228,7 @@ fn task_after(command: &TaskCommand) -> Option<TaskCommand> {
             placements: vec![TaskPlacement { guid: guid.clone(), updated_at, cell }],
             failures: vec![TaskPlacementFailure { guid, updated_at, error: "no room".into() }],
         })),
-        TaskCommand::Place(_) => TaskCommand::Ended { guid, cell, outcome: outcome() },
+        TaskCommand::Place(_) => TaskCommand::Ended { guid, cell, outcome: outcome(), created_at: None },
         TaskCommand::Ended { .. } => TaskCommand::Cancel { guid },
         TaskCommand::Cancel { .. } => TaskCommand::Delete { guid },
         TaskCommand::Delete { .. } => TaskCommand::Resolving { guid },
@@ -296,7 +313,12 @@ fn replica() -> Replica {
         let placements = vec![TaskPlacement { guid: guid.clone(), updated_at, cell }];
         apply(Command::Task(TaskCommand::Place(Box::new(PlaceTasks { placements, failures: vec![] }))));
         if name != "running" {
-            apply(Command::Task(TaskCommand::Ended { guid: guid.clone(), cell, outcome: outcome() }));
+            apply(Command::Task(TaskCommand::Ended {
+                guid: guid.clone(),
+                cell,
+                outcome: outcome(),
+                created_at: None,
+            }));
         }
         if name == "resolving" {
             apply(Command::Task(TaskCommand::Resolving { guid }));

@@ -252,7 +252,12 @@ impl World {
                     return vec![];
                 }
                 let (guid, cell) = running[pick % running.len()].clone();
-                Command::Task(TaskCommand::Ended { guid, cell, outcome: Outcome::default() })
+                Command::Task(TaskCommand::Ended {
+                    guid,
+                    cell,
+                    outcome: Outcome::default(),
+                    created_at: None,
+                })
             }
             Op::CancelTask { task } => Command::Task(TaskCommand::Cancel { guid: lrp_name(task) }),
             Op::DeleteTask { task } => Command::Task(TaskCommand::Delete { guid: lrp_name(task) }),

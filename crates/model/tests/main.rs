@@ -18,6 +18,7 @@ mod workflow_runner;
 mod workflow_world;
 
 mod archive;
+mod assignment;
 mod auction;
 mod auth;
 mod containers;
@@ -28,6 +29,7 @@ mod lrp_golden;
 mod lrp_properties;
 mod lrp_secrets;
 mod members;
+mod placement;
 mod properties;
 mod restarts;
 mod rollout;

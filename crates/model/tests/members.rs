@@ -4,11 +4,13 @@
 mod budget;
 mod golden;
 mod joining;
+mod labels;
 mod leaving;
 mod new_cluster;
 mod operators;
 mod properties;
 mod raising;
+mod workers;
 
 use std::sync::Arc;
 

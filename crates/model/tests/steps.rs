@@ -3,6 +3,7 @@
 mod golden;
 mod interpreter;
 mod locks;
+mod parts;
 mod runner;
 mod schedules;
 mod secrets;

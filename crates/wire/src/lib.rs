@@ -28,6 +28,7 @@ mod image;
 mod lrp;
 mod manifest;
 mod names;
+mod selector;
 mod task;
 
 use serde::{Deserialize, Deserializer};
@@ -42,6 +43,7 @@ pub use self::{
     lrp::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ModificationTag, Routes},
     manifest::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules},
     names::member_names,
+    selector::Selector,
     task::{Task, TaskCreate, TaskState},
 };
 
@@ -55,6 +57,11 @@ pub const NEXT_HEADER: &str = "X-Capstan-Next";
 /// The header that makes a write safe to repeat: a retry with the same key and body gets the first response
 /// again.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";
+
+/// For `#[serde(skip_serializing_if)]`.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// Reads `null` as an empty list or map, for `#[serde(deserialize_with)]`.
 ///

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::value::RawValue;
 
-use crate::{Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, null_is_empty};
+use crate::{
+    Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, Selector, null_is_empty,
+};
 
 /// Data for routers: any JSON value by name, kept as the text that the caller sent.
 pub type Routes = BTreeMap<String, Box<RawValue>>;
@@ -85,6 +87,13 @@ pub struct DesiredLrpCreate {
     /// The only cell that may run it, such as `cell-2`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cell: String,
+    /// The labels that a cell must have, such as `{role: db}`. A list means any of its values.
+    #[serde(
+        rename = "where",
+        skip_serializing_if = "Selector::is_empty",
+        deserialize_with = "null_is_empty"
+    )]
+    pub selector: Selector,
     /// Fixed ports of the cell, each `[ADDRESS:]HOST_PORT:PORT[/udp]`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub publish: Vec<String>,
@@ -92,6 +101,13 @@ pub struct DesiredLrpCreate {
     /// idle.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restart: String,
+    /// The most instances on one cell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub per_cell: Option<u32>,
+    /// Runs one instance on each cell with these labels; `{}` selects all cells. The cluster then sets
+    /// `instances`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub everywhere: Option<Selector>,
 }
 
 /// A desired LRP in a response.
@@ -125,6 +141,11 @@ impl DesiredLrp {
     /// The desired number of instances. The cluster stores no number that does not fit.
     pub fn instances(&self) -> u32 {
         u32::try_from(self.manifest.instances).unwrap_or_default()
+    }
+
+    /// Whether it runs on every matching cell. The index of each instance is then the id of its node.
+    pub fn is_system(&self) -> bool {
+        self.manifest.everywhere.is_some()
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, null_is_empty};
+use crate::{
+    Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, Selector, null_is_empty,
+};
 
 /// The manifest of a task, which is also the body of `POST /v1/tasks`.
 ///
@@ -69,6 +71,13 @@ pub struct TaskCreate {
     /// The only cell that may run it, such as `cell-2`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cell: String,
+    /// The labels that a cell must have, such as `{role: db}`. A list means any of its values.
+    #[serde(
+        rename = "where",
+        skip_serializing_if = "Selector::is_empty",
+        deserialize_with = "null_is_empty"
+    )]
+    pub selector: Selector,
 }
 
 /// A task in a response.

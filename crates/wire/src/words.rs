@@ -5,11 +5,23 @@ pub mod differences;
 pub mod events;
 pub mod version;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use serde_json::Value;
 
 use crate::spin_cycle::UtcTime;
+
+/// A node or a cell with the name of its machine: `cell-41 (db-7)`.
+pub fn machine(id: impl Display, name: Option<&str>) -> String {
+    name.map_or_else(|| id.to_string(), |name| format!("{id} ({name})"))
+}
+
+/// The labels of a machine: `gpu=a100,rack=r7 (reserved)`.
+pub fn labels(labels: &BTreeMap<String, String>, is_reserved: bool) -> String {
+    let pairs: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let reserved = if is_reserved { " (reserved)" } else { "" };
+    format!("{}{reserved}", pairs.join(",")).trim_start().to_owned()
+}
 
 /// A moment and how long ago it was: `2026-11-20 14:16:50 UTC (3 min ago)`.
 pub fn when(moment: UtcTime, now: UtcTime) -> String {

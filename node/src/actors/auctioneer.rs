@@ -5,19 +5,18 @@
 
 mod returning_cells;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
 use capstan_api::metrics::Metric;
 use capstan_model::{
     auction::{
-        self, Auction, Outcome,
-        work::{AGAIN_AFTER, Work, next_again, work, work_that_fits},
+        self, Auction, Item, Outcome,
+        work::{AGAIN_AFTER, Work, next_again, work},
     },
     command::Command,
     failpoint,
-    ids::Incarnation,
-    lrp::{cell::Used, tag::as_uuid_v4},
+    lrp::tag::as_uuid_v4,
     state::State,
     time::Timestamp,
 };
@@ -27,14 +26,13 @@ use metrics::{Counter, Histogram};
 use self::returning_cells::ReturningCells;
 use super::{Tools, log_clock::LogClock, proposals, state_changes::StateChanges};
 
-/// The most indexes in an auction, and the most tasks. With a thousand cells such a plan takes about fifty
-/// milliseconds, in which no other actor works.
+/// The most indexes in an auction, and the most tasks. No other actor works while the plan is made.
 const BATCH_MAX: usize = 512;
 /// The longest sleep. Work that is due earlier ends it.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 /// The time between looks for returning cells after a restart of the cluster.
 const RETURN_LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The time between searches for work that fits into freed room.
+/// The time between searches for work that fits into freed room or a new cell, and between polls of the brake.
 const SEEK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Message)]
@@ -103,10 +101,12 @@ impl Counted {
 /// The memory of an auctioneer between two looks.
 #[derive(Debug, Default)]
 struct Round {
-    /// The cells that accepted work at the last look, and their used resources.
-    cells: BTreeMap<Incarnation, Used>,
-    /// Work that found no cell before this moment goes into another auction, because a cell has joined since.
+    /// The cells as of the last look.
+    auction: Auction,
+    /// Work that found no cell before this moment goes into another auction, because a cell has opened since.
     again_before: Timestamp,
+    /// Whether a cell has opened after that moment.
+    has_new_cell: bool,
     /// Whether a cell has freed room, for which no search was made yet.
     has_freed_room: bool,
     /// The time of the last such search.
@@ -115,41 +115,41 @@ struct Round {
 
 impl Round {
     /// The work for the next auction.
-    fn work(&mut self, state: &State, at: Timestamp) -> Vec<Work> {
-        self.look_at_cells(state, at);
-        let failed_before = self.again_before.max(at.before(AGAIN_AFTER));
-        let mut work = work(state, failed_before, BATCH_MAX);
+    fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<Work> {
+        let (openings, has_unplaced) =
+            (self.auction.follow(state, is_braked), state.lrps.first_unplaced().is_some());
+        self.has_new_cell = has_unplaced && (self.has_new_cell || openings.has_new_cell);
+        self.has_freed_room = has_unplaced && (self.has_freed_room || openings.has_freed_room);
+        if self.retry_due().is_some_and(|due| due <= at) {
+            (self.has_new_cell, self.again_before) = (false, at);
+        }
+        let mut work = work(state, self.again_before.max(at.before(AGAIN_AFTER)), BATCH_MAX);
         if self.room_due().is_some_and(|due| due <= at) {
             (self.has_freed_room, self.sought_at) = (false, at);
-            work.extend(work_that_fits(state, BATCH_MAX));
+            work.extend(self.auction.work_that_fits(BATCH_MAX));
         }
         work
+    }
+
+    /// While the brake holds, a task without a cell waits instead of failing: a worker may take it afterwards.
+    fn plan(&mut self, work: Vec<Work>, is_braked: bool) -> Vec<Outcome> {
+        let mut outcomes = auction::plan(&mut self.auction, work);
+        outcomes.retain(|outcome| {
+            !is_braked || outcome.result.is_ok() || matches!(outcome.item, Item::Instance { .. })
+        });
+        outcomes
+    }
+
+    /// The time at which all work without a cell gets another auction. Not for each new cell, because thousands may
+    /// join together.
+    fn retry_due(&self) -> Option<Timestamp> {
+        self.has_new_cell.then(|| self.again_before.after(SEEK_EVERY))
     }
 
     /// The time of the next search for work that fits into freed room. Not at once, because many instances
     /// may end together.
     fn room_due(&self) -> Option<Timestamp> {
         self.has_freed_room.then(|| self.sought_at.after(SEEK_EVERY))
-    }
-
-    /// Looks at the cells, but only if some work waits: there may be many cells.
-    fn look_at_cells(&mut self, state: &State, at: Timestamp) {
-        let has_unplaced = state.lrps.first_unplaced().is_some();
-        if !has_unplaced && state.lrps.unclaimed(at).next().is_none() {
-            self.has_freed_room = false;
-            return;
-        }
-        let available = state.lrps.cells().filter(|(_, cell)| cell.is_available());
-        let cells: BTreeMap<Incarnation, Used> =
-            available.map(|(_, cell)| (cell.incarnation, state.used(cell.incarnation))).collect();
-        for (incarnation, used) in &cells {
-            match self.cells.get(incarnation) {
-                None => self.again_before = at,
-                Some(before) => self.has_freed_room |= used.leaves_more_than(*before),
-            }
-        }
-        self.cells = cells;
-        self.has_freed_room &= has_unplaced;
     }
 }
 
@@ -173,14 +173,18 @@ impl Auctioneer {
             return self.wake_after(left.min(RETURN_LOOK_EVERY), ctx);
         }
         let at = self.clock.at(&view, now);
-        let work = self.round.work(state, at);
-        if work.is_empty() {
-            let due = next_again(state).into_iter().chain(self.round.room_due()).min();
-            return self.wake_after(due.map_or(LOOK_EVERY, |due| due.since(at)).min(LOOK_EVERY), ctx);
-        }
+        let is_braked = self.tools.workers.is_braking();
+        let work = self.round.work(state, at, is_braked);
         let begun = self.tools.clock.monotonic();
-        let mut auction = Auction::about(state, &work);
-        let outcomes = auction::plan(&mut auction, work);
+        let outcomes = self.round.plan(work, is_braked);
+        if outcomes.is_empty() {
+            let due = [next_again(state), self.round.retry_due(), self.round.room_due()]
+                .into_iter()
+                .flatten()
+                .min();
+            let sleep_max = if is_braked { SEEK_EVERY } else { LOOK_EVERY };
+            return self.wake_after(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)), ctx);
+        }
         self.counted.record(&outcomes, self.tools.clock.monotonic().saturating_sub(begun));
         failpoint!("auction: over, not proposed");
         let entropy = &self.tools.entropy;
@@ -240,13 +244,14 @@ mod tests {
     use capstan_model::{
         apply::apply,
         command::{Entry, NodeJoined, Sealed},
-        ids::{CommandId, DiskId, NodeId},
+        ids::{CommandId, DiskId, Incarnation, NodeId},
         lrp::{
             actual::ActualKey,
             cell::{Announcement, Capacity, RootfsProviders},
             command::{Desire, LrpCommand},
             definition::{Changeable, Definition},
         },
+        task::command::{DesireTask, TaskCommand},
     };
 
     use super::*;
@@ -306,9 +311,9 @@ mod tests {
 
     /// Holds an auction and commits its outcome. Returns the amount of work in it.
     fn hold(round: &mut Round, state: &mut State, at: u64) -> usize {
-        let work = round.work(state, secs(at));
+        let work = round.work(state, secs(at), false);
         let count = work.len();
-        let outcomes = auction::plan(&mut Auction::about(state, &work), work);
+        let outcomes = round.plan(work, false);
         let mut draws = 1..;
         for command in auction::commands(outcomes, || draws.next().expect("there are many")) {
             commit(state, secs(at), command);
@@ -329,9 +334,27 @@ mod tests {
         assert_eq!(hold(&mut round, &mut state, 331), 1);
 
         add_cell(&mut state, secs(335), incarnation(2));
-        assert_eq!(round.work(&state, secs(335)).len(), 1, "the new cell has not been tried");
-        assert_eq!(round.work(&state, secs(336)).len(), 1, "and still has not");
-        assert_eq!(Round::default().work(&state, secs(332)).len(), 1, "a new leader has tried no cell");
+        assert_eq!(round.work(&state, secs(335), false).len(), 1, "the new cell has not been tried");
+        assert_eq!(round.work(&state, secs(336), false).len(), 1, "and still has not");
+        assert_eq!(
+            Round::default().work(&state, secs(332), false).len(),
+            1,
+            "a new leader has tried no cell"
+        );
+    }
+
+    #[test]
+    fn a_task_without_a_cell_waits_while_the_brake_holds() {
+        let mut state = State::default();
+        add_cell(&mut state, secs(100), incarnation(1));
+        let task = DesireTask { guid: "task".parse().unwrap(), definition: Arc::default() };
+        commit(&mut state, secs(200), Command::Task(TaskCommand::Desire(Arc::new(task))));
+        let mut round = Round::default();
+        let failures = [true, false].map(|is_braked| {
+            let work = round.work(&state, secs(300), is_braked);
+            round.plan(work, is_braked).iter().filter(|outcome| outcome.result.is_err()).count()
+        });
+        assert_eq!(failures, [0, 1]);
     }
 
     #[test]
@@ -353,8 +376,8 @@ mod tests {
         for command in [remove, LrpCommand::Stopped { key, instance, draw: 9 }] {
             commit(&mut state, secs(311), Command::Lrp(command));
         }
-        let sought = round.work(&state, secs(312));
+        let sought = round.work(&state, secs(312), false);
         assert_eq!(sought.len(), 1, "{sought:?}");
-        assert!(round.work(&state, secs(312)).is_empty(), "one search for each freed room");
+        assert!(round.work(&state, secs(312), false).is_empty(), "one search for each freed room");
     }
 }

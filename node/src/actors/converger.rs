@@ -26,9 +26,16 @@ use metrics::Counter;
 
 use super::{Tools, log_clock::LogClock, proposals, state_changes::StateChanges};
 
-/// The most instances of lost cells that start elsewhere in a second. More at once would only slow each other
-/// down.
+/// The most instances of lost cells that start elsewhere in a second, unless there are more open cells: then one
+/// for each. More at once would only slow each other down.
 const REPLACED_A_SECOND: u32 = 200;
+/// A look that took some time is followed by this many times as long a rest. Only thousands of simultaneous updates
+/// or drains make it noticeable.
+const REST_FACTOR: u32 = 9;
+/// A shorter look needs no rest.
+const SHORT_LOOK: Duration = Duration::from_millis(1);
+/// A look may also be slow because the process was paused.
+const REST_MAX: Duration = Duration::from_millis(500);
 /// The longest sleep. Changes that are due earlier end it.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
@@ -70,6 +77,8 @@ pub struct Converger {
     replaces_from: Duration,
     /// The next time to look for rows beyond the limits, on the monotonic clock.
     trims_from: Duration,
+    /// The end of the rest after the last look, on the monotonic clock.
+    rests_until: Duration,
     counted: Counted,
     is_proposing: bool,
     /// For the next look.
@@ -108,8 +117,9 @@ fn next(state: &State, at: Timestamp) -> Option<Next> {
 }
 
 /// The pause after this number of replacements.
-fn pause_after(replaced: u32) -> Duration {
-    Duration::from_secs(replaced.into()) / REPLACED_A_SECOND
+fn pause_after(replaced: u32, open_cells: usize) -> Duration {
+    Duration::from_secs(replaced.into())
+        / REPLACED_A_SECOND.max(u32::try_from(open_cells).unwrap_or(u32::MAX))
 }
 
 /// The time until the next change that needs no other cause than time.
@@ -134,6 +144,7 @@ impl Converger {
             clock: LogClock::new(now),
             replaces_from: now,
             trims_from: now,
+            rests_until: now,
             counted: Counted::new(),
             is_proposing: false,
             timer: None,
@@ -148,6 +159,9 @@ impl Converger {
         }
         let view = self.tools.cluster.view();
         let now = self.tools.clock.monotonic();
+        if now < self.rests_until {
+            return self.wake_after(self.rests_until - now, ctx);
+        }
         let at = self.clock.at(&view, now);
         let commands = self.plan(&view, at, now);
         if commands.is_empty() {
@@ -171,7 +185,7 @@ impl Converger {
                 self.replaces_from = now + PUT_OFF;
             } else {
                 self.counted.lrp_steps.increment(next.steps.into());
-                self.replaces_from = now + pause_after(next.replaced);
+                self.replaces_from = now + pause_after(next.replaced, state.lrps.open_cells());
                 commands.push(Command::Lrp(LrpCommand::Converge { draw: self.tools.entropy.u128() }));
             }
         }
@@ -183,6 +197,10 @@ impl Converger {
         if state.auth.next_end().is_some_and(|end| end <= at) {
             commands.push(Command::Auth(AuthCommand::DropExpired));
         }
+        // The search for old rows below waits for the disk, and has a timer of its own.
+        let took = self.tools.clock.monotonic().saturating_sub(now);
+        self.rests_until =
+            now + if took < SHORT_LOOK { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
         if now >= self.trims_from {
             match trims(view, at) {
                 Ok(trims) if trims.is_empty() => {
@@ -336,8 +354,9 @@ mod tests {
     }
 
     #[test]
-    fn two_hundred_are_replaced_a_second() {
-        assert_eq!(pause_after(256), Duration::from_millis(1_280));
-        assert_eq!(pause_after(0), Duration::ZERO, "restarts and evacuations do not wait");
+    fn two_hundred_or_one_for_each_open_cell_are_replaced_a_second() {
+        assert_eq!(pause_after(256, 3), Duration::from_millis(1_280));
+        assert_eq!(pause_after(256, 8_000), Duration::from_millis(32));
+        assert_eq!(pause_after(0, 3), Duration::ZERO, "restarts and evacuations do not wait");
     }
 }

@@ -3,12 +3,14 @@
 //! If one of them proposes a change after that, apply or the log refuses it.
 
 use actix::{Actor, Addr};
+use tokio::task::JoinHandle;
 
 use super::{
     Tools,
     auctioneer::{Auctioneer, AuctioneerMessage},
     converger::{Converger, ConvergerMessage},
     liveness::{Liveness, LivenessMessage},
+    placer,
     resolver::{Resolver, ResolverMessage},
     scheduler::{self, Scheduler},
     state_changes::StateChanges,
@@ -21,6 +23,7 @@ struct LeaderActors {
     liveness: Addr<Liveness>,
     auctioneer: Addr<Auctioneer>,
     converger: Addr<Converger>,
+    placer: JoinHandle<()>,
     resolver: Addr<Resolver>,
     scheduler: Addr<Scheduler>,
     steward: Addr<Steward>,
@@ -34,6 +37,7 @@ impl LeaderActors {
             liveness: Liveness::new(term, tools.clone()).start(),
             auctioneer: Auctioneer::new(tools.clone(), changes.clone()).start(),
             converger: Converger::new(tools.clone(), changes.clone()).start(),
+            placer: actix::spawn(placer::run(tools.clone())),
             resolver: Resolver::new(tools.clone(), changes.clone()).start(),
             scheduler: Scheduler::new(tools.clone()).start(),
             steward: Steward::new(term, tools.clone()).start(),
@@ -45,6 +49,7 @@ impl LeaderActors {
         self.liveness.do_send(LivenessMessage::TermEnded);
         self.auctioneer.do_send(AuctioneerMessage::TermEnded);
         self.converger.do_send(ConvergerMessage::TermEnded);
+        self.placer.abort();
         self.resolver.do_send(ResolverMessage::TermEnded);
         self.scheduler.do_send(scheduler::TermEnded);
         self.steward.do_send(StewardMessage::TermEnded);

@@ -2,26 +2,32 @@
 //! nodes. It also proposes new owners for requests, and the end of tries and requests that exceed their
 //! deadlines.
 //!
-//! * [`mod@plan`]: chooses the proposals, a pure function; `step`: their types.
+//! * [`mod@plan`]: chooses the proposals, a pure function; `workers`: those about workers; `brake`: when
+//!   there are none; `step`: their types.
 
+mod brake;
 mod plan;
 mod step;
+mod workers;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
-use capstan_model::{buggify, failpoint};
+use capstan_model::{buggify, failpoint, state::State};
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 
 pub use self::step::StepKey;
 use self::{
     plan::{RECEIVING_MIN, Silence, plan},
     step::LivenessChange,
+    workers::WorkerJudge,
 };
 use super::{Tools, log_clock::LogClock};
 
 /// The time between looks at the table of heartbeats.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// With this many running proposals, those about workers wait.
+const PROPOSED_MAX: usize = 512;
 /// A cell is silent after this number of missing reports.
 const MISSED_MAX: u32 = 6;
 /// The shortest silence that counts, even if reports are frequent.
@@ -55,6 +61,7 @@ pub struct Liveness {
     /// The time of the last look.
     looked: Duration,
     clock: LogClock,
+    workers: WorkerJudge,
     proposed: BTreeSet<StepKey>,
 }
 
@@ -62,7 +69,8 @@ impl Liveness {
     pub fn new(term: u64, tools: Tools) -> Self {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
-        Self { term, began: now, interrupted: now, looked: now, clock, tools, proposed: BTreeSet::new() }
+        let (workers, proposed) = (WorkerJudge::new(tools.workers.timing(), now), BTreeSet::new());
+        Self { term, began: now, interrupted: now, looked: now, clock, tools, workers, proposed }
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
@@ -86,8 +94,10 @@ impl Liveness {
         if capstan_model::mutant!("lost-too-soon") {
             lost_after /= 2;
         }
+        let workers = self.tools.workers.clone();
         let silence = Silence {
             seen: &seen,
+            has_heard_worker: &|incarnation| workers.has_heard(incarnation),
             leading_for: now.saturating_sub(self.began),
             receiving_for: now.saturating_sub(self.interrupted),
             lost_after,
@@ -100,6 +110,21 @@ impl Liveness {
             {
                 continue; // A report has arrived just now.
             }
+            if self.proposed.insert(step.key()) {
+                self.propose(step, ctx);
+            }
+        }
+        if cluster.has_quorum() {
+            self.look_at_workers(view.state(), now, ctx);
+        }
+    }
+
+    fn look_at_workers(&mut self, state: &State, now: Duration, ctx: &mut Context<Self>) {
+        let Some(mut table) = self.tools.workers.of_term(self.term) else { return };
+        let room = PROPOSED_MAX.saturating_sub(self.proposed.len());
+        let steps = self.workers.plan(&mut table, state, now, room, &self.proposed);
+        drop(table);
+        for step in steps {
             if self.proposed.insert(step.key()) {
                 self.propose(step, ctx);
             }

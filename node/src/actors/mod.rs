@@ -1,10 +1,12 @@
 //! The actors of a node. Each compares the replicated state with its own work, and starts or stops the
 //! difference.
 //!
-//! * On every node: [`owner`] has a [`request`] actor for each request with work for this node. A request
-//!   actor has a [`sequence`] actor for each sequence with running tries or waiting retries. On a cell,
-//!   `cell` runs the instances and tasks. `budget` reports how much state the node can hold.
-//! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], [`resolver`], [`scheduler`] and [`steward`],
+//! * On every machine: [`host`] runs the work of its assignment. `cell` has the instances and tasks, and `placed`
+//!   has a [`sequence`] actor for each request with tries here.
+//! * On every server: [`owner`] has a [`request`] actor for each request with work for its owner. A request actor
+//!   has a [`sequence`] actor for each sequence with running tries or waiting retries. `budget` reports how much
+//!   state the node can hold, and `name` its name.
+//! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], `placer`, [`resolver`], [`scheduler`] and [`steward`],
 //!   started by `leadership`.
 //! * For all of them: `tools`; `alarm`, which ends them together; `mailbox` and `state_changes`, which wake
 //!   them; `log_clock`; `proposals`.
@@ -14,11 +16,15 @@ pub mod auctioneer;
 mod budget;
 mod cell;
 pub mod converger;
+pub mod host;
 mod leadership;
 pub mod liveness;
 mod log_clock;
 mod mailbox;
+mod name;
 pub mod owner;
+mod placed;
+mod placer;
 mod proposals;
 pub mod request;
 pub mod resolver;
@@ -28,28 +34,47 @@ mod state_changes;
 pub mod steward;
 mod tools;
 
-use actix::Actor;
-use futures::future::{FutureExt, join, pending};
+use std::sync::Arc;
 
-use self::state_changes::StateChanges;
+use actix::Actor;
+use futures::future::{FutureExt, join, join4, pending};
+
 pub use self::{
     alarm::Alarm,
     tools::{BackupFirst, Tools},
 };
+use self::{host::HostTools, owner::Owner, state_changes::StateChanges};
+use crate::link::ServerLink;
 
-/// Runs the actors of a node until it stops, or until one of them panics: the others would wait for it. Call
+/// Runs the actors of a server until it stops, or until one of them panics: the others would wait for it. Call
 /// it inside the node's `LocalSet`, after the executor has begun the incarnation.
 pub async fn run(tools: Tools) {
     let alarm = tools.alarm.clone();
     let changes = StateChanges::of(&tools.cluster);
-    let leading = leadership::run(tools.clone(), changes.clone());
-    let cell = tools.cell.clone().map(|cell| cell::Cell::new(tools.clone(), changes, cell).start());
-    let reported = budget::report(tools.cluster.clone(), tools.state_bytes_max).then(|()| pending::<()>());
-    let all = join(leading, owner::run(tools));
+    let leading = leadership::run(tools.clone(), changes);
+    let (cluster, keys, entropy) = (tools.cluster.clone(), tools.secret_keys.clone(), tools.entropy.clone());
+    let link = Arc::new(ServerLink::new(cluster, keys, entropy));
+    let host = HostTools {
+        link: link.clone(),
+        executor: tools.executor.clone(),
+        jobs: tools.jobs.clone(),
+        clock: tools.clock.clone(),
+        cell: tools.cell.clone(),
+        alarm: alarm.clone(),
+    };
+    let owner = Owner::new(host.clone(), tools.clone(), link.clone()).start();
+    let named = name::propose(tools.cluster.clone(), tools.name.clone());
+    let reported =
+        join(named, budget::report(tools.cluster.clone(), tools.state_bytes_max)).then(|_| pending::<()>());
+    let all = join4(
+        leading,
+        link.follow(),
+        owner::wake(&owner, &tools.cluster),
+        host::run_beside(host, Some(&owner)),
+    );
     tokio::select! {
         _ = all => {}
         () = reported => {}
         () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
-    drop(cell);
 }

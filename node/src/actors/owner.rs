@@ -1,29 +1,31 @@
-//! Finds the requests with work for this node, and has an actor for each of them.
+//! Finds the requests with work for this node as their owner, and has an actor for each of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    rc::Rc,
     sync::Arc,
     time::Duration,
 };
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
-use capstan_model::{buggify, failpoint, ids::RequestId, sometimes, workflow::request::LiveRequest};
-use capstan_raft_store::changed_requests::ChangedRequests;
-use tokio::sync::broadcast::error::RecvError;
+use capstan_model::{failpoint, ids::RequestId, workflow::request::LiveRequest};
+use capstan_raft_store::{changed_requests::ChangedRequests, handle::ClusterHandle};
 
 use super::{
-    Tools,
+    Alarm, Tools,
+    host::HostTools,
     mailbox::{deliver, is_full},
     request::{Request, RequestMessage},
+    sequence::{Source, TryTools},
 };
-use crate::executor::{ExecEvent, Outcome, ProcessKey, Standing, TryKey};
+use crate::{
+    executor::{Outcome, ProcessKey, TryKey},
+    link::ServerLink,
+};
 
 /// The time between looks without a hint. A full mailbox drops hints, and in an idle cluster no other hint
 /// follows.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-/// The delay of late ends in simulations.
-const LATE_BY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -36,63 +38,36 @@ pub enum OwnerMessage {
 
 /// Starts the request actors of a node. State has everything that it needs to know.
 pub struct Owner {
-    tools: Tools,
+    cluster: ClusterHandle,
+    link: Arc<ServerLink>,
+    tools: Rc<TryTools>,
+    _alarm: Alarm,
     requests: BTreeMap<RequestId, Addr<Request>>,
 }
 
-/// Runs the owner and passes events to it.
-pub async fn run(tools: Tools) {
-    let owner = Owner { tools: tools.clone(), requests: BTreeMap::new() }.start();
-    let mut hints = tools.cluster.request_changes();
-    let mut events = tools.executor.events();
-    loop {
-        tokio::select! {
-            touched = hints.next() => {
-                let Some(touched) = touched else { return };
-                // This waits until the look has ended. So all changes meanwhile lead to one more look.
-                if owner.send(OwnerMessage::Changed(touched)).await.is_err() {
-                    return;
-                }
-            }
-            event = events.recv() => {
-                if buggify!("buggify: ends of processes are heard late") {
-                    tokio::time::sleep(LATE_BY).await;
-                }
-                let ended = match event {
-                    Ok(ExecEvent::Ended { key: ProcessKey::Try(key), outcome }) => vec![(key, outcome)],
-                    Ok(ExecEvent::Ended { key: ProcessKey::Call(_), .. }) => vec![],
-                    Err(RecvError::Lagged(_)) if capstan_model::mutant!("missed-ends-ignored") => vec![],
-                    Err(RecvError::Lagged(missed)) => {
-                        sometimes!("ends of processes are missed");
-                        tracing::warn!(missed, "missed the ends of processes: reading them from the register");
-                        ended_tries(&tools).await
-                    }
-                    Ok(ExecEvent::Gone) | Err(RecvError::Closed) => return,
-                };
-                for (key, outcome) in ended {
-                    if owner.send(OwnerMessage::Ended(key, outcome)).await.is_err() {
-                        return;
-                    }
-                }
-            }
+/// Tells the owner which requests have changed, until the store has ended.
+pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
+    let mut hints = cluster.request_changes();
+    while let Some(touched) = hints.next().await {
+        // This waits until the look has ended. So all changes meanwhile lead to one more look.
+        if owner.send(OwnerMessage::Changed(touched)).await.is_err() {
+            return;
         }
     }
 }
 
-async fn ended_tries(tools: &Tools) -> Vec<(TryKey, Arc<Outcome>)> {
-    let register = tools.executor.register().await.unwrap_or_default();
-    let ended = register.into_iter().filter_map(|entry| match (entry.key, entry.standing) {
-        (ProcessKey::Try(key), Standing::Ended(outcome)) => Some((key, outcome)),
-        _ => None,
-    });
-    ended.collect()
-}
-
 impl Owner {
+    pub(super) fn new(host: HostTools, tools: Tools, link: Arc<ServerLink>) -> Self {
+        let (cluster, _alarm) = (tools.cluster.clone(), tools.alarm.clone());
+        let tools = Rc::new(TryTools { host, source: Source::Owner(Box::new(tools)) });
+        Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
+    }
+
     fn look(&mut self, touched: &ChangedRequests) {
         failpoint!("actor: the owner looks");
-        let view = self.tools.cluster.view();
-        let (requests, me) = (&view.state().requests, self.tools.cluster.incarnation());
+        let view = self.cluster.view();
+        self.link.follow_requests(view.state());
+        let (requests, me) = (&view.state().requests, self.cluster.incarnation());
         let has_work = |id: &RequestId| requests.get(id).is_some_and(|live| live.has_work_for(me));
         match touched {
             ChangedRequests::Some(touched) => {
@@ -101,9 +76,6 @@ impl Owner {
                 }
             }
             ChangedRequests::All => {
-                self.tools.executor.keep_workspaces(&|id| {
-                    requests.get(&id).is_some_and(|live| live.progress.owner == Some(me))
-                });
                 let owned = requests.owned_by(me).map(LiveRequest::id);
                 let all: BTreeSet<RequestId> = self.requests.keys().copied().chain(owned).collect();
                 for id in all {
@@ -124,7 +96,7 @@ impl Owner {
                 }
             }
             Entry::Vacant(place) if has_work => {
-                place.insert(Request::new(id, self.tools.clone()).start());
+                place.insert(Request::new(id, self.cluster.clone(), Rc::clone(&self.tools)).start());
             }
             Entry::Vacant(_) => {}
         }
@@ -150,7 +122,7 @@ impl Handler<OwnerMessage> for Owner {
                 match self.requests.get(&key.request) {
                     Some(request) => deliver(request, RequestMessage::Ended(key, outcome)),
                     // The state no longer wants it, and would refuse its report.
-                    None => self.tools.executor.forget(ProcessKey::Try(key)),
+                    None => self.tools.host.executor.forget(ProcessKey::Try(key)),
                 }
             }
         }

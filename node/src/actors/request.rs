@@ -1,6 +1,6 @@
 //! Has an actor for each sequence of one request with work for this node.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use actix::{Actor, ActorContext, Addr, Context, Handler, Message};
 use capstan_model::{
@@ -11,12 +11,13 @@ use capstan_model::{
         request::LiveRequest,
     },
 };
+use capstan_raft_store::handle::ClusterHandle;
 use tracing::{Span, error_span};
 
 use super::{
-    Tools,
+    Alarm,
     mailbox::deliver,
-    sequence::{Sequence, SequenceMessage},
+    sequence::{Sequence, SequenceMessage, TryTools},
 };
 use crate::executor::{Outcome, TryKey};
 
@@ -35,7 +36,9 @@ pub enum RequestMessage {
 pub struct Request {
     id: RequestId,
     span: Span,
-    tools: Tools,
+    cluster: ClusterHandle,
+    tools: Rc<TryTools>,
+    _alarm: Alarm,
     /// The version of the request that the sequences know. They only look at jobs that differ from it, since
     /// a request may have thousands that run.
     known: Option<LiveRequest>,
@@ -43,10 +46,12 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn new(id: RequestId, tools: Tools) -> Self {
+    pub(super) fn new(id: RequestId, cluster: ClusterHandle, tools: Rc<TryTools>) -> Self {
         Self {
             id,
             span: error_span!(parent: None, "request", %id),
+            cluster,
+            _alarm: tools.host.alarm.clone(),
             tools,
             known: None,
             sequences: BTreeMap::new(),
@@ -55,10 +60,10 @@ impl Request {
 
     fn look(&mut self) {
         failpoint!("actor: a request looks");
-        let view = self.tools.cluster.view();
+        let view = self.cluster.view();
         let live = view.state().requests.get(&self.id);
         // Without work, the owner is about to dismiss this actor.
-        let Some(live) = live.filter(|live| live.has_work_for(self.tools.cluster.incarnation())) else {
+        let Some(live) = live.filter(|live| live.has_work_for(self.cluster.incarnation())) else {
             return;
         };
         let known = self.known.replace(live.clone());
@@ -88,13 +93,13 @@ impl Request {
 
     /// Passes a change to the actor of a sequence. Starts the actor if there is none.
     fn pass_on(&mut self, sequence: SequencePlace, change: SequenceMessage) {
-        let start = || self.span.in_scope(|| Sequence::new(self.id, self.tools.clone())).start();
+        let start = || self.span.in_scope(|| Sequence::new(self.id, Rc::clone(&self.tools))).start();
         deliver(self.sequences.entry(sequence).or_insert_with(start), change);
     }
 
     /// Passes an end to the sequence of its job.
     fn ended(&self, key: TryKey, outcome: Arc<Outcome>) {
-        let view = self.tools.cluster.view();
+        let view = self.cluster.view();
         let sequence = view.state().requests.get(&self.id).and_then(|live| {
             let (spec, _) = live.job(key.job)?;
             self.sequences.get(&spec.sequence)

@@ -236,7 +236,7 @@ impl Rounds {
         let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();
         let args = trigger.args.render_fields(&scope).map_err(|reason| (reason, false))?;
         let Tools { jobs, entropy, clock, .. } = &self.tools;
-        let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), true);
+        let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), state);
         let built = timeout(BUILD_MAX, built)
             .await
             .map_err(|_| ("its job types did not respond in time".to_owned(), true))?;

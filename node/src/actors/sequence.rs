@@ -1,44 +1,47 @@
-//! Starts the tries of one sequence, reports their ends, and proposes its retries when they are due.
+//! Starts the tries of one sequence, reports their ends, and proposes its retries when they are due. On a host, one
+//! such actor has all placed tries of a request.
 //!
-//! * `plan`: chooses the next steps, a pure function; `prepare`: steps and secrets; `report`: the reports; `retry`: the retries; `waits`:
-//!   the timers.
+//! * `source`: the wanted tries; `plan`: chooses the next steps, a pure function; `prepare`: steps and secrets;
+//!   `child`: child requests; `report`: the reports; `retry`: the retries; `waits`: the timers.
 
+mod child;
 mod plan;
 pub(crate) mod prepare;
 mod report;
 mod retry;
+mod source;
 mod waits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::Arc,
     time::Duration,
 };
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{
+    assignment::JobInput,
     buggify, failpoint,
     ids::{Epoch, JobId, RequestId, TryNo},
     sometimes,
     time::Timestamp,
-    workflow::{
-        command::{TryEnd, TryId},
-        trace::TraceParent,
-        view::RunningTry,
-    },
+    workflow::{command::TryEnd, trace::TraceParent},
 };
 use tokio::time::Instant;
 use tracing::{Instrument, Span, error_span};
 
+pub(super) use self::source::{Source, TryTools};
 use self::{
     plan::{HeldView, SequenceAction, plan},
     prepare::Prepared,
+    source::{Snapshot, Wanted},
     waits::{Wait, Waits},
 };
-use super::Tools;
+use super::Alarm;
 use crate::{
     executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
-    jobs::{Run, RunInput},
+    jobs::{NODE_NAME, Run, RunInput, container},
     traces::ids::{self, TRACEPARENT},
 };
 
@@ -70,7 +73,7 @@ pub enum SequenceMessage {
     NothingLeft,
 }
 
-/// All its knowledge about tries comes from the state and the register, except for the timers of `sleep`.
+/// All its knowledge about tries comes from its source and the register, except for the timers of `sleep`.
 ///
 /// A sequence may have ten thousand jobs that run side by side. So the end of one must not cost a look at the
 /// others.
@@ -78,7 +81,8 @@ pub struct Sequence {
     request: RequestId,
     /// That of the request, whose actor creates this one.
     span: Span,
-    tools: Tools,
+    tools: Rc<TryTools>,
+    alarm: Alarm,
     held: BTreeMap<TryKey, Held>,
     /// Retries that wait, with the ends of their waits; `None` once the retry is proposed.
     waking: BTreeMap<TryKey, Option<Instant>>,
@@ -89,7 +93,6 @@ pub struct Sequence {
 
 /// A try that this actor has started.
 struct Held {
-    id: TryId,
     span: Span,
     stream_bytes_max: usize,
     trace_parent: Option<TraceParent>,
@@ -108,9 +111,10 @@ enum Stage {
 }
 
 impl Sequence {
-    pub fn new(request: RequestId, tools: Tools) -> Self {
+    pub(super) fn new(request: RequestId, tools: Rc<TryTools>) -> Self {
         let (held, waking, waits) = Default::default();
-        Self { request, span: Span::current(), tools, held, waking, waits, dismissed: false }
+        let alarm = tools.host.alarm.clone();
+        Self { request, span: Span::current(), tools, alarm, held, waking, waits, dismissed: false }
     }
 
     /// Compares all tries with the state, in which only these jobs have work.
@@ -124,28 +128,20 @@ impl Sequence {
     /// Compares the tries of some jobs with the state.
     fn look(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
         failpoint!("actor: a sequence looks");
-        let view = self.tools.cluster.view();
-        let state = view.state();
-        let me = self.tools.cluster.incarnation();
-        let mut wanted = BTreeMap::<TryKey, RunningTry<'_>>::new();
-        let mut retries = BTreeMap::<TryKey, Duration>::new();
+        let snapshot = self.tools.snapshot();
+        let Wanted { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
         let (mut held, mut waking) = (BTreeMap::new(), BTreeSet::new());
         for job in jobs {
-            let running = state.running_try(me, self.request, *job);
-            wanted.extend(running.map(|running| (TryKey::from(&running.id), running)));
-            let waiting = state.requests.retry_wait(me, self.request, *job);
-            retries.extend(waiting.map(|wait| (TryKey::from(&wait.id), wait.until.since(state.log_time()))));
             held.extend(of_job(&self.held, self.request, *job).map(|(key, held)| (*key, held.view())));
             waking.extend(of_job(&self.waking, self.request, *job).map(|(key, _)| *key));
         }
-        let stops = wanted.iter().map(|(key, running)| (*key, running.stop_requested)).collect();
         let due = retries.keys().copied().collect();
-        for step in plan(&stops, &due, &held, &waking) {
+        for step in plan(&wanted, &due, &held, &waking) {
             match step {
                 SequenceAction::Start(key) if buggify!("buggify: a start is put off") => {
                     ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.look(&[key.job], ctx));
                 }
-                SequenceAction::Start(key) => self.start(&wanted[&key], ctx),
+                SequenceAction::Start(key) => self.start(key, wanted[&key], &snapshot, ctx),
                 SequenceAction::Stop(key) => {
                     sometimes!("a try is taken away while it runs", !wanted.contains_key(&key));
                     self.stop(key, ctx);
@@ -162,55 +158,44 @@ impl Sequence {
         self.end_waits(ctx);
     }
 
-    fn start(&mut self, running: &RunningTry<'_>, ctx: &mut Context<Self>) {
-        let key = TryKey::from(&running.id);
-        let span = self.span_of(key);
-        tracing::debug!(parent: &span, name = &*running.spec.name, "starting");
-        let hold = |stage| Held {
-            id: running.id,
-            span,
-            stream_bytes_max: running.stream_bytes_max,
-            trace_parent: running.trace_parent,
-            stage,
-        };
-        let Some(job_type) = self.tools.jobs.get(&running.spec.job_type) else {
-            let reason =
-                format!("no job type {} on node {}", running.spec.job_type, running.id.incarnation.node);
+    fn start(&mut self, key: TryKey, stop_requested: bool, snapshot: &Snapshot, ctx: &mut Context<Self>) {
+        let (id, span, tools) = (self.tools.id(key), self.span_of(key), Rc::clone(&self.tools));
+        let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
+        tracing::debug!(parent: &span, name = &*job.name, "starting");
+        let hold = |stage| Held { span, stream_bytes_max, trace_parent: job.trace_parent, stage };
+        let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
+            let reason = format!("no job type {} on node {}", job.job_type, id.incarnation.node);
             self.held.insert(key, hold(Stage::Reporting));
             return self.ended(key, Outcome::unmade(&reason), ctx);
         };
-        let mut stop_requested = running.stop_requested;
-        if capstan_model::mutant!("stop-not-checked-at-start") {
-            stop_requested = false;
-        }
-        if stop_requested {
+        if stop_requested && !capstan_model::mutant!("stop-not-checked-at-start") {
             sometimes!("a try is stopped before it is started");
-            let now = self.tools.clock.wall();
+            let now = tools.host.clock.wall();
             self.held.insert(key, hold(Stage::Reporting));
             return self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
         }
-        if !job_type.is_ready(self.tools.cluster.view().state()) {
+        if !snapshot.is_ready(&**job_type) {
             ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.look(&[key.job], ctx));
             return;
         }
         let held = hold(Stage::Preparing);
-        if prepare::is_needed(running) {
-            let (tools, id, actor) = (self.tools.clone(), running.id, ctx.address());
-            // The number of running tries bounds these messages.
-            let prepare = async move {
-                actor.do_send(SequenceMessage::Prepared(key, prepare::prepare(&tools, id).await));
-            };
-            actix::spawn(prepare.instrument(held.span.clone()));
-            self.held.insert(key, held);
-            return;
-        }
-        let run = job_type.run(RunInput {
-            key,
-            bytes: running.spec.bytes.clone(),
-            job_data: running.job.data.to_arc(),
-        });
+        let span = held.span.clone();
         self.held.insert(key, held);
-        self.run(key, run, ctx);
+        match &job.input {
+            JobInput::Job { bytes, data, secrets: None, .. } if *job.job_type != *container::NAME => {
+                let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data: Arc::clone(data) });
+                self.run(key, run, ctx);
+            }
+            _ => {
+                let (actor, alarm) = (ctx.address(), self.alarm.clone());
+                let prepare = async move {
+                    let _alarm = alarm;
+                    // The number of running tries bounds these messages.
+                    actor.do_send(SequenceMessage::Prepared(key, prepare::prepare(&tools, id, job).await));
+                };
+                actix::spawn(prepare.instrument(span));
+            }
+        }
     }
 
     fn prepared(&mut self, key: TryKey, prepared: Option<Prepared>, ctx: &mut Context<Self>) {
@@ -230,15 +215,18 @@ impl Sequence {
         let Some(held) = self.held.get_mut(&key) else { return };
         match run {
             Run::Process(mut spec) => {
-                if self.tools.executor.is_traced() {
+                if self.tools.host.executor.is_traced() {
                     spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, held.trace_parent)));
+                }
+                if let Source::Host(assignment) = &self.tools.source {
+                    spec.env.push((NODE_NAME.to_owned(), assignment.borrow().name.to_string()));
                 }
                 held.stage = Stage::Process { stopping: false };
                 self.start_process(key, spec, ctx);
             }
             Run::Timer { duration, status: _ } => {
                 held.stage = Stage::Timer {
-                    began: self.tools.clock.wall(),
+                    began: self.tools.host.clock.wall(),
                     end: self.waits.begin(duration, Wait::Try(key)),
                 };
             }
@@ -252,8 +240,7 @@ impl Sequence {
 
     fn start_process(&self, key: TryKey, spec: StartSpec, ctx: &mut Context<Self>) {
         failpoint!("try: claimed, not started");
-        let (start, actor, alarm) =
-            (self.tools.executor.start(spec), ctx.address(), self.tools.alarm.clone());
+        let (start, actor, alarm) = (self.tools.host.executor.start(spec), ctx.address(), self.alarm.clone());
         actix::spawn(async move {
             let _alarm = alarm;
             let answer = start.await;
@@ -303,16 +290,16 @@ impl Sequence {
             Stage::Process { stopping } => {
                 sometimes!("a process gets a stop signal");
                 *stopping = true;
-                self.tools.executor.stop(ProcessKey::Try(key), STOP_GRACE);
+                self.tools.host.executor.stop(ProcessKey::Try(key), STOP_GRACE);
             }
             Stage::Timer { began, end } => {
                 sometimes!("a timer job is stopped");
                 self.waits.cancel(*end, Wait::Try(key));
-                let outcome = Outcome::plain(TryEnd::Stopped, *began, self.tools.clock.wall());
+                let outcome = Outcome::plain(TryEnd::Stopped, *began, self.tools.host.clock.wall());
                 self.ended(key, outcome, ctx);
             }
             Stage::Preparing => {
-                let now = self.tools.clock.wall();
+                let now = self.tools.host.clock.wall();
                 self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
             }
             Stage::Reporting => {}
@@ -321,7 +308,7 @@ impl Sequence {
 
     fn forget(&mut self, key: TryKey) {
         self.held.remove(&key);
-        self.tools.executor.forget(ProcessKey::Try(key));
+        self.tools.host.executor.forget(ProcessKey::Try(key));
     }
 }
 

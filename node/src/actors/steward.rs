@@ -2,7 +2,7 @@
 //!
 //! The model decides about both: [`versions::next`] and [`plan()`]. The actor executes one step at a time,
 //! and looks again a second later. So it need not remember a step that failed, or that an earlier leader left
-//! unfinished.
+//! unfinished. It also forgets the workers that [`workers::to_forget`] lists.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -18,6 +18,7 @@ use capstan_model::{
     state::State,
     time::Timestamp,
     versions,
+    workers::{self, WorkersCommand},
 };
 use capstan_raft_store::handle::ProposeOptions;
 
@@ -56,6 +57,7 @@ enum Work {
     Change(RaftMembers, MembershipChange),
     /// Revokes the token of a removed node.
     Revoke(TokenId),
+    ForgetWorkers,
 }
 
 impl Steward {
@@ -67,18 +69,30 @@ impl Steward {
         if self.is_busy {
             return;
         }
-        let Some(work) = self.due() else { return };
+        let forget = self.has_workers_to_forget().then_some(Work::ForgetWorkers);
+        let due: Vec<Work> = self.due().into_iter().chain(forget).collect();
+        if due.is_empty() {
+            return;
+        }
         self.is_busy = true;
         let (term, tools, actor, alarm) =
             (self.term, self.tools.clone(), ctx.address(), self.tools.alarm.clone());
         actix::spawn(async move {
             let _alarm = alarm;
-            if let Err(error) = work.execute(term, &tools).await {
-                tracing::debug!(%error, "a membership change failed: retrying");
+            for work in due {
+                if let Err(error) = work.execute(term, &tools).await {
+                    tracing::debug!(%error, "a membership change failed: retrying");
+                }
             }
             // The actor may have stopped.
             let _ = actor.send(StewardMessage::Stepped).await;
         });
+    }
+
+    /// Log time does not move in an idle cluster, so the wall clock decides. Apply checks again.
+    fn has_workers_to_forget(&self) -> bool {
+        let view = self.tools.cluster.view();
+        workers::to_forget(view.state(), self.tools.clock.wall()).next().is_some()
     }
 
     fn due(&mut self) -> Option<Work> {
@@ -186,6 +200,7 @@ impl Work {
                 tracing::info!("{}", done(&step));
                 Ok(())
             }
+            Self::ForgetWorkers => propose(tools, Command::Workers(WorkersCommand::Forget)).await,
             Self::Revoke(id) => propose(tools, Command::Auth(AuthCommand::RevokeToken { id })).await,
         }
     }

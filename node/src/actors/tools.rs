@@ -13,7 +13,7 @@ use capstan_raft_store::{
 };
 
 use super::alarm::Alarm;
-use crate::{callbacks::Callbacks, cell::CellTools, executor::Executor, jobs::JobTypes};
+use crate::{callbacks::Callbacks, cell::CellTools, executor::Executor, gateway::Roster, jobs::JobTypes};
 
 /// Makes a backup before a change that cannot be undone.
 pub trait BackupFirst: Send + Sync {
@@ -41,6 +41,8 @@ pub struct Tools {
     /// Silence after which the instances of a cell are placed elsewhere; see
     /// [`super::liveness::cell_silent_after`].
     pub cell_silent_after: Duration,
+    /// The heartbeats of workers, and the brake.
+    pub workers: Roster,
     /// Makes the first certificate authority.
     pub authorities: Arc<dyn Authorities>,
     /// The callers that may use plain HTTP once the cluster has an authority.
@@ -49,6 +51,8 @@ pub struct Tools {
     pub backup_first: Option<Arc<dyn BackupFirst>>,
     /// The most state that this node can hold; see [`capstan_model::budget`].
     pub state_bytes_max: u64,
+    /// The name that this server proposes for itself.
+    pub name: Arc<str>,
     /// Ends all actors when one of them panics.
     pub alarm: Alarm,
 }

@@ -46,6 +46,7 @@ use crate::{
         network::{self, Networks},
         ports::{HostPorts, PortLease, PortMapping},
     },
+    link::Link,
 };
 
 /// A starting node removes older output.
@@ -235,6 +236,11 @@ impl Drivers for HostDrivers {
     fn resolve_image(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
         let images = self.cell.images.clone();
         async move { images.ok_or(ResolveError::NoCell)?.resolve(image).await }.boxed()
+    }
+
+    fn follow_networks(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+        let Some(images) = self.cell.images.clone() else { return ready(()).boxed() };
+        async move { images.networks.follow(link).await }.boxed()
     }
 
     fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {

@@ -36,6 +36,7 @@ pub use self::shutdown::Shutdown;
 use crate::{
     exec::ExecProcess,
     instance::driver::{Driver, Running},
+    link::Link,
 };
 
 /// The dependencies of a node's cell actor. Cheap to clone.
@@ -98,6 +99,11 @@ pub trait Drivers: Send + Sync {
     /// process ends with the node.
     fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
         ready(Err("this cell runs no commands".to_owned())).boxed()
+    }
+
+    /// Keeps the files in which containers find the members of their networks, as long as the future is polled.
+    fn follow_networks(&self, _link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
     }
 
     /// Leaves all instances and tasks to the next incarnation of the node. Those that end from now on stay

@@ -1,16 +1,16 @@
-//! Compares State with the instances and tasks on this cell, and lists the steps that remove the difference.
+//! Compares the assignment with the instances and tasks on this cell, and lists the steps that remove the difference.
 //! A pure function.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
+    assignment::{Assignment, Standing, Wish},
     ids::Incarnation,
     lrp::{
-        actual::{ActualKey, InstanceKey, Phase},
+        actual::{ActualKey, InstanceKey},
         guid::Guid,
     },
     mutant,
-    state::State,
     time::Timestamp,
 };
 use tracing::{Span, error_span};
@@ -49,7 +49,7 @@ pub(crate) enum CellAction {
     /// The guardian has kept the unit while the node restarted.
     Continue(Unit),
     Stop(Unit),
-    /// State lists the unit on this cell, but the cell does not have it; or the guardian has kept it, and it
+    /// The cluster lists the unit on this cell, but the cell does not have it; or the guardian has kept it, and it
     /// has to stop. The cell does not continue such a unit first: another LRP with the same guid may have
     /// replaced its LRP.
     Disown(Unit),
@@ -66,18 +66,7 @@ pub(crate) enum Held {
     Stopping,
 }
 
-/// The demand of State on a unit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
-    /// It has to run. The cell starts it if needed.
-    Run,
-    /// It has to keep running. The cell must not start it again.
-    Keep,
-    /// It has to stop.
-    End,
-}
-
-/// A unit that State gives to this cell.
+/// A unit that the cluster gives to this cell.
 struct Given {
     wish: Wish,
     /// The name of its processes for the guardian.
@@ -86,13 +75,13 @@ struct Given {
 
 /// `kept` has the guids of the units that the guardian has kept and that do not run here yet.
 pub(crate) fn plan(
-    state: &State,
+    assignment: &Assignment,
     me: Incarnation,
     held: &BTreeMap<Unit, Held>,
     kept: &BTreeSet<u128>,
 ) -> Vec<CellAction> {
-    let given = given(state, me);
-    let announce = is_unknown(state, me).then_some(CellAction::Announce);
+    let given = given(assignment, me);
+    let announce = is_unknown(assignment.standing).then_some(CellAction::Announce);
     let mut wished: Vec<CellAction> = given
         .iter()
         .filter_map(|(unit, Given { wish, guid })| match (wish, held.get(unit)) {
@@ -111,44 +100,32 @@ pub(crate) fn plan(
     if mutant!("unwanted-work-kept") {
         unwished.clear();
     }
-    let replaced = replaced(state, me, kept, &given).map(CellAction::EndKept);
+    let replaced = replaced(assignment.standing, kept, &given).map(CellAction::EndKept);
     announce.into_iter().chain(wished).chain(unwished).chain(replaced).collect()
 }
 
-/// The kept units that State does not give to this cell. There are none before State knows the cell.
+/// The kept units that the cluster does not give to this cell. There are none before it knows the cell.
 fn replaced(
-    state: &State,
-    me: Incarnation,
+    standing: Standing,
     kept: &BTreeSet<u128>,
     given: &BTreeMap<Unit, Given>,
 ) -> impl Iterator<Item = u128> {
-    let is_known = state.lrps.cell_of(me).is_some();
     let given: BTreeSet<u128> = given.values().map(|given| given.guid).collect();
-    kept.iter().copied().filter(move |guid| is_known && !given.contains(guid))
+    kept.iter().copied().filter(move |guid| standing.is_cell && !given.contains(guid))
 }
 
 /// Whether this incarnation of the node was admitted, but has announced no cell. A cell that is away has left
 /// its work to the next incarnation, and never returns.
-fn is_unknown(state: &State, me: Incarnation) -> bool {
-    let node = state.nodes.get(&me.node);
-    let is_admitted = node.is_some_and(|node| node.incarnation == me && !node.lost);
-    is_admitted && state.lrps.cell_of(me).is_none() && !state.lrps.is_away(me)
+fn is_unknown(standing: Standing) -> bool {
+    standing.is_admitted && !standing.is_cell && !standing.is_away
 }
 
-fn given(state: &State, me: Incarnation) -> BTreeMap<Unit, Given> {
-    let instances = state.lrps.on_cell(me).filter_map(|record| {
-        let (instance, wish) = match record.actual.phase {
-            // Only its record is left.
-            Phase::Running { stopping: None, .. } if record.actual.is_idle() => return None,
-            Phase::Claimed { instance, stopping: None } => (instance, Wish::Run),
-            Phase::Running { instance, stopping: None, .. } => (instance, Wish::Keep),
-            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => (instance, Wish::End),
-            Phase::Unclaimed { .. } | Phase::Crashed => return None,
-        };
-        let unit = Unit::Instance { key: record.key.clone(), instance };
-        Some((unit, Given { wish, guid: instance.instance_guid }))
+fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, Given> {
+    let instances = assignment.instances.iter().map(|(&guid, given)| {
+        let instance = InstanceKey { instance_guid: guid, cell: me };
+        (Unit::Instance { key: given.key.clone(), instance }, Given { wish: given.wish, guid })
     });
-    let tasks = state.tasks.on_cell(me).map(|task| {
+    let tasks = assignment.tasks.values().map(|task| {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
         (unit, Given { wish: Wish::Run, guid: task.instance_guid() })
     });
@@ -171,6 +148,7 @@ mod tests {
         },
         members::Raise,
         settings::PlainHttp,
+        state::State,
         task::command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
         versions,
     };
@@ -256,7 +234,7 @@ mod tests {
             kept: [u128; N],
             held: impl IntoIterator<Item = (Unit, Held)>,
         ) -> Vec<CellAction> {
-            plan(&self.0, ME, &held.into_iter().collect(), &kept.into())
+            plan(&Assignment::of(&self.0, ME), ME, &held.into_iter().collect(), &kept.into())
         }
 
         fn task(&self) -> Unit {
@@ -288,11 +266,12 @@ mod tests {
 
     #[test]
     fn a_cell_announces_itself_once_its_node_is_admitted() {
-        assert_eq!(plan(&State::default(), ME, &BTreeMap::new(), &BTreeSet::new()), []);
+        assert_eq!(plan(&Assignment::default(), ME, &BTreeMap::new(), &BTreeSet::new()), []);
         assert_eq!(World::new().plan([]), [CellAction::Announce]);
         let next_incarnation = Incarnation { boot: 2, ..ME };
+        let assignment = Assignment::of(&World::new().0, next_incarnation);
         assert_eq!(
-            plan(&World::new().0, next_incarnation, &BTreeMap::new(), &BTreeSet::new()),
+            plan(&assignment, next_incarnation, &BTreeMap::new(), &BTreeSet::new()),
             [],
             "not before the incarnation is admitted"
         );
@@ -392,7 +371,8 @@ mod tests {
         let next = Incarnation { boot: 2, ..ME };
         world.join(next);
         let kept = [INSTANCE.instance_guid, 7];
-        let plan = |world: &World| plan(&world.0, next, &BTreeMap::new(), &kept.into());
+        let plan =
+            |world: &World| plan(&Assignment::of(&world.0, next), next, &BTreeMap::new(), &kept.into());
         assert_eq!(plan(&world), [CellAction::Announce]);
         let announcement = announcement(next);
         world.lrp(LrpCommand::AnnounceKept { announcement, kept: kept.to_vec() });

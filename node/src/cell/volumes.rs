@@ -3,18 +3,13 @@
 //! A directory is created only while the cluster knows no use of its volume, and nothing starts in it before
 //! the cluster has recorded that use. So a directory that is missing later had data, and is never replaced.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
-    command::Command,
-    ids::Incarnation,
+    assignment::{Assignment, Report},
     lrp::{bindings::Bindings, cell::cell_id},
     mutant, sometimes,
-    state::State,
-    volumes::{Volume, VolumeCommand, VolumeName, Volumes},
+    volumes::{Volume, VolumeName},
 };
 use tokio::time::sleep;
 
@@ -40,19 +35,17 @@ pub(crate) async fn provide(
     drivers: &dyn Drivers,
     reporter: &Reporter,
 ) -> Result<(), String> {
-    let node = reporter.cluster.node_id();
+    let node = reporter.link.incarnation().node;
     let record = || {
-        let volume = reporter.cluster.view().state().volumes.get(name.as_str()).copied();
-        let volume = volume.filter(|volume| volume.node == node && !volume.is_removing);
+        let volume =
+            reporter.link.assignment().volumes.get(name).copied().filter(|volume| !volume.is_removing);
         volume.ok_or_else(|| format!("volume {name} is not on {}", cell_id(node)))
     };
     let failed = |reason| format!("volume {name}: {reason}");
     let Volume { was_used, revision, .. } = record()?;
     if !was_used || mutant!("empty-volume-made") {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
-        reporter
-            .commit(Command::Volume(VolumeCommand::MarkUsed { name: name.clone(), revision }), || true)
-            .await;
+        reporter.commit(Report::VolumeUsed { name: name.clone(), revision }, || true).await;
         return record()?
             .was_used
             .then_some(())
@@ -72,9 +65,6 @@ pub(crate) async fn provide(
 /// The volumes whose directories this cell has to delete.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
-    seen: Volumes,
-    /// With their revisions.
-    due: BTreeMap<VolumeName, u64>,
     running: BTreeSet<VolumeName>,
 }
 
@@ -82,22 +72,16 @@ impl Removals {
     /// Returns the removals to [`delete`] now. Call [`Self::finish`] after each.
     pub(crate) fn begin(
         &mut self,
-        state: &State,
-        me: Incarnation,
+        assignment: &Assignment,
         is_in_use: impl Fn(&VolumeName) -> bool,
     ) -> Vec<(VolumeName, u64)> {
         // After a crash, the state may be from before a volume was removed and created again.
-        if state.lrps.cell_of(me).is_none() {
+        if !assignment.standing.is_cell {
             return Vec::new();
         }
-        if !state.volumes.is_unchanged(&self.seen) {
-            self.seen = state.volumes.clone();
-            let removing = self.seen.on_node(me.node).filter(|(_, volume)| volume.is_removing);
-            self.due = removing.map(|(name, volume)| (name.clone(), volume.revision)).collect();
-        }
-        let due =
-            self.due.iter().filter(|(name, _)| !is_in_use(name) && self.running.insert((*name).clone()));
-        due.map(|(name, revision)| (name.clone(), *revision)).collect()
+        let due = assignment.volumes.iter().filter(|(name, volume)| volume.is_removing && !is_in_use(name));
+        let new = due.filter(|(name, _)| self.running.insert((*name).clone()));
+        new.map(|(name, volume)| (name.clone(), volume.revision)).collect()
     }
 
     pub(crate) fn finish(&mut self, name: &VolumeName) {
@@ -112,13 +96,13 @@ pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Driver
         return sleep(DELETE_AGAIN).await;
     }
     tracing::info!(volume = %name, "deleted the directory of a removed volume");
-    reporter.commit(Command::Volume(VolumeCommand::Removed { name, revision }), || true).await;
+    reporter.commit(Report::VolumeRemoved { name, revision }, || true).await;
 }
 
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        ids::NodeId,
+        ids::{Incarnation, NodeId},
         lrp::actual::{ActualKey, InstanceKey},
     };
 

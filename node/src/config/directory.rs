@@ -20,6 +20,7 @@ use capstan_raft_store::{
 };
 
 use super::unreadable::cannot_read;
+use crate::worker::identity::{self, WorkerIdentity};
 
 /// Makes the node found a cluster. Its content does not matter.
 pub(crate) const FOUND_WANTED: &str = "found.wanted";
@@ -37,8 +38,10 @@ const WORK_USER: &str = "work-user";
 /// The findings in a data directory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Directory {
-    /// The node that it belongs to.
+    /// The server that it belongs to.
     pub(super) owner: Option<NodeId>,
+    /// The worker that it belongs to.
+    pub(super) worker: Option<NodeId>,
     /// Whether its node has begun to found a cluster.
     pub(super) is_founding: bool,
     /// Whether it has a log and no owner.
@@ -68,8 +71,11 @@ impl Directory {
             let token = token.parse::<JoinToken>();
             token.map_err(|error| format!("{}: {error}", path.join(JOIN_WANTED).display()))
         });
+        let worker = WorkerIdentity::read(path);
+        let worker = worker.map_err(|error| cannot_read(&path.join(identity::FILE), &error))?;
         Ok(Self {
             owner,
+            worker: worker.map(|worker| worker.node),
             is_founding: exists(FOUNDING)?,
             is_incomplete: owner.is_none() && exists(LOG)?,
             has_state: exists(&format!("{STATE}/{STATE_POINTER}"))?,
@@ -93,6 +99,11 @@ fn text(path: &Path) -> Result<Option<String>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(cannot_read(path, &error)),
     }
+}
+
+/// Whether the directory belongs to a server or a worker.
+pub(crate) fn has_owner(data: &Path) -> io::Result<bool> {
+    Ok(data.join(IDENTITY).try_exists()? || data.join(identity::FILE).try_exists()?)
 }
 
 /// Notes that the node founds a cluster. Call this before the store is opened.
@@ -178,7 +189,12 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        JoinToken { id: InvitationId([1; 8]), secret: [2; 16], addresses: vec!["10.0.0.1:8741".to_owned()] }
+        JoinToken {
+            id: InvitationId([1; 8]),
+            secret: [2; 16],
+            addresses: vec!["10.0.0.1:8741".to_owned()],
+            is_worker: false,
+        }
     }
 
     #[test]

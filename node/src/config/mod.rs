@@ -118,6 +118,12 @@ fn listed(problems: &[String]) -> String {
 }
 
 impl Config {
+    /// The name that this machine wants: `node.name`, or its host name. It is empty if there is neither.
+    pub fn name(&self) -> std::sync::Arc<str> {
+        let host_name = || nix::unistd::gethostname().ok()?.into_string().ok();
+        self.settings.node.name.clone().or_else(host_name).unwrap_or_default().into()
+    }
+
     /// Reads the file that `args` names, adds the environment and the command line, and checks the result.
     ///
     /// # Errors

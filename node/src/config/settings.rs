@@ -60,6 +60,9 @@ pub struct NodeSettings {
     /// Id of this node among the voters [default: that of its data directory]
     #[arg(id = "node.id", long, value_name = "ID")]
     pub id: Option<u64>,
+    /// Name with which this machine joins; `capstan node label --name` changes it later [default: the host name]
+    #[arg(id = "node.name", long, value_name = "NAME")]
+    pub name: Option<String>,
     /// Directory for the Raft log, the state and the keys; required
     #[arg(id = "node.data", long, visible_alias = "data", value_name = "DIR")]
     pub data: Option<PathBuf>,

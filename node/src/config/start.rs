@@ -1,5 +1,5 @@
 //! The way in which a node starts: as the owner of its data directory, as one of the configured voters, as
-//! the founder of a cluster, perhaps with the content of another one, or as a new member.
+//! the founder of a cluster, perhaps with the content of another one, as a new member, or as a worker.
 
 use std::path::PathBuf;
 
@@ -22,9 +22,11 @@ next: choose how this node begins:
 pub enum Start {
     /// As this node: the owner of the data directory, or one of the configured voters.
     Node(NodeId),
+    /// As this worker, the owner of the data directory.
+    Worker(NodeId),
     /// It founds a cluster alone, or completes that after a crash.
     Found,
-    /// It joins a cluster, which chooses its id.
+    /// It joins a cluster, which chooses its id. The token says whether it becomes a server or a worker.
     Join(JoinToken),
     /// It founds a cluster with the content of another one, and gets an id that no node had there.
     Restore(Restoration),
@@ -60,17 +62,25 @@ impl Wishes {
     /// because only the cluster that issued it knows whether the node is a member.
     pub(super) fn unmet(&self, start: &Start) -> Option<&'static str> {
         match start {
-            Start::Node(_) | Start::Found if self.restore.is_some() => Some(
+            Start::Node(_) | Start::Worker(_) | Start::Found if self.restore.is_some() => Some(
                 "--restore: the data directory is in use, so the backup is NOT restored: to restore it, stop \
                  the node and empty the directory; otherwise leave the flag out",
             ),
-            Start::Node(_) if self.found => Some(
+            Start::Node(_) | Start::Worker(_) if self.found => Some(
                 "--bootstrap: the data directory is in use, so no new cluster is bootstrapped: to get one, \
                  stop the node and empty the directory; otherwise leave the flag out",
             ),
             Start::Found if self.join.is_some() => Some(
                 "--join: this node has begun to bootstrap its own cluster: to join another cluster, stop the \
                  node and empty the data directory",
+            ),
+            Start::Node(_) if self.join.as_ref().is_some_and(|token| token.is_worker) => Some(
+                "--join: the token is for a worker, and the data directory is a server's: to make it a worker, \
+                 remove the node from its cluster and empty the directory",
+            ),
+            Start::Worker(_) if self.join.as_ref().is_some_and(|token| !token.is_worker) => Some(
+                "--join: the token is for a server, and the data directory is a worker's: to make it a server, \
+                 remove the node from its cluster and empty the directory",
             ),
             _ => None,
         }
@@ -81,10 +91,15 @@ impl Start {
     /// `None` before the node has joined, or has restored its cluster.
     pub fn node(&self) -> Option<NodeId> {
         match self {
-            Self::Node(node) => Some(*node),
+            Self::Node(node) | Self::Worker(node) => Some(*node),
             Self::Found => Some(FOUNDER),
             Self::Join(_) | Self::Restore(_) => None,
         }
+    }
+
+    /// Whether the node is a worker, or joins as one.
+    pub fn is_worker(&self) -> bool {
+        matches!(self, Self::Worker(_) | Self::Join(JoinToken { is_worker: true, .. }))
     }
 
     /// Decides how a node starts. On a directory in use, wishes to found, join or restore have no effect:
@@ -98,6 +113,15 @@ impl Start {
         directory: &Directory,
         wishes: &Wishes,
     ) -> Result<Self, String> {
+        match (directory.worker, id) {
+            (Some(worker), Some(id)) if id != worker => {
+                return Err(format!(
+                    "node.id = {id}: the data directory belongs to worker {worker}: leave it out"
+                ));
+            }
+            (Some(worker), _) => return Ok(Self::Worker(worker)),
+            (None, _) => {}
+        }
         if directory.is_founding {
             return Ok(Self::Found);
         }
@@ -178,7 +202,12 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        JoinToken { id: InvitationId([1; 8]), secret: [2; 16], addresses: vec!["a:1".to_owned()] }
+        JoinToken {
+            id: InvitationId([1; 8]),
+            secret: [2; 16],
+            addresses: vec!["a:1".to_owned()],
+            is_worker: false,
+        }
     }
 
     fn restoration() -> Restoration {
@@ -199,6 +228,7 @@ mod tests {
         let wanted = || Directory { wants_to_found: true, ..Directory::default() };
         let invited = || Directory { join: Some(token()), ..Directory::default() };
         let incomplete = || Directory { is_incomplete: true, ..Directory::default() };
+        let worker = || Directory { worker: Some(NodeId(9)), ..Directory::default() };
         let cases = [
             (None, &[][..], Directory::default(), nothing(), Err("--join TOKEN")),
             (Some(1), &[], Directory::default(), nothing(), Err("there is no [[voter]]\nnext: choose")),
@@ -223,6 +253,9 @@ mod tests {
             (None, &[], incomplete(), restore(), Ok(Start::Restore(restoration()))),
             (Some(1), &[], Directory::default(), restore(), Err("leave it out")),
             (None, &[1], Directory::default(), restore(), Err("leave out every [[voter]]")),
+            (None, &[], worker(), nothing(), Ok(Start::Worker(NodeId(9)))),
+            (None, &[], worker(), restore(), Ok(Start::Worker(NodeId(9)))),
+            (Some(1), &[1], worker(), nothing(), Err("belongs to worker 9")),
         ];
         for (number, (id, ids, directory, wishes, expected)) in cases.into_iter().enumerate() {
             match (Start::choose(id.map(NodeId), &voters(ids), &directory, &wishes), expected) {
@@ -246,6 +279,7 @@ mod tests {
             (&found, Start::Found, None),
             (&join, Start::Found, Some("--join")),
             (&join, Start::Node(NodeId(3)), None),
+            (&join, Start::Worker(NodeId(3)), Some("--join")),
         ] {
             assert_eq!(wishes.unmet(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
         }

@@ -13,12 +13,16 @@ const DEFAULT_BASE_PORT: u16 = 8641;
 
 pub(super) fn text(layout: &Layout, took: Duration, requests: &[RequestListEntry], program: &str) -> String {
     let count = layout.nodes.len();
-    let nodes = if count == 1 { "1 node is".to_owned() } else { format!("{count} nodes are") };
+    let all = count + layout.workers.len();
+    let nodes = if all == 1 { "1 node is".to_owned() } else { format!("{all} nodes are") };
     let verb = if layout.is_restart { "back" } else { "ready" };
     let data = output::short(&layout.directory);
     let mut text = format!("\n{nodes} {verb} after {:.2} s, data in {data}\n", took.as_secs_f64());
     for place in &layout.nodes {
         let _ = writeln!(text, "  node {}  {}", place.id, place.url());
+    }
+    for (id, place) in layout.workers.iter().filter_map(|place| Some((place.id()?, place))) {
+        let _ = writeln!(text, "  node {id}  worker {}", place.name());
     }
     let (first, second) = (&layout.nodes[0], &layout.nodes[1 % count]);
     let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();

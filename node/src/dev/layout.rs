@@ -12,7 +12,7 @@ use std::{
 use capstan_raft_store::ports::Entropy;
 use nix::fcntl::{Flock, FlockArg};
 
-use super::{DevError, settings::Given};
+use super::{DevError, settings::Given, workers::WorkerLayout};
 use crate::{
     config::{VOTERS_MAX, directory},
     entropy::SystemEntropy,
@@ -20,6 +20,8 @@ use crate::{
 
 /// Added to an HTTP port for the port of the same node for peers.
 const PEER_PORTS_AFTER: u16 = 100;
+/// The configuration file in the directory of a server or a worker.
+pub(super) const CONFIG: &str = "capstan.toml";
 
 #[derive(Debug)]
 pub(super) struct Layout {
@@ -27,6 +29,7 @@ pub(super) struct Layout {
     pub(super) directory: PathBuf,
     /// In order of their ids, from 1.
     pub(super) nodes: Vec<NodeLayout>,
+    pub(super) workers: Vec<WorkerLayout>,
     /// Whether the directory already had a cluster.
     pub(super) is_restart: bool,
     /// Keeps a second supervisor out of the directory.
@@ -44,10 +47,6 @@ pub(super) struct NodeLayout {
 }
 
 impl NodeLayout {
-    pub(super) fn config(&self) -> PathBuf {
-        self.directory.join("capstan.toml")
-    }
-
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.http)
     }
@@ -75,7 +74,7 @@ impl Layout {
             return Err(DevError::OtherSize { directory, found, wanted: nodes });
         }
         let nodes = places(&directory, nodes, base_port)?;
-        Ok(Self { nodes, is_restart: found != 0, directory, _lock: lock })
+        Ok(Self { nodes, workers: Vec::new(), is_restart: found != 0, directory, _lock: lock })
     }
 
     /// Checks that all ports are free.
@@ -95,10 +94,13 @@ impl Layout {
     /// Creates the folders of the nodes, and writes their configuration files.
     pub(super) fn write_configs(&self, given: &Given) -> Result<(), DevError> {
         let secret = format!("{:032x}", SystemEntropy.u128());
-        for place in &self.nodes {
-            fs::create_dir_all(&place.directory).map_err(|source| cannot(&place.directory, source))?;
-            let path = place.config();
-            let text = given.text_for(place, &self.nodes, &secret);
+        let of_nodes =
+            self.nodes.iter().map(|place| (&place.directory, given.text_for(place, self, &secret)));
+        let of_workers =
+            self.workers.iter().map(|place| (&place.directory, given.text_for_worker(place, self)));
+        for (directory, text) in of_nodes.chain(of_workers) {
+            fs::create_dir_all(directory).map_err(|source| cannot(directory, source))?;
+            let path = directory.join(CONFIG);
             // The file may have passwords.
             write_whole(&path, text.as_bytes(), 0o600).map_err(|source| cannot(&path, source))?;
         }

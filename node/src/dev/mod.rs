@@ -5,7 +5,7 @@
 //! guardian services, because nothing may outlive it. So instances end with their node.
 //!
 //! * `layout`: ports and directories. `settings`: configuration files. `variables`: the nodes' environment.
-//! * `node_process`: the process of one node.
+//! * `node_process`: the process of one node. `workers`: the join of workers.
 //! * `ready_file`, `greeting`, `output`: output for scripts and people.
 
 mod greeting;
@@ -15,8 +15,10 @@ mod output;
 mod ready_file;
 mod settings;
 mod variables;
+mod workers;
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     io::{self, Write},
     net::SocketAddr,
@@ -24,6 +26,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_client::CallError;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::mpsc,
@@ -33,13 +36,13 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     layout::Layout,
-    node_process::{Launch, NodeEvent},
+    node_process::{Launch, MachineKey, MachineLayout, NodeEvent},
     output::say,
     settings::Given,
     variables::Withheld,
 };
 use crate::{
-    config::{FileError, VOTERS_MAX, home},
+    config::{FileError, directory, home},
     specs_dir::{self, SpecsDirError},
 };
 
@@ -48,6 +51,9 @@ pub struct DevArgs {
     /// Number of nodes, 1 to 7
     #[arg(long, default_value_t = 3)]
     pub nodes: usize,
+    /// Number of workers beside the nodes, up to 32 [default: those of an existing cluster]
+    #[arg(long, value_name = "N")]
+    pub workers: Option<usize>,
     /// First port of the HTTP APIs; ports for peers are 100 higher
     #[arg(long, value_name = "PORT", default_value_t = 8641)]
     pub base_port: u16,
@@ -81,6 +87,10 @@ pub struct DevArgs {
 pub enum DevError {
     #[error("--nodes {nodes}: a cluster has 1 to 7 voters")]
     NodeCount { nodes: usize },
+    #[error("--workers {workers}: a development cluster has at most {} workers", workers::WORKERS_MAX)]
+    WorkerCount { workers: usize },
+    #[error("cannot invite worker {name}: {source}")]
+    Invite { name: String, source: Box<CallError> },
     #[error("--base-port {base_port}: this port and those 100 higher must be between 1 and 65535")]
     BasePort { base_port: u16 },
     #[error(
@@ -104,8 +114,8 @@ pub enum DevError {
     Specs(#[from] SpecsDirError),
     #[error("cannot {attempt}: {source}")]
     System { attempt: &'static str, source: io::Error },
-    #[error("node {node} did not start ({status}): see its log above")]
-    Start { node: usize, status: String },
+    #[error("{node} did not start ({status}): see its log above")]
+    Start { node: String, status: String },
     #[error("all nodes have ended")]
     AllEnded,
 }
@@ -119,10 +129,14 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         specs_dir::load(directory)?;
     }
     let mut layout = Layout::plan(&args.data, args.nodes, args.base_port)?;
+    layout.workers = workers::plan(&layout.directory, args.workers)?;
     layout.check_ports()?;
     layout.write_configs(&given)?;
     for place in layout.nodes.extract_if(.., |place| place.is_removed()) {
         say(&format!("not starting node {}: it was removed from the cluster", place.id));
+    }
+    for place in layout.workers.extract_if(.., |place| directory::is_removed(&place.directory)) {
+        say(&format!("not starting worker {}: it was removed from the cluster", place.name()));
     }
     let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     let withheld = Withheld::among(variables.map(|(name, _)| name));
@@ -147,8 +161,8 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         };
         tokio::spawn(signals.handle(stop.clone(), kill));
         let cluster = Cluster {
-            pids: [None; VOTERS_MAX],
-            ready: [false; VOTERS_MAX],
+            pids: BTreeMap::new(),
+            ready: BTreeSet::new(),
             was_ready: false,
             ready_file: args.ready_file.as_deref(),
             begun,
@@ -175,10 +189,10 @@ fn log_args(args: &DevArgs, given: &Given) -> Vec<OsString> {
 
 struct Cluster<'a> {
     layout: Layout,
-    /// The last process of each node, by its id from 1.
-    pids: [Option<u32>; VOTERS_MAX],
-    /// Whether this process was ready.
-    ready: [bool; VOTERS_MAX],
+    /// The last process of each machine.
+    pids: BTreeMap<MachineKey, u32>,
+    /// The machines whose last process was ready.
+    ready: BTreeSet<MachineKey>,
     /// Whether all nodes have been ready at the same time.
     was_ready: bool,
     ready_file: Option<&'a Path>,
@@ -191,12 +205,19 @@ impl Cluster<'_> {
         let (sender, mut events) = mpsc::unbounded_channel();
         let mut processes = JoinSet::new();
         for place in self.layout.nodes.clone() {
-            processes.spawn(node_process::run(place, launch.clone(), sender.clone()));
+            processes.spawn(node_process::run(MachineLayout::Server(place), launch.clone(), sender.clone()));
         }
+        // It must not keep the channel open when all servers have ended.
+        let mut for_workers = Some(sender.downgrade());
         drop(sender);
         let mut result = Ok(());
         while let Some((node, event)) = events.recv().await {
-            if let Err(error) = self.handle(node, event).await {
+            let mut handled = self.handle(node, event).await;
+            let servers_are_ready = self.ready.len() == self.layout.nodes.len();
+            if let Some(sender) = for_workers.take_if(|_| servers_are_ready).and_then(|it| it.upgrade()) {
+                handled = handled.and(self.start_workers(&mut processes, &launch, sender).await);
+            }
+            if let Err(error) = handled {
                 self.stop.cancel();
                 result = result.and(Err(error));
             }
@@ -206,18 +227,33 @@ impl Cluster<'_> {
         if stopped { result } else { Err(DevError::AllEnded) }
     }
 
-    async fn handle(&mut self, node: usize, event: NodeEvent) -> Result<(), DevError> {
+    async fn start_workers(
+        &self,
+        processes: &mut JoinSet<()>,
+        launch: &Launch,
+        events: mpsc::UnboundedSender<(MachineKey, NodeEvent)>,
+    ) -> Result<(), DevError> {
+        let client = node_process::client_of_all(&self.layout.nodes);
+        for place in &self.layout.workers {
+            place.invite(&client).await?;
+            let place = MachineLayout::Worker(place.clone(), Box::new(client.clone()));
+            processes.spawn(node_process::run(place, launch.clone(), events.clone()));
+        }
+        Ok(())
+    }
+
+    async fn handle(&mut self, node: MachineKey, event: NodeEvent) -> Result<(), DevError> {
         match event {
             NodeEvent::Started { pid } => {
-                self.pids[node - 1] = Some(pid);
-                self.ready[node - 1] = false;
+                self.pids.insert(node, pid);
+                self.ready.remove(&node);
                 self.write_ready_file()
             }
             NodeEvent::Ready => {
-                self.ready[node - 1] = true;
+                self.ready.insert(node);
                 if self.was_ready {
-                    say(&format!("node {node} is back"));
-                } else if self.layout.nodes.iter().all(|place| self.ready[place.id - 1]) {
+                    say(&format!("{node} is back"));
+                } else if self.ready.len() == self.layout.nodes.len() + self.layout.workers.len() {
                     self.was_ready = true;
                     self.write_ready_file()?;
                     self.greet().await;
@@ -226,28 +262,30 @@ impl Cluster<'_> {
             }
             NodeEvent::Ended { status } if self.stop.is_cancelled() => {
                 if !status.success() {
-                    say(&format!("node {node} ended: {status}"));
+                    say(&format!("{node} ended: {status}"));
                 }
                 Ok(())
             }
             NodeEvent::Ended { status } => {
-                say(&format!("node {node} ended: {status}"));
+                say(&format!("{node} ended: {status}"));
                 // A node that exits during the first start would fail again. A killed one may start next
                 // time.
                 match status.code() {
-                    Some(_) if !self.was_ready => Err(DevError::Start { node, status: status.to_string() }),
+                    Some(_) if !self.was_ready => {
+                        Err(DevError::Start { node: node.to_string(), status: status.to_string() })
+                    }
                     _ => Ok(()),
                 }
             }
-            NodeEvent::Failed { reason } => Err(DevError::Start { node, status: reason }),
+            NodeEvent::Failed { reason } => Err(DevError::Start { node: node.to_string(), status: reason }),
         }
     }
 
     /// Writes the file for scripts, but not before all nodes were ready.
     fn write_ready_file(&self) -> Result<(), DevError> {
         let (Some(path), true) = (self.ready_file, self.was_ready) else { return Ok(()) };
-        let nodes = self.layout.nodes.iter().filter_map(|place| Some((place, self.pids[place.id - 1]?)));
-        ready_file::write(path, nodes).map_err(|source| DevError::File { path: path.to_owned(), source })
+        ready_file::write(path, &self.layout, &self.pids)
+            .map_err(|source| DevError::File { path: path.to_owned(), source })
     }
 
     async fn greet(&self) {

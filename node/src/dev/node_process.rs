@@ -2,7 +2,8 @@
 
 use std::{
     ffi::OsString,
-    path::PathBuf,
+    fmt,
+    path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
 };
@@ -20,7 +21,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{layout::NodeLayout, output};
+use super::{
+    layout::{CONFIG, NodeLayout},
+    output,
+    workers::WorkerLayout,
+};
+use crate::config::directory;
 
 /// The time between calls to a node that is not ready.
 const CALL_EVERY: Duration = Duration::from_millis(10);
@@ -33,6 +39,29 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// After this time without a crash, the next pause is the shortest again.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+
+/// A machine of the cluster: a server by its id, or a worker by its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum MachineKey {
+    Server(usize),
+    Worker(usize),
+}
+
+impl fmt::Display for MachineKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Server(id) => write!(f, "node {id}"),
+            Self::Worker(number) => write!(f, "worker w{number}"),
+        }
+    }
+}
+
+/// A machine to run.
+pub(super) enum MachineLayout {
+    Server(NodeLayout),
+    /// With a client of all servers.
+    Worker(WorkerLayout, Box<Client>),
+}
 
 #[derive(Debug)]
 pub(super) enum NodeEvent {
@@ -69,18 +98,22 @@ pub(super) struct Launch {
 
 /// Runs a node until `launch.stop` or its removal from the cluster, and reports its events.
 pub(super) async fn run(
-    place: NodeLayout,
+    place: MachineLayout,
     launch: Launch,
-    events: mpsc::UnboundedSender<(usize, NodeEvent)>,
+    events: mpsc::UnboundedSender<(MachineKey, NodeEvent)>,
 ) {
+    let (key, data) = match &place {
+        MachineLayout::Server(place) => (MachineKey::Server(place.id), &place.directory),
+        MachineLayout::Worker(place, _) => (MachineKey::Worker(place.number), &place.directory),
+    };
     let report = |event| {
         // The receiver stays open until all nodes have ended.
-        let _ = events.send((place.id, event));
+        let _ = events.send((key, event));
     };
     let mut crashes = 0;
     loop {
         let begun = Instant::now();
-        let mut child = match start(&place, &launch) {
+        let mut child = match start(key, data, &launch) {
             Ok(child) => child,
             Err(error) => return report(NodeEvent::Failed { reason: error.to_string() }),
         };
@@ -101,7 +134,7 @@ pub(super) async fn run(
             Ok(status) => report(NodeEvent::Ended { status }),
             Err(error) => return report(NodeEvent::Failed { reason: error.to_string() }),
         }
-        if !launch.restart || launch.stop.is_cancelled() || place.is_removed() {
+        if !launch.restart || launch.stop.is_cancelled() || directory::is_removed(data) {
             return;
         }
         crashes = if begun.elapsed() >= STABLE_AFTER { 0 } else { crashes + 1 };
@@ -116,12 +149,12 @@ fn pause(crashes: u32) -> Duration {
     PAUSE_MIN.saturating_mul(1 << crashes.saturating_sub(1).min(16)).min(PAUSE_MAX)
 }
 
-fn start(place: &NodeLayout, launch: &Launch) -> std::io::Result<Child> {
+fn start(key: MachineKey, data: &Path, launch: &Launch) -> std::io::Result<Child> {
     let mut command = Command::new(&launch.program);
     command
         .arg("server")
         .arg("--config")
-        .arg(place.config())
+        .arg(data.join(CONFIG))
         .args(&launch.args)
         // A node stops when this pipe closes, so it ends with the supervisor even after a crash.
         .arg("--supervised")
@@ -136,17 +169,25 @@ fn start(place: &NodeLayout, launch: &Launch) -> std::io::Result<Child> {
     }
     let mut child = command.spawn()?;
     if let Some(stdout) = child.stdout.take() {
-        tokio::spawn(output::copy(place.id, stdout));
+        tokio::spawn(output::copy(key, stdout));
     }
     if let Some(stderr) = child.stderr.take() {
-        tokio::spawn(output::copy(place.id, stderr));
+        tokio::spawn(output::copy(key, stderr));
     }
     Ok(child)
 }
 
 /// A new cluster begins at the first version, which refuses steps and secrets. It is ready with the newest.
-async fn wait_until_ready(place: &NodeLayout, is_new: bool) {
-    let client = client_of(place);
+async fn wait_until_ready(place: &MachineLayout, is_new: bool) {
+    let client = match place {
+        MachineLayout::Server(place) => client_of(place),
+        MachineLayout::Worker(place, servers) => {
+            while !place.is_ready(servers).await {
+                sleep(CALL_EVERY).await;
+            }
+            return;
+        }
+    };
     while !client.ready().await.is_ok_and(|answer| answer.ready) {
         sleep(CALL_EVERY).await;
     }
@@ -159,6 +200,12 @@ async fn wait_until_ready(place: &NodeLayout, is_new: bool) {
 /// The requests that a node offers; none if callers need a token.
 pub(super) async fn requests_of(place: &NodeLayout) -> Vec<RequestListEntry> {
     client_of(place).request_list().await.unwrap_or_default()
+}
+
+/// A client that calls any of these nodes.
+pub(super) fn client_of_all(places: &[NodeLayout]) -> Client {
+    let addresses = places.iter().map(|place| place.http.to_string()).collect();
+    Client::with_options(addresses, ClientOptions::default()).expect("host:port is an address")
 }
 
 /// A client that calls this node alone.

@@ -8,6 +8,8 @@ use std::{
 use owo_colors::{AnsiColors, OwoColorize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
+use super::node_process::MachineKey;
+
 const COLORS: [AnsiColors; 7] = [
     AnsiColors::Cyan,
     AnsiColors::Magenta,
@@ -24,7 +26,7 @@ pub(super) fn is_colored() -> bool {
 }
 
 /// Copies a node's stream to standard error, line by line, until it ends.
-pub(super) async fn copy(node: usize, stream: impl AsyncRead + Unpin) {
+pub(super) async fn copy(node: MachineKey, stream: impl AsyncRead + Unpin) {
     let prefix = prefix(node, is_colored());
     let mut lines = BufReader::new(stream);
     let mut line = Vec::new();
@@ -52,11 +54,10 @@ pub(super) fn short(path: &Path) -> String {
     }
 }
 
-fn prefix(node: usize, colored: bool) -> String {
-    let name = format!("n{node}");
-    if colored {
-        format!("{} | ", name.color(COLORS[(node - 1) % COLORS.len()]))
-    } else {
-        format!("{name}  | ")
-    }
+fn prefix(node: MachineKey, colored: bool) -> String {
+    let (name, color) = match node {
+        MachineKey::Server(id) => (format!("n{id}"), id - 1),
+        MachineKey::Worker(number) => (format!("w{number}"), COLORS.len() - 1 - (number - 1) % COLORS.len()),
+    };
+    if colored { format!("{} | ", name.color(COLORS[color % COLORS.len()])) } else { format!("{name:3} | ") }
 }

@@ -1,14 +1,19 @@
 //! The file with the addresses and processes of the nodes, for scripts.
 
-use std::{fs, io, path::Path};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use serde::Serialize;
 
-use super::{layout, layout::NodeLayout};
+use super::{
+    layout::{self, Layout},
+    node_process::MachineKey,
+};
 
 #[derive(Debug, Serialize)]
 struct ReadyFile<'a> {
+    /// The servers.
     nodes: Vec<ReadyNode<'a>>,
+    workers: Vec<ReadyWorker<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -20,11 +25,26 @@ struct ReadyNode<'a> {
     data_dir: &'a Path,
 }
 
-pub(super) fn write<'a>(path: &Path, nodes: impl Iterator<Item = (&'a NodeLayout, u32)>) -> io::Result<()> {
-    let nodes = nodes
-        .map(|(place, pid)| ReadyNode { id: place.id, url: place.url(), pid, data_dir: &place.directory })
-        .collect();
-    let text = serde_json::to_vec_pretty(&ReadyFile { nodes }).map_err(io::Error::other)?;
+#[derive(Debug, Serialize)]
+struct ReadyWorker<'a> {
+    /// Its node id.
+    id: u64,
+    name: String,
+    pid: u32,
+    data_dir: &'a Path,
+}
+
+pub(super) fn write(path: &Path, layout: &Layout, pids: &BTreeMap<MachineKey, u32>) -> io::Result<()> {
+    let nodes = layout.nodes.iter().filter_map(|place| {
+        let pid = *pids.get(&MachineKey::Server(place.id))?;
+        Some(ReadyNode { id: place.id, url: place.url(), pid, data_dir: &place.directory })
+    });
+    let workers = layout.workers.iter().filter_map(|place| {
+        let pid = *pids.get(&MachineKey::Worker(place.number))?;
+        Some(ReadyWorker { id: place.id()?.0, name: place.name(), pid, data_dir: &place.directory })
+    });
+    let file = ReadyFile { nodes: nodes.collect(), workers: workers.collect() };
+    let text = serde_json::to_vec_pretty(&file).map_err(io::Error::other)?;
     // A rename would replace a symlink, a FIFO or a device such as /dev/stdout.
     if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return fs::write(path, text);
@@ -34,7 +54,7 @@ pub(super) fn write<'a>(path: &Path, nodes: impl Iterator<Item = (&'a NodeLayout
 
 #[cfg(test)]
 mod tests {
-    use std::{iter, os::unix::fs::symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -43,7 +63,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (link, file) = (folder.path().join("link"), folder.path().join("file"));
         symlink(&file, &link).unwrap();
-        write(&link, iter::empty()).unwrap();
+        write(&link, &Layout::plan(folder.path(), 1, 8641).unwrap(), &BTreeMap::new()).unwrap();
         assert!(link.is_symlink() && fs::read_to_string(file).unwrap().contains("nodes"));
     }
 }

@@ -6,7 +6,11 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 use toml::{Table, Value};
 
-use super::{DevArgs, DevError, layout::NodeLayout};
+use super::{
+    DevArgs, DevError,
+    layout::{CONFIG, Layout, NodeLayout},
+    workers::WorkerLayout,
+};
 use crate::config::{CellSettings, Settings, VOTERS_MAX, home};
 
 /// The user's settings for all nodes.
@@ -56,8 +60,8 @@ impl Given {
         self.table.get("log").is_some_and(|log| log.get("color").is_some())
     }
 
-    /// The file of one node. `secret` is for the peers, and the same for all nodes.
-    pub(super) fn text_for(&self, place: &NodeLayout, places: &[NodeLayout], secret: &str) -> String {
+    /// The settings that servers and workers share. `position` counts both kinds, from 0.
+    fn shared(&self, directory: &Path, position: usize, layout: &Layout) -> Table {
         let mut table = self.table.clone();
         for (key, default) in [
             // Manifests of Cloud Foundry have this root file system.
@@ -69,34 +73,61 @@ impl Given {
                 put(&mut table, "cell", key, default);
             }
         }
+        put(&mut table, "node", "data", text(directory));
+        put(&mut table, "work", "isolate", Value::from(false));
+        put(&mut table, "cell", "ports", Value::from(instance_ports(position, layout)));
+        remove(&mut table, "peer", "address");
+        remove(&mut table, "endpoints", "dns");
+        remove(&mut table, "cell", "volumes");
+        table
+    }
+
+    /// The file of one worker, without the settings that only servers have.
+    pub(super) fn text_for_worker(&self, place: &WorkerLayout, layout: &Layout) -> String {
+        let mut table = self.shared(&place.directory, layout.nodes.len() + place.number - 1, layout);
+        for section in ["http", "receptor", "peer", "voter", "specs", "backup", "timing"] {
+            table.remove(section);
+        }
+        for (section, key) in [("node", "id"), ("jobs", "token"), ("log", "access")] {
+            remove(&mut table, section, key);
+        }
+        put(&mut table, "node", "name", Value::from(place.name()));
+        // The servers may have other ports than at the last start.
+        let servers: Vec<_> = layout.nodes.iter().map(|node| node.peer.to_string()).collect();
+        put(&mut table, "peer", "members", Value::from(servers));
+        with_head(&table, &place.directory)
+    }
+
+    /// The file of one server. `secret` is for the peers, and the same for all.
+    pub(super) fn text_for(&self, place: &NodeLayout, layout: &Layout, secret: &str) -> String {
+        let mut table = self.shared(&place.directory, place.id - 1, layout);
         for (section, key, decided) in [
             ("node", "id", number(place.id)),
-            ("node", "data", text(&place.directory)),
+            ("node", "name", Value::from(format!("n{}", place.id))),
             ("http", "listen", Value::from(place.http.to_string())),
             ("peer", "listen", Value::from(place.peer.to_string())),
             ("peer", "dial", Value::Table(Table::new())),
             ("peer", "members", Value::Array(Vec::new())),
             ("peer", "secret", Value::from(secret)),
-            ("work", "isolate", Value::from(false)),
-            ("cell", "ports", Value::from(instance_ports(place.id))),
         ] {
             put(&mut table, section, key, decided);
         }
-        remove(&mut table, "peer", "address");
-        remove(&mut table, "endpoints", "dns");
-        remove(&mut table, "cell", "volumes");
         let voter = |place: &NodeLayout| {
             let addresses = [("peer", place.peer), ("http", place.http)];
             let addresses = addresses.map(|(name, address)| (name.to_owned(), address.to_string().into()));
             Value::Table([("id".to_owned(), number(place.id))].into_iter().chain(addresses).collect())
         };
-        table.insert("voter".to_owned(), places.iter().map(voter).collect::<Vec<_>>().into());
-        format!(
-            "# Written by capstan dev at every start; changes are lost.\n\
-             # capstan server --config {} starts this node alone.\n{table}",
-            place.config().display(),
-        )
+        table.insert("voter".to_owned(), layout.nodes.iter().map(voter).collect::<Vec<_>>().into());
+        with_head(&table, &place.directory)
     }
+}
+
+fn with_head(table: &Table, directory: &Path) -> String {
+    format!(
+        "# Written by capstan dev at every start; changes are lost.\n\
+         # capstan server --config {} starts this node alone.\n{table}",
+        directory.join(CONFIG).display(),
+    )
 }
 
 fn put(table: &mut Table, section: &str, key: &str, value: Value) {
@@ -112,10 +143,11 @@ fn remove(table: &mut Table, section: &str, key: &str) {
 }
 
 /// An equal part of the default range for each node, since all are on this machine.
-fn instance_ports(id: usize) -> String {
+fn instance_ports(position: usize, layout: &Layout) -> String {
     let all = CellSettings::default().ports;
-    let size = (all.end() - all.start()) / part(VOTERS_MAX);
-    let first = all.start() + part(id - 1) * size;
+    let machines = layout.nodes.len() + layout.workers.last().map_or(0, |worker| worker.number);
+    let size = (all.end() - all.start()) / part(machines.max(VOTERS_MAX));
+    let first = all.start() + part(position) * size;
     format!("{first}-{}", first + size - 1)
 }
 
@@ -128,7 +160,7 @@ fn number(id: usize) -> Value {
 }
 
 fn part(number: usize) -> u16 {
-    u16::try_from(number).expect("there are at most VOTERS_MAX")
+    u16::try_from(number).expect("a development cluster has few machines")
 }
 
 #[cfg(test)]
@@ -138,13 +170,11 @@ mod tests {
     use capstan_model::ids::NodeId;
 
     use super::*;
-    use crate::{
-        config::{Config, ServerArgs},
-        dev::layout::Layout,
-    };
+    use crate::config::{Config, ServerArgs};
 
     fn load(place: &NodeLayout) -> Config {
-        Config::load(ServerArgs { config: Some(place.config()), ..ServerArgs::default() }).unwrap()
+        Config::load(ServerArgs { config: Some(place.directory.join(CONFIG)), ..ServerArgs::default() })
+            .unwrap()
     }
 
     #[test]

@@ -7,8 +7,9 @@ use clap::{Args, Command};
 use crate::config::ServerArgs;
 
 /// Settings that `capstan dev` sets for each node.
-const DECIDED: [&str; 12] = [
+const DECIDED: [&str; 13] = [
     "CAPSTAN_NODE_ID",
+    "CAPSTAN_NODE_NAME",
     "CAPSTAN_NODE_DATA",
     "CAPSTAN_HTTP_LISTEN",
     "CAPSTAN_PEER_LISTEN",

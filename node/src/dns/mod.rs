@@ -1,4 +1,5 @@
-//! The DNS server of a node. It answers from the lists of healthy endpoints, so it needs no leader.
+//! The DNS server of a node. It answers from the lists of healthy endpoints, so it needs no leader. A
+//! worker fetches the list of a name when a program asks for it.
 //!
 //! * `query` reads queries. `zone` has the records of the zone `capstan`. `answer` makes messages of them.
 //! * This module has the sockets.
@@ -27,12 +28,15 @@ use tokio::{
 use tracing::warn;
 
 pub use self::answer::{Transport, answer};
+use crate::worker::connection::WorkerLink;
 
 /// The address if `endpoints.dns` is not set.
 const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8653);
 
 /// Tasks that answer over UDP. A long answer in one does not delay the others.
 const UDP_TASKS: usize = 4;
+/// The same on a worker, where a task may wait for a server.
+const UDP_TASKS_OF_WORKER: usize = 32;
 /// Much longer than any question.
 const UDP_QUERY_MAX: usize = 4096;
 // They are among the `OTHERS` of `server::descriptors`.
@@ -44,6 +48,35 @@ const GRACE: Duration = Duration::from_millis(250);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed call to the system. Usually the process has no free file descriptor then.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The origin of the lists.
+#[derive(Clone)]
+pub enum Lists {
+    /// A server has all of them.
+    Own(Tables),
+    Fetched(WorkerLink),
+}
+
+impl Lists {
+    /// A table with the list that `query` asks for. `None` if this node has not caught up with the cluster
+    /// yet, follows it no longer, or cannot fetch the list.
+    async fn table_for(&self, query: &[u8]) -> Option<Arc<Table>> {
+        match self {
+            Self::Own(tables) => {
+                tables.has_changed().ok()?;
+                tables.borrow().clone()
+            }
+            Self::Fetched(link) => match zone::list_for(&query::read(query).ok()?.question) {
+                Some(name) => link.endpoints(&name).await,
+                None => Some(Arc::default()),
+            },
+        }
+    }
+
+    async fn answer(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        answer(self.table_for(query).await.as_deref(), query, transport)
+    }
+}
 
 /// The bound sockets of a DNS server.
 pub struct DnsServer {
@@ -79,18 +112,19 @@ impl DnsServer {
         Ok((address, zone::ZONE.to_owned()))
     }
 
-    /// Starts to answer from the newest table. The tasks end with the runtime that calls this.
-    pub fn serve(self, tables: &Tables) -> io::Result<()> {
+    /// Starts to answer from the newest lists. The tasks end with the runtime that calls this.
+    pub fn serve(self, lists: Lists) -> io::Result<()> {
         let udp = Arc::new(UdpSocket::from_std(self.udp)?);
-        for _ in 0..UDP_TASKS {
-            tokio::spawn(serve_udp(Arc::clone(&udp), tables.clone()));
+        let tasks = if matches!(lists, Lists::Own(_)) { UDP_TASKS } else { UDP_TASKS_OF_WORKER };
+        for _ in 0..tasks {
+            tokio::spawn(serve_udp(Arc::clone(&udp), lists.clone()));
         }
-        tokio::spawn(serve_tcp(TcpListener::from_std(self.tcp)?, tables.clone()));
+        tokio::spawn(serve_tcp(TcpListener::from_std(self.tcp)?, lists));
         Ok(())
     }
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, tables: Tables) {
+async fn serve_udp(socket: Arc<UdpSocket>, lists: Lists) {
     let mut query = [0; UDP_QUERY_MAX];
     loop {
         let (length, client) = match socket.recv_from(&mut query).await {
@@ -101,7 +135,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, tables: Tables) {
                 continue;
             }
         };
-        if let Some(answer) = answer(newest(&tables).as_deref(), &query[..length], Transport::Udp) {
+        if let Some(answer) = lists.answer(&query[..length], Transport::Udp).await {
             // The client may be gone. It asks again if it still needs the answer.
             let _ = socket.send_to(&answer, client).await;
         }
@@ -115,15 +149,15 @@ struct Connection {
     task: JoinHandle<()>,
 }
 
-async fn serve_tcp(listener: TcpListener, tables: Tables) {
+async fn serve_tcp(listener: TcpListener, lists: Lists) {
     let mut open = Vec::new();
     loop {
         match listener.accept().await {
             Ok((mut stream, client)) => {
                 make_room(&mut open).await;
-                let tables = tables.clone();
+                let lists = lists.clone();
                 let task = tokio::spawn(async move {
-                    while let Ok(Ok(())) = timeout(SILENCE_MAX, answer_next(&mut stream, &tables)).await {}
+                    while let Ok(Ok(())) = timeout(SILENCE_MAX, answer_next(&mut stream, &lists)).await {}
                 });
                 open.push(Connection { client: client.ip(), since: Instant::now(), task });
             }
@@ -151,17 +185,10 @@ async fn make_room(open: &mut Vec<Connection>) {
 }
 
 /// Answers the next query of a connection. Each message has its length before it.
-async fn answer_next(stream: &mut TcpStream, tables: &Tables) -> io::Result<()> {
+async fn answer_next(stream: &mut TcpStream, lists: &Lists) -> io::Result<()> {
     let mut query = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut query).await?;
-    let answer = answer(newest(tables).as_deref(), &query, Transport::Tcp);
-    let answer = answer.ok_or(io::ErrorKind::InvalidData)?;
+    let answer = lists.answer(&query, Transport::Tcp).await.ok_or(io::ErrorKind::InvalidData)?;
     let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
     stream.write_all(&[length.to_be_bytes().as_slice(), &answer].concat()).await
-}
-
-/// `None` if this node has not caught up with the cluster yet, or follows it no longer.
-fn newest(tables: &Tables) -> Option<Arc<Table>> {
-    tables.has_changed().ok()?;
-    tables.borrow().clone()
 }

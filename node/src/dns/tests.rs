@@ -292,7 +292,7 @@ async fn a_server_answers_over_udp_and_tcp_as_long_as_it_follows_the_cluster() {
     let server = bound();
     let address = server.udp.local_addr().unwrap();
     let (newest, tables) = watch::channel(None);
-    server.serve(&tables).unwrap();
+    server.serve(Lists::Own(tables.clone())).unwrap();
     let udp = UdpSocket::bind(LOCAL).await.unwrap();
     udp.connect(address).await.unwrap();
     let mut tcp = TcpStream::connect(address).await.unwrap();
@@ -327,7 +327,7 @@ async fn a_silent_client_loses_its_connection() {
     let server = bound();
     let address = server.udp.local_addr().unwrap();
     let (_newest, tables) = watch::channel(None);
-    server.serve(&tables).unwrap();
+    server.serve(Lists::Own(tables.clone())).unwrap();
     let mut stream = TcpStream::connect(address).await.unwrap();
     // A query has 12 bytes at least.
     stream.write_all(&[0, 12, 0]).await.unwrap();

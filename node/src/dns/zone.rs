@@ -31,9 +31,7 @@ const WEIGHT: u16 = 1;
 
 /// Answers a question. `table` is the newest one, or `None` if the node does not know it yet.
 pub(super) fn look_up(table: Option<&Table>, question: &Query, answer: &mut Message) {
-    // DNS ignores the case of names.
-    let in_lower_case = |label: &[u8]| String::from_utf8_lossy(label).to_ascii_lowercase();
-    let labels: Vec<String> = question.name().iter().map(in_lower_case).collect();
+    let labels = labels_of(question);
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let is_transfer = matches!(question.query_type(), RecordType::AXFR | RecordType::IXFR);
     let ([name @ .., ZONE], DNSClass::IN, false) = (&*labels, question.query_class(), is_transfer) else {
@@ -64,6 +62,21 @@ pub(super) fn look_up(table: Option<&Table>, question: &Query, answer: &mut Mess
         answer.add_additional(Record::from_rdata(name_of(address), TTL, data_of(address)));
     }
     answer.answers = records;
+}
+
+/// The name of the list that a question needs; `None` if it needs none.
+pub(super) fn list_for(question: &Query) -> Option<String> {
+    match &*labels_of(question) {
+        [before @ .., name, zone] if zone == ZONE && (!before.is_empty() || address_in(name).is_none()) => {
+            Some(name.clone())
+        }
+        _ => None,
+    }
+}
+
+/// In lower case, because DNS ignores the case of names.
+fn labels_of(question: &Query) -> Vec<String> {
+    question.name().iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect()
 }
 
 /// The data under a name, which is without the zone. `None` if there is no such name.

@@ -5,7 +5,7 @@
 //! node and the launchers know.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    fmt,
     fs::{self, Permissions},
     io,
     os::unix::fs::PermissionsExt,
@@ -15,35 +15,25 @@ use std::{
 };
 
 use capstan_container::request::{Door, NetworkFile};
-use capstan_model::lrp::{
-    Lrps,
-    network::{Peer, members},
+use capstan_model::{
+    assignment::{Networks, Wish},
+    lrp::network::{Members, Peer},
 };
-use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use capstan_raft_store::ports::Entropy;
+use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{entropy::SystemEntropy, instance::host::make_unlisted};
+use crate::{entropy::SystemEntropy, instance::host::make_unlisted, link::Link};
 
-/// The shortest time between two passes over all LRPs.
+/// The shortest time between two passes over all networks.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The time until a failed write is repeated, if the state does not change.
+/// The time until a failed write is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-#[derive(Debug)]
 pub(crate) struct NetworkFiles {
     directory: PathBuf,
-    cluster: OnceLock<ClusterHandle>,
-    written: Arc<Mutex<Written>>,
-}
-
-#[derive(Debug, Default)]
-struct Written {
-    /// The LRPs that the files show; `None` before the first complete pass.
-    lrps: Option<Lrps>,
-    files: BTreeMap<Arc<str>, NetworkFile>,
+    link: OnceLock<Arc<dyn Link>>,
+    /// The content of the files that this incarnation has written.
+    written: Arc<Mutex<Networks>>,
 }
 
 impl NetworkFiles {
@@ -55,7 +45,7 @@ impl NetworkFiles {
             None => above.join(format!("{:032x}", SystemEntropy.u128())),
         };
         make_unlisted(&directory)?;
-        Ok(Self { directory, cluster: OnceLock::new(), written: Arc::default() })
+        Ok(Self { directory, link: OnceLock::new(), written: Arc::default() })
     }
 
     pub(super) fn file(&self, network: &str) -> PathBuf {
@@ -63,69 +53,140 @@ impl NetworkFiles {
     }
 
     /// Keeps the files up to date until the node stops.
-    pub(crate) async fn follow(&self, cluster: ClusterHandle) {
-        let mut applied = self.cluster.get_or_init(|| cluster).watch();
+    pub(crate) async fn follow(&self, link: Arc<dyn Link>) {
+        let mut changes = self.link.get_or_init(|| link).changes();
         loop {
-            self.refresh().await;
+            while !self.refresh().await {
+                sleep(RETRY_AFTER).await;
+            }
             sleep(PAUSE).await;
-            if let Ok(Err(_closed)) = timeout(RETRY_AFTER, applied.changed()).await {
+            if changes.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// Brings the files up to date with the newest state.
-    pub(crate) async fn refresh(&self) {
-        let Some(cluster) = self.cluster.get().cloned() else { return };
+    /// Brings the files up to date with the link. Returns `false` if a write has failed.
+    pub(crate) async fn refresh(&self) -> bool {
+        let Some(link) = self.link.get().cloned() else { return true };
         let (written, directory) = (Arc::clone(&self.written), self.directory.clone());
         let refreshed = spawn_blocking(move || {
-            let mut written = written.lock().expect("no holder panics");
-            let (view, me) = (cluster.view(), cluster.incarnation());
-            // Until the cluster has admitted this incarnation, its state may be older than the files.
-            let is_current = view.state().nodes.get(&me.node).is_some_and(|node| node.incarnation == me);
-            if is_current { written.update(&directory, &view.state().lrps) } else { Ok(()) }
+            update(&mut written.lock().expect("no holder panics"), &directory, &*link)
         });
-        if let Err(error) = refreshed.await.map_err(io::Error::other).flatten() {
+        let refreshed = refreshed.await.map_err(io::Error::other).flatten();
+        if let Err(error) = &refreshed {
             tracing::warn!(%error, "cannot write the members of networks: containers may call old addresses");
         }
+        refreshed.is_ok()
     }
 }
 
-impl Written {
-    fn update(&mut self, directory: &Path, lrps: &Lrps) -> io::Result<()> {
-        if self.lrps.as_ref().is_some_and(|shown| lrps.is_unchanged(shown)) {
-            return Ok(());
+impl fmt::Debug for NetworkFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NetworkFiles").finish_non_exhaustive()
+    }
+}
+
+fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Result<()> {
+    let assignment = link.assignment();
+    // Until the cluster has admitted this incarnation, its state may be older than the files.
+    if !assignment.standing.is_admitted {
+        return Ok(());
+    }
+    let networks = link.networks();
+    for (network, members) in &networks {
+        if written.get(network) != Some(members) {
+            // No network's name begins with a dot.
+            let new = directory.join(".new");
+            fs::write(&new, serde_json::to_vec(&file_of(members))?)?;
+            fs::set_permissions(&new, Permissions::from_mode(0o644))?;
+            fs::rename(new, directory.join(&**network))?;
+            written.insert(Arc::clone(network), Arc::clone(members));
         }
-        let networks = lrps.all_desired().filter_map(|desired| desired.definition.sandbox.network.as_ref());
-        let networks: BTreeSet<&Arc<str>> = networks.map(|network| &network.name).collect();
-        self.files.retain(|network, _| networks.contains(network));
-        for network in networks {
-            let file = file_of(lrps, network);
-            if self.files.get(network) != Some(&file) {
-                // No network's name begins with a dot.
-                let new = directory.join(".new");
-                fs::write(&new, serde_json::to_vec(&file)?)?;
-                fs::set_permissions(&new, Permissions::from_mode(0o644))?;
-                fs::rename(new, directory.join(&**network))?;
-                self.files.insert(Arc::clone(network), file);
-            }
-        }
+    }
+    // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
+    if assignment.standing.is_cell && assignment.instances.values().all(|given| given.wish != Wish::End) {
+        *written = networks;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            if !self.files.contains_key(&*entry.file_name().to_string_lossy()) {
+            if !written.contains_key(&*entry.file_name().to_string_lossy()) {
                 fs::remove_file(entry.path())?;
             }
         }
-        self.lrps = Some(lrps.clone());
-        Ok(())
     }
+    Ok(())
 }
 
-fn file_of(lrps: &Lrps, network: &str) -> NetworkFile {
-    let door = |Peer { address, door }| {
+fn file_of(members: &Members) -> NetworkFile {
+    let door = |Peer { address, door }: &Peer| {
         Some(Door { address: address.parse().ok()?, port: door.port, ticket: door.ticket })
     };
-    let names = members(lrps, network).into_iter();
-    let names = names.map(|(name, peers)| (name.to_string(), peers.into_iter().filter_map(door).collect()));
+    let names =
+        members.iter().map(|(name, peers)| (name.to_string(), peers.iter().filter_map(door).collect()));
     NetworkFile::V1 { names: names.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_api::ports::SecretError;
+    use capstan_model::{
+        assignment::{Assignment, GivenInstance, Report, Standing},
+        ids::Incarnation,
+        lrp::actual::ActualKey,
+        secrets::SecretName,
+    };
+    use futures::future::BoxFuture;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::link::{ReportError, Reported};
+
+    struct Fixed(Assignment);
+
+    impl Link for Fixed {
+        fn assignment(&self) -> Arc<Assignment> {
+            Arc::new(self.0.clone())
+        }
+
+        fn incarnation(&self) -> Incarnation {
+            unreachable!()
+        }
+
+        fn changes(&self) -> watch::Receiver<u64> {
+            unreachable!()
+        }
+
+        fn report(&self, _: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+            unreachable!()
+        }
+
+        fn secret(&self, _: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_file_stays_as_long_as_a_kept_or_stopping_container_may_read_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut written = Networks::new();
+        let mut has_file = |assignment: &Assignment| {
+            update(&mut written, directory.path(), &Fixed(assignment.clone())).unwrap();
+            directory.path().join("shop").exists()
+        };
+        let mut assignment = Assignment::default();
+        assignment.networks.insert("shop".into(), Arc::default());
+        assert!(!has_file(&assignment), "it is not admitted");
+        assignment.standing = Standing { is_admitted: true, ..Standing::default() };
+        assert!(has_file(&assignment));
+        assignment.networks.clear();
+        assert!(has_file(&assignment), "the cell is not announced");
+        assignment.standing.is_cell = true;
+        let key = ActualKey::new(&"web".parse().unwrap(), 0);
+        let stopping =
+            GivenInstance { key, version: 1, wish: Wish::End, net: None, bindings: None, stop_ms: None };
+        assignment.instances.insert(1, Arc::new(stopping));
+        assert!(has_file(&assignment), "an instance stops");
+        assignment.instances.clear();
+        assert!(!has_file(&assignment));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use capstan_model::lrp::rollout::Rules;
+use capstan_model::assignment::GivenInstance;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -25,12 +25,12 @@ impl Default for StopRules {
     }
 }
 
-impl From<&Rules> for StopRules {
-    fn from(rules: &Rules) -> Self {
-        Self {
-            after: Duration::from_millis(rules.stop_after_ms),
-            within: Duration::from_millis(rules.stop_within_ms),
-        }
+impl From<&GivenInstance> for StopRules {
+    fn from(given: &GivenInstance) -> Self {
+        given.stop_ms.map_or_else(Self::default, |(after, within)| Self {
+            after: Duration::from_millis(after),
+            within: Duration::from_millis(within),
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use capstan_model::{
     steps::{JobImage, Process},
     workflow::{
         graph::{CreateError, CreateOutput},
+        job::CONTAINER_JOB,
         json::{JsonMap, JsonText},
     },
 };
@@ -20,7 +21,7 @@ use super::{Description, JobType, Run, RunInput, optional_text_arg, text_arg};
 use crate::{executor::Outcome, images::Images};
 
 /// A plugin may have this name too, because 0.2.0 had no such type. It then replaces this one.
-pub(crate) const NAME: &str = "container";
+pub(crate) const NAME: &str = CONTAINER_JOB;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Container;
@@ -29,12 +30,21 @@ pub struct Container;
 pub trait Containers: Send + Sync {
     /// A container without a directory, a command, variables and mounts. The launcher adds those.
     fn of_job(&self, image: &JobImage, name: String) -> Launch;
+
+    /// Ready when the files of networks are up to date. A worker learns of a network with the job that joins it.
+    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
 }
 
 impl Containers for Images {
     fn of_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
         let network = network.as_deref().map(|network| self.membership(network));
         Launch { network, ..self.launch(image.to_string(), Default::default(), name) }
+    }
+
+    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
+        self.networks.refresh().map(drop).boxed()
     }
 }
 

@@ -35,6 +35,9 @@ use tokio::sync::watch;
 use self::container::Containers;
 use crate::executor::{Outcome, StartSpec, TryKey};
 
+/// The variable with the name of the machine, for placed tries.
+pub const NODE_NAME: &str = "CAPSTAN_NODE_NAME";
+
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;
 

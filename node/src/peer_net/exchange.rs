@@ -16,7 +16,7 @@ use super::frame::{Frames, ReadError};
 
 /// The reason that a connection is of no use any more.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Broken {
+pub(crate) enum Broken {
     #[error(transparent)]
     Read(ReadError),
     #[error("cannot write: {0}")]
@@ -40,7 +40,7 @@ impl Broken {
 ///
 /// # Errors
 /// The connection ended or failed.
-pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     frames: &mut Frames,
     out: &mut BytesMut,

@@ -6,6 +6,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut, BytesMut};
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::message::PeerMessage;
@@ -16,7 +17,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const HELLO_BYTES_MAX: usize = 4 * 1024;
 
 const HEADER_BYTES: usize = 8;
-/// The size of one read, and the most memory that an idle connection keeps.
+/// The size of one read between servers.
 const READ_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +49,7 @@ pub enum ReadError {
 ///
 /// # Errors
 /// The message is too large. `out` is unchanged then.
-pub fn encode(message: &PeerMessage, out: &mut BytesMut) -> Result<(), MessageTooLarge> {
+pub fn encode(message: &impl Serialize, out: &mut BytesMut) -> Result<(), MessageTooLarge> {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     postcard::to_io(message, (&mut *out).writer())
@@ -72,16 +73,23 @@ pub fn encode(message: &PeerMessage, out: &mut BytesMut) -> Result<(), MessageTo
 pub struct Frames {
     buffer: BytesMut,
     limit: usize,
+    /// The size of one read, and the most memory that an idle connection keeps.
+    read_bytes: usize,
 }
 
 impl Default for Frames {
     /// Starts with the small limit for a peer whose hello is not checked yet.
     fn default() -> Self {
-        Self { buffer: BytesMut::new(), limit: HELLO_BYTES_MAX }
+        Self::with_limits(HELLO_BYTES_MAX, READ_BYTES)
     }
 }
 
 impl Frames {
+    /// Accepts payloads of up to `limit` bytes, and reads `read_bytes` at a time.
+    pub fn with_limits(limit: usize, read_bytes: usize) -> Self {
+        Self { buffer: BytesMut::new(), limit, read_bytes }
+    }
+
     /// Starts like [`Self::default`], with bytes that were already read.
     pub fn after(first: &[u8]) -> Self {
         Self { buffer: first.into(), ..Self::default() }
@@ -97,6 +105,14 @@ impl Frames {
     /// # Errors
     /// The next bytes are not a valid frame.
     pub fn take(&mut self) -> Result<Option<PeerMessage>, ReadError> {
+        self.take_as()
+    }
+
+    /// As [`Self::take`], for another protocol.
+    ///
+    /// # Errors
+    /// The next bytes are not a valid frame.
+    pub fn take_as<M: DeserializeOwned>(&mut self) -> Result<Option<M>, ReadError> {
         let Some(mut header) = self.buffer.get(..HEADER_BYTES) else { return Ok(None) };
         let bytes = header.get_u32_le() as usize;
         let checksum = header.get_u32_le();
@@ -124,12 +140,12 @@ impl Frames {
     /// # Errors
     /// The connection ended or failed.
     pub async fn read(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> Result<(), ReadError> {
-        if self.buffer.is_empty() && self.buffer.capacity() > READ_BYTES {
+        if self.buffer.is_empty() && self.buffer.capacity() > self.read_bytes {
             // Frees the memory of a large frame.
             self.buffer = BytesMut::new();
         }
-        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 4 {
-            self.buffer.reserve(READ_BYTES);
+        if self.buffer.capacity() - self.buffer.len() < self.read_bytes / 4 {
+            self.buffer.reserve(self.read_bytes);
         }
         let bytes = match socket.read_buf(&mut self.buffer).await {
             // TLS ended without its closing message, as when a process is killed. The frame shows whether a
@@ -178,7 +194,7 @@ mod tests {
     }
 
     fn trusted(bytes: &[u8]) -> Frames {
-        Frames { buffer: bytes.into(), limit: PAYLOAD_BYTES_MAX }
+        Frames { buffer: bytes.into(), limit: PAYLOAD_BYTES_MAX, ..Frames::default() }
     }
 
     #[test]

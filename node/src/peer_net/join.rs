@@ -22,6 +22,7 @@ use std::{
 };
 
 use capstan_model::{
+    auth::token::SecretHash,
     ids::NodeId,
     members::{InvitationId, JoinToken, KeyHash},
     versions,
@@ -90,9 +91,17 @@ pub async fn join(
     peer_port: u16,
 ) -> Result<(Joined, String), JoinError> {
     let tls = Tls::new(key);
+    at_any(token.addresses.clone(), |address| ask(&tls, address, token, listens_at, peer_port)).await
+}
+
+/// Tries one address after the other, until a member there admits this machine or refuses it for good.
+pub(super) async fn at_any<T, F: Future<Output = Result<T, AttemptError>>>(
+    addresses: Vec<String>,
+    ask: impl Fn(String) -> F,
+) -> Result<T, JoinError> {
     let (mut not_now, mut refused, mut tried) = (None, None, Vec::new());
-    for address in &token.addresses {
-        match ask(&tls, address, token, listens_at, peer_port).await {
+    for address in &addresses {
+        match ask(address.clone()).await {
             Ok(joined) => return Ok(joined),
             Err(AttemptError::Refused { reason }) => {
                 return Err(JoinError::Refused { address: address.clone(), reason });
@@ -114,22 +123,31 @@ pub async fn join(
 /// The machine's part, at one address.
 async fn ask(
     tls: &Tls,
-    address: &str,
+    address: String,
     token: &JoinToken,
     listens_at: Option<&str>,
     peer_port: u16,
 ) -> Result<(Joined, String), AttemptError> {
-    let (mut socket, secured) = connect::encrypted(address, tls).await?;
+    let (mut socket, secured) = connect::encrypted(&address, tls).await?;
     let local = socket.get_ref().0.get_ref().local_addr().map_err(HelloError::Unsent)?;
     let own_address = advertised(listens_at, local.ip(), peer_port);
-    let mut frames = Frames::default();
-
-    ask_for_proof(&mut socket, &mut frames, &secured, token).await?;
     let applicant =
         Applicant { secret: token.secret, address: own_address.as_str().into(), newest: versions::NEWEST };
-    send(&mut socket, Message::JoinRequest(applicant)).await?;
-    match receive_within(ADMISSION_PATIENCE, &mut socket, &mut frames).await? {
-        Message::Joined(joined) => Ok((joined, own_address)),
+    Ok((apply(&mut socket, &secured, token, Message::JoinRequest(applicant)).await?, own_address))
+}
+
+/// Sends a request with the secret of the invitation, once the other end has proved that it knows its hash.
+pub(super) async fn apply<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: &mut S,
+    secured: &Secured,
+    token: &JoinToken,
+    request: Message,
+) -> Result<Joined, AttemptError> {
+    let mut frames = Frames::default();
+    ask_for_proof(socket, &mut frames, secured, token).await?;
+    send(socket, request).await?;
+    match receive_within(ADMISSION_PATIENCE, socket, &mut frames).await? {
+        Message::Joined(joined) => Ok(joined),
         Message::Refused { reason } => Err(AttemptError::Refused { reason }),
         Message::NotNow { reason } => Err(AttemptError::NotNow { reason }),
         _ => Err(AttemptError::Stranger),
@@ -214,28 +232,56 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let Some(secured) = secured else {
         return refuse(socket, "a machine joins over an encrypted connection".to_owned()).await;
     };
-    let hash = match this.service.invitation(invitation) {
-        Ok(hash) => hash,
-        Err(refusal) => return turn_away(socket, refusal).await,
-    };
-    send(socket, Message::JoinProof { proof: secured.prove(&hash.0, Side::Dialled) }).await?;
+    let hash = prove(socket, secured, this.service.invitation(invitation)).await?;
     let applicant = match receive(socket, frames).await? {
         Message::JoinRequest(applicant) => applicant,
         hello @ Message::Hello2(_) => return Ok(Invited::Member(hello)),
         _ => return refuse(socket, "a join request or a hello comes next".to_owned()).await,
     };
-    if !hash.is(&JoinToken::hash_of(&applicant.secret)) {
-        return refuse(socket, "the join token has another secret: copy the whole token".to_owned()).await;
-    }
+    check_secret(socket, &hash, &applicant.secret).await?;
     let Applicant { address, newest, .. } = applicant;
     let request = JoinRequest { invitation, hash, key: secured.peer, address, newest };
-    match this.service.join(request).await {
+    let admission = this.service.join(request).await;
+    Ok(Invited::NewMember(conclude(socket, admission).await?))
+}
+
+/// Proves that this member knows the invitation, if it has `found` the hash of its secret.
+pub(super) async fn prove<S: AsyncWrite + Unpin>(
+    socket: &mut S,
+    secured: &Secured,
+    found: Result<SecretHash, JoinRefusal>,
+) -> Result<SecretHash, HelloError> {
+    let hash = match found {
+        Ok(hash) => hash,
+        Err(refusal) => return turn_away(socket, refusal).await,
+    };
+    send(socket, Message::JoinProof { proof: secured.prove(&hash.0, Side::Dialled) }).await?;
+    Ok(hash)
+}
+
+pub(super) async fn check_secret<S: AsyncWrite + Unpin>(
+    socket: &mut S,
+    hash: &SecretHash,
+    secret: &[u8; 16],
+) -> Result<(), HelloError> {
+    if hash.is(&JoinToken::hash_of(secret)) {
+        return Ok(());
+    }
+    refuse(socket, "the join token has another secret: copy the whole token".to_owned()).await
+}
+
+/// Sends the decision of the cluster, and closes the connection. Returns the id of the machine.
+pub(super) async fn conclude<S: AsyncWrite + Unpin>(
+    socket: &mut S,
+    admission: Result<Joined, JoinRefusal>,
+) -> Result<NodeId, HelloError> {
+    match admission {
         Ok(joined) => {
             let node = joined.node;
             send(socket, Message::Joined(joined)).await?;
             // The machine has its answer, however the connection ends.
             let _ = socket.shutdown().await;
-            Ok(Invited::NewMember(node))
+            Ok(node)
         }
         Err(refusal) => turn_away(socket, refusal).await,
     }

@@ -23,26 +23,39 @@ use super::{
     secure::FIRST_BYTES,
     serving::{self, EndOfService},
     socket,
+    workers::{self, WorkerPort},
 };
 
-/// The most connections at a time. A node opens four at most, so this is enough for 32 other nodes.
+/// The most connections of peers at a time. A node opens four at most, so this is enough for 32 other nodes.
 /// `server::descriptors` reserves descriptors for them.
 const CONNECTIONS_MAX: usize = 128;
 /// The pause after a failed `accept`. Usually the process has no free file descriptor then.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The parts that all accepted connections share.
+struct Port {
+    shared: Arc<Shared>,
+    this: Arc<ThisNode>,
+    workers: Option<WorkerPort>,
+    log_limit: LogLimit,
+}
+
 /// Accepts and serves connections until the net is closed.
-pub(super) async fn run(listener: TcpListener, shared: Arc<Shared>, this: Arc<ThisNode>) {
+pub(super) async fn run(
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    this: Arc<ThisNode>,
+    workers: Option<WorkerPort>,
+) {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let log_limit = Arc::new(LogLimit::default());
-    while let Some(accepted) = shared.closing.run_until_cancelled(accept(&listener, &connections)).await {
+    let closing = shared.closing.clone();
+    let port = Arc::new(Port { shared, this, workers, log_limit: LogLimit::default() });
+    while let Some(accepted) = closing.run_until_cancelled(accept(&listener, &connections)).await {
         match accepted {
             Ok((tcp, permit)) => {
-                let (shared, this, log_limit) =
-                    (Arc::clone(&shared), Arc::clone(&this), Arc::clone(&log_limit));
+                let port = Arc::clone(&port);
                 tokio::spawn(async move {
-                    shared.closing.run_until_cancelled(serve(tcp, &shared, &this, &log_limit)).await;
-                    drop(permit);
+                    port.shared.closing.run_until_cancelled(serve(tcp, permit, &port)).await;
                 });
             }
             Err(error) => {
@@ -62,34 +75,50 @@ async fn accept(
     Ok((tcp, permit))
 }
 
-async fn serve(tcp: TcpStream, shared: &Shared, this: &ThisNode, log_limit: &LogLimit) {
+async fn serve(tcp: TcpStream, permit: OwnedSemaphorePermit, port: &Port) {
     let address = tcp.peer_addr().map_or_else(|_| "unknown".to_owned(), |address| address.to_string());
     if let Err(error) = socket::prepare(&tcp) {
         debug!(address, "cannot set the options of a peer's connection: {error}");
         return;
     }
-    match begin(tcp, shared, this, &address, log_limit).await {
+    match begin(tcp, permit, port, &address).await {
         // A port scan, or the health check of a load balancer.
         Ok(()) | Err(HelloError::Unreadable(ReadError::Closed)) => {}
         Err(error) => {
-            if let Some(suppressed) = log_limit.admit(&error.to_string(), Instant::now()) {
+            if let Some(suppressed) = port.log_limit.admit(&error.to_string(), Instant::now()) {
                 warn!(address, suppressed, "closed a connection to the peer port: {error}");
             }
         }
     }
 }
 
-/// Serves a connection. Its first bytes show whether it is encrypted.
+/// Serves a connection. Its first bytes show whether it is a worker's, or else whether it is encrypted.
 async fn begin(
     mut tcp: TcpStream,
-    shared: &Shared,
-    this: &ThisNode,
+    permit: OwnedSemaphorePermit,
+    port: &Port,
     address: &str,
-    log_limit: &LogLimit,
 ) -> Result<(), HelloError> {
     let mut first = [0; FIRST_BYTES.len()];
     let read = timeout(hello::PATIENCE, tcp.read_exact(&mut first)).await;
     read.map_err(|_late| HelloError::Silent)?.map_err(|_closed| ReadError::Closed)?;
+    match (first, &port.workers) {
+        (workers::WORK | workers::JOIN, Some(workers)) => {
+            drop(permit);
+            workers.serve(tcp, first, &port.shared.tls).await
+        }
+        // The box keeps the large state of a peer's connection out of the task of each worker.
+        _ => Box::pin(begin_with_peer(tcp, first, port, address)).await,
+    }
+}
+
+async fn begin_with_peer(
+    tcp: TcpStream,
+    first: [u8; 3],
+    port: &Port,
+    address: &str,
+) -> Result<(), HelloError> {
+    let Port { shared, this, log_limit, .. } = port;
     if first == FIRST_BYTES {
         let (socket, secured) = shared.tls.accept(tcp).await.map_err(HelloError::Unencrypted)?;
         converse(socket, Frames::default(), Some(&secured), this, address, log_limit).await

@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc};
 
-use capstan_model::members::InvitationId;
+use capstan_model::{ids::NodeId, members::InvitationId};
 use capstan_raft_store::peer::{Channel, Joined, PeerIdentity, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +58,8 @@ pub enum Message {
     },
     /// Comes instead of a proof or an admission: a machine may ask again later.
     NotNow { reason: String },
+    /// Comes instead of a `JoinRequest`, from a machine that wants to become a worker.
+    WorkerRequest(WorkerApplicant),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +105,25 @@ impl fmt::Debug for Applicant {
     }
 }
 
+/// A machine that wants to become a worker.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerApplicant {
+    /// That of the invitation.
+    pub secret: [u8; 16],
+    pub name: Arc<str>,
+    /// The newest cluster version that its binary knows.
+    pub newest: u32,
+    /// The id of a machine that has joined before, and only asks for the servers.
+    pub known_as: Option<NodeId>,
+}
+
+/// The secret stays out of logs.
+impl fmt::Debug for WorkerApplicant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "WorkerApplicant({:?}, version {})", self.name, self.newest)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use capstan_api::ports::{
@@ -110,7 +131,7 @@ mod tests {
         OutputStream, ReadJobOutput, ReadOutput, TryStatus,
     };
     use capstan_model::{
-        ids::{ClusterId, DiskId, Incarnation, JobId, NodeId, RequestId, TryNo},
+        ids::{ClusterId, DiskId, Incarnation, JobId, RequestId, TryNo},
         lrp::actual::ActualKey,
         members::KeyHash,
         time::Timestamp,
@@ -247,6 +268,15 @@ mod tests {
             (Message::Joined(joined), &[&[0, 8, 3, 4, 1, 1, 1][..], &[6; 32], b"\x03b:2\x01"].concat()),
             (Message::Removed { reason: "no".into() }, &[0, 9, 2, b'n', b'o']),
             (Message::NotNow { reason: "no".into() }, &[0, 10, 2, b'n', b'o']),
+            (
+                Message::WorkerRequest(WorkerApplicant {
+                    secret: [2; 16],
+                    name: "a".into(),
+                    newest: 4,
+                    known_as: Some(NodeId(7)),
+                }),
+                &[0, 11, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 1, b'a', 4, 1, 7],
+            ),
         ]);
     }
 

@@ -12,6 +12,7 @@
 //! * `listener`: accepts connections. `serving`: answers their calls. `exchange`: moves the bytes of both.
 //! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
 //! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
+//! * `workers`: the connections of workers to the same port.
 //! * `message`: the messages. `frame`: their encoding.
 //! * `log_limit`: limits repeated log lines.
 //!
@@ -19,7 +20,7 @@
 
 mod connect;
 mod dialer;
-mod exchange;
+pub(crate) mod exchange;
 #[doc(hidden)]
 pub mod frame;
 #[doc(hidden)]
@@ -35,6 +36,7 @@ pub mod proof;
 mod secure;
 mod serving;
 mod socket;
+pub mod workers;
 
 use std::{
     collections::BTreeMap,
@@ -55,6 +57,7 @@ use self::{
     hello::ThisNode,
     link::{Link, Needs},
     secure::Tls,
+    workers::WorkerPort,
 };
 use crate::tls::NodeKey;
 
@@ -120,9 +123,22 @@ impl PeerNet {
     /// # Panics
     /// When called twice.
     pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>) {
+        self.serve_with(listener, service, None);
+    }
+
+    /// As [`Self::serve`], and passes the connections of workers to `workers`.
+    ///
+    /// # Panics
+    /// When called twice.
+    pub fn serve_with(
+        &self,
+        listener: TcpListener,
+        service: Arc<dyn PeerService>,
+        workers: Option<WorkerPort>,
+    ) {
         let this = self.0.introduced_by(service);
         assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
-        self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this));
+        self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));
     }
 
     /// Closes all connections and the listener. Calls fail from now on.

@@ -33,7 +33,7 @@ use rustls::{
     version::TLS13,
 };
 use tokio::{
-    io::{AsyncReadExt, BufReader, Chain, Join, join},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, Chain, Join, join},
     net::{
         TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
@@ -102,9 +102,17 @@ impl Tls {
     /// # Errors
     /// The other end refuses, closes the connection or is silent.
     pub(super) async fn connect(&self, tcp: TcpStream) -> io::Result<(Dialling, Secured)> {
+        self.connect_on(BufReader::with_capacity(READ_BYTES, tcp)).await
+    }
+
+    /// As [`Self::connect`], without a buffer of its own.
+    pub(super) async fn connect_on<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(client::TlsStream<S>, Secured)> {
         // rustls wants a name, and neither sends nor checks it.
         let nobody = ServerName::from(Ipv4Addr::UNSPECIFIED);
-        let handshake = self.connector.connect(nobody, BufReader::with_capacity(READ_BYTES, tcp));
+        let handshake = self.connector.connect(nobody, stream);
         let socket = timeout(PATIENCE, handshake).await.map_err(too_late)??;
         let secured = secured(socket.get_ref().1)?;
         Ok((socket, secured))
@@ -117,7 +125,15 @@ impl Tls {
     pub(super) async fn accept(&self, tcp: TcpStream) -> io::Result<(Dialled, Secured)> {
         let (read, write) = tcp.into_split();
         let read = BufReader::with_capacity(READ_BYTES, Cursor::new(FIRST_BYTES).chain(read));
-        let handshake = self.acceptor.accept(join(read, write));
+        self.accept_on(join(read, write)).await
+    }
+
+    /// As [`Self::accept`], for a stream that still has its whole handshake. Adds no buffer.
+    pub(super) async fn accept_on<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(server::TlsStream<S>, Secured)> {
+        let handshake = self.acceptor.accept(stream);
         let socket = timeout(PATIENCE, handshake).await.map_err(too_late)??;
         let secured = secured(socket.get_ref().1)?;
         Ok((socket, secured))

@@ -9,8 +9,6 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::actors::{self, Tools};
-
 /// Dropping this ends the actors.
 pub(super) struct ActorThread {
     stop: CancellationToken,
@@ -34,8 +32,9 @@ impl ActorPulse {
 }
 
 impl ActorThread {
-    /// Starts the thread and its actors. Call it on the node's runtime, whose timers and sockets they use.
-    pub(super) fn start(tools: Tools) -> io::Result<Self> {
+    /// Starts the thread, which calls `run`. Call it on the node's runtime, whose timers and sockets the
+    /// actors use.
+    pub(super) fn start(run: impl AsyncFnOnce() + Send + 'static) -> io::Result<Self> {
         let stop = CancellationToken::new();
         let (ends, ended) = oneshot::channel();
         let (asks, mut asked) = mpsc::channel(1);
@@ -45,7 +44,7 @@ impl ActorThread {
             let _ends = ends;
             let set = LocalSet::new();
             set.spawn_local(async move { while asked.recv().await.is_some() {} });
-            runtime.block_on(set.run_until(stopped.run_until_cancelled(actors::run(tools))));
+            runtime.block_on(set.run_until(stopped.run_until_cancelled(run())));
         })?;
         Ok(Self { stop, ended, pulse: ActorPulse(asks) })
     }

@@ -50,7 +50,9 @@ fn resolve_with(
         if cell.as_ref() != Some(&host) {
             match ip_of(config, &host) {
                 Ok(_) => {}
-                Err(error @ ServerError::Interface { .. }) if !matches!(config.start, Start::Node(_)) => {
+                Err(error @ ServerError::Interface { .. })
+                    if !matches!(config.start, Start::Node(_) | Start::Worker(_)) =>
+                {
                     return Err(error);
                 }
                 // Only the other machines need to know this name.

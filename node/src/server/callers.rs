@@ -11,7 +11,7 @@ use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tracing::{debug, info};
 
 use super::{error::ServerError, founding::Founding, systemd::Systemd};
-use crate::dns::DnsServer;
+use crate::dns::{DnsServer, Lists};
 
 /// The pause after a read that found no leader.
 const RETRY_WAIT: Duration = Duration::from_millis(500);
@@ -93,7 +93,7 @@ impl Doors {
         // The lists must be there before the cluster loses its leader, with or without DNS.
         let endpoints = api.endpoints();
         if let Some(dns) = dns {
-            dns.serve(&endpoints).map_err(ServerError::system("serve DNS"))?;
+            dns.serve(Lists::Own(endpoints)).map_err(ServerError::system("serve DNS"))?;
         }
         tokio::select! {
             opened = opening.wait() => opened?,

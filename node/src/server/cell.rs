@@ -11,7 +11,7 @@ use capstan_model::lrp::{cell::Capacity, isolation::Unlimited};
 use nix::unistd::geteuid;
 use tracing::{info, warn};
 
-use super::{error::ServerError, open_node::OpenNode};
+use super::{error::ServerError, host::Host};
 use crate::{
     cell::{self, CellTools, host::CellMachine},
     config::{CellSettings, Config, directory},
@@ -60,19 +60,18 @@ fn volumes(config: &Config, executor: &HostExecutor) -> io::Result<Volumes> {
 /// Offers this machine as a cell, whose instances others reach at `address`. Only the `kept` instances of
 /// earlier incarnations still run.
 pub(super) async fn make_cell(
-    node: &OpenNode,
+    config: &Config,
+    host: &Host,
     address: &str,
     kept: Vec<KeptInstance>,
 ) -> Result<CellTools, ServerError> {
-    let OpenNode { config, executor, images, cluster, .. } = node;
+    let Host { executor, images, .. } = host;
     let failed = ServerError::system("make this node a cell");
     if let Some(images) = images {
         images.try_out().await.map_err(|failed| ServerError::Containers(failed.message))?;
-        let (images, cluster) = (Arc::clone(images), cluster.clone());
-        tokio::spawn(async move { images.networks.follow(cluster).await });
     }
-    let (host, kept_count) = (executor.instances(), kept.len());
-    let unlimited = host.unlimited().await?;
+    let (guardian, kept_count) = (executor.instances(), kept.len());
+    let unlimited = guardian.unlimited().await?;
     for Unlimited { limit, reason } in &unlimited {
         warn!(%limit, %reason, "this machine does not support a limit of instances and tasks");
     }
@@ -81,7 +80,7 @@ pub(super) async fn make_cell(
         address: address.to_owned(),
         data: config.data.canonicalize().map_err(&failed)?,
         work: executor.work_directory().map(Path::to_owned),
-        guardian: host,
+        guardian,
         unlimited,
         volumes: volumes(config, executor).map_err(&failed)?,
         images: images.clone(),

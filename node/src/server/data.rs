@@ -14,11 +14,11 @@ use nix::{
 };
 
 use super::{error::ServerError, systemd::PULSE};
-use crate::{config::unreadable::user_name, tls::KEY_FILE};
+use crate::{config::unreadable::user_name, tls::KEY_FILE, worker::identity};
 
 /// The files that the node and its guardian write beside the store. Those of jobs and instances may belong to
 /// other users.
-const OURS: [&str; 3] = [KEY_FILE, PULSE, LOCK_FILE];
+const OURS: [&str; 4] = [KEY_FILE, PULSE, LOCK_FILE, identity::FILE];
 
 /// Creates the directory if needed, and checks that this process may read and write the node's files in it.
 ///

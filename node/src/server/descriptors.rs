@@ -1,7 +1,7 @@
-//! Divides the limit of open files between the callers of the API and the databases.
+//! Divides the limit of open files between the callers of the API, the workers and the databases.
 //!
 //! Shells and service managers usually allow 1,024. If RocksDB cannot open a file, the node has to stop. So
-//! callers get a fixed share, and the node refuses further connections.
+//! callers and workers get fixed shares, and the node refuses further connections.
 
 use std::{cmp::min, io};
 
@@ -13,6 +13,8 @@ const OTHERS: u64 = 256;
 /// With a lower limit a node still starts, but serves few callers.
 const LIMIT_LEAST: u64 = 1_024;
 const CALLERS_MAX: u64 = 10_240;
+/// Enough for one server to take all workers of the largest cluster.
+const WORKERS_MAX: u64 = 16_384;
 /// The most open databases: log, state, and the state of a snapshot that arrives.
 const DATABASES: u64 = 3;
 /// With this number of table files a database has half a terabyte, and RocksDB needs no limit.
@@ -31,6 +33,8 @@ pub(super) struct Descriptors {
 pub(super) struct Shares {
     /// Connections to the HTTP API.
     pub(super) callers: usize,
+    /// Connections of workers.
+    pub(super) workers: usize,
     /// Open table files of each database; `None` for no limit.
     pub(super) tables: Option<i32>,
 }
@@ -47,9 +51,19 @@ impl Descriptors {
                 soft
             }
         };
-        let raised = Self { soft, hard, limit };
-        let Shares { callers, .. } = raised.shares();
-        info!(open_files = limit, callers_max = callers, "divided the limit of open files");
+        Ok(Self { soft, hard, limit })
+    }
+
+    /// Divides the limit, for a server.
+    pub(super) fn shares(&self) -> Shares {
+        let limit = self.limit;
+        let shares @ Shares { callers, workers, .. } = Shares::of(limit);
+        info!(
+            open_files = limit,
+            callers_max = callers,
+            workers_max = workers,
+            "divided the limit of open files"
+        );
         if limit < LIMIT_LEAST {
             warn!(
                 open_files = limit,
@@ -57,11 +71,7 @@ impl Descriptors {
                 "the limit of open files is low: raise LimitNOFILE= or ulimit -Hn to {LIMIT_LEAST}"
             );
         }
-        Ok(raised)
-    }
-
-    pub(super) fn shares(&self) -> Shares {
-        Shares::of(self.limit)
+        shares
     }
 }
 
@@ -77,9 +87,11 @@ impl Shares {
     fn of(limit: u64) -> Self {
         let rest = limit - min(OTHERS, limit / 2);
         let callers = min(rest / 2, CALLERS_MAX);
-        let tables = (rest - callers) / DATABASES;
+        let workers = min((rest - callers) / 2, WORKERS_MAX);
+        let tables = (rest - callers - workers) / DATABASES;
         Self {
             callers: usize::try_from(callers).expect("at most 10,240"),
+            workers: usize::try_from(workers).expect("at most 16,384"),
             tables: i32::try_from(tables).ok().filter(|_| tables < TABLES_ENOUGH),
         }
     }
@@ -92,13 +104,13 @@ mod tests {
     #[test]
     fn the_shares_are_within_the_limit() {
         for limit in [0, 100, 256, 1_024, 4_096, 20_000, 30_000] {
-            let Shares { callers, tables } = Shares::of(limit);
+            let Shares { callers, workers, tables } = Shares::of(limit);
             let tables = u64::try_from(tables.expect("few")).unwrap() * DATABASES;
-            assert!(callers as u64 + tables + min(OTHERS, limit / 2) <= limit, "{limit}");
+            assert!((callers + workers) as u64 + tables + min(OTHERS, limit / 2) <= limit, "{limit}");
         }
-        assert_eq!(Shares::of(1_024), Shares { callers: 384, tables: Some(128) });
+        assert_eq!(Shares::of(1_024), Shares { callers: 384, workers: 192, tables: Some(64) });
         for many in [65_536, 1 << 20, 1 << 40, u64::MAX] {
-            assert_eq!(Shares::of(many), Shares { callers: 10_240, tables: None }, "{many}");
+            assert_eq!(Shares::of(many), Shares { callers: 10_240, workers: 16_384, tables: None }, "{many}");
         }
     }
 }

@@ -67,6 +67,11 @@ pub enum ServerError {
     /// not have the removal.
     #[error("{reason}")]
     Refused { reason: String },
+    #[error("worker {node} was removed from its cluster\nnext: empty {} and join again", data.display())]
+    WorkerRemoved { node: NodeId, data: PathBuf },
+    /// For example, a copy of its data directory is connected.
+    #[error("the cluster refuses this worker: {reason}")]
+    WorkerRefused { reason: String },
     #[error(transparent)]
     Specs(#[from] SpecsDirError),
     #[error(transparent)]
@@ -116,6 +121,8 @@ impl ServerError {
             | Self::Backups(_)
             | Self::Removed { .. }
             | Self::Refused { .. }
+            | Self::WorkerRemoved { .. }
+            | Self::WorkerRefused { .. }
             | Self::Specs(_)
             | Self::Jobs(_)
             | Self::Work(_)

@@ -100,6 +100,7 @@ impl Founding {
             id: InvitationId(self.entropy.u64().to_be_bytes()),
             secret: self.entropy.u128().to_be_bytes(),
             addresses: vec![self.peer_address.clone()],
+            is_worker: false,
         };
         let invite = Invite {
             id: token.id,
@@ -156,6 +157,7 @@ mod tests {
             id: InvitationId([1; 8]),
             secret: [2; 16],
             addresses: vec!["10.0.0.11:8741".to_owned()],
+            is_worker: false,
         };
         let founded = |invitation: Option<JoinToken>| Founded {
             cluster: ClusterId(0x4c53_2f13 << 96),

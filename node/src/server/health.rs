@@ -13,9 +13,8 @@ use capstan_client::{
 use capstan_raft_store::handle::ClusterHandle;
 
 use super::{backups::Backups, machine::Machine, specs::OwnSpecs};
-use crate::{images::Images, tls::http::OwnCertificate};
+use crate::{gateway::Gateway, images::Images, tls::http::OwnCertificate};
 
-#[derive(Debug)]
 pub(super) struct Health {
     draining: AtomicBool,
     specs: OwnSpecs,
@@ -27,6 +26,7 @@ pub(super) struct Health {
     backups: Option<Backups>,
     machine: Arc<Machine>,
     images: Option<Arc<Images>>,
+    pub(super) gateway: Gateway,
 }
 
 impl Health {
@@ -37,6 +37,7 @@ impl Health {
         backups: Option<Backups>,
         machine: Arc<Machine>,
         images: Option<Arc<Images>>,
+        gateway: Gateway,
     ) -> Self {
         Self {
             draining: AtomicBool::new(false),
@@ -46,6 +47,7 @@ impl Health {
             backups,
             machine,
             images,
+            gateway,
         }
     }
 
@@ -91,6 +93,7 @@ impl NodeHealth for Health {
             backups: self.backups.as_ref().map(Backups::status),
             alarms: self.known_alarms(),
             pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
+            workers: self.gateway.summary(),
             ..self.machine.facts()
         }
     }

@@ -43,7 +43,7 @@ const UNANSWERED_MAX: u32 = 10;
 const REFUSED_MAX: u32 = 3;
 /// Short, because a restart with `--join` may wait this long, and the cluster soon replaces the instances of
 /// an unreachable node.
-const ISSUER_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const ISSUER_PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// This node, as a member of its cluster.
@@ -126,7 +126,7 @@ pub(super) async fn check_unused_token(
 
 /// Asks the members in the token until one admits this machine. Gives up after [`REFUSED_MAX`] or
 /// [`UNANSWERED_MAX`] failures, but waits without a limit while the cluster has no leader or is busy.
-async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError>) -> Result<T, JoinError> {
+pub(super) async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError>) -> Result<T, JoinError> {
     let log_limit = LogLimit::default();
     let (mut refused, mut unanswered) = (0, 0);
     loop {

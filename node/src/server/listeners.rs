@@ -23,24 +23,12 @@ impl Listeners {
     /// The node does this before it changes its data. So if another program has a port, the start fails and
     /// changes nothing.
     pub(super) fn bind(config: &Config) -> Result<Self, ServerError> {
-        let failed = |setting, address| {
-            move |source: io::Error| match source.kind() {
-                io::ErrorKind::AddrNotAvailable => ServerError::NoAddress { setting, address },
-                _ => ServerError::Listen { setting, address, source },
-            }
-        };
         let (http, peer) = (config.http_listen, config.peer_listen);
         Ok(Self {
             http: listen(http).map_err(failed("http.listen", http))?,
             loopback: listen_on_loopback(http),
             peer: listen(peer).map_err(failed("peer.listen", peer))?,
-            dns: match config.settings.endpoints.dns {
-                Some(address) => Some(DnsServer::bind(address).map_err(failed("endpoints.dns", address))?),
-                // Containers need a server, at any address.
-                None if config.settings.cell.images => DnsServer::bind_default()
-                    .or_else(|| DnsServer::bind((Ipv4Addr::LOCALHOST, 0).into()).ok()),
-                None => DnsServer::bind_default(),
-            },
+            dns: bind_dns(config)?,
         })
     }
 
@@ -50,6 +38,25 @@ impl Listeners {
         let main = tokio::net::TcpListener::from_std(http)?;
         let loopback = loopback.map(tokio::net::TcpListener::from_std).transpose()?;
         Ok((Doors { main, loopback, dns }, tokio::net::TcpListener::from_std(peer)?))
+    }
+}
+
+/// Binds the DNS server, the only listener that a worker has too.
+pub(super) fn bind_dns(config: &Config) -> Result<Option<DnsServer>, ServerError> {
+    Ok(match config.settings.endpoints.dns {
+        Some(address) => Some(DnsServer::bind(address).map_err(failed("endpoints.dns", address))?),
+        // Containers need a server, at any address.
+        None if config.settings.cell.images => {
+            DnsServer::bind_default().or_else(|| DnsServer::bind((Ipv4Addr::LOCALHOST, 0).into()).ok())
+        }
+        None => DnsServer::bind_default(),
+    })
+}
+
+fn failed(setting: &'static str, address: SocketAddr) -> impl Fn(io::Error) -> ServerError {
+    move |source| match source.kind() {
+        io::ErrorKind::AddrNotAvailable => ServerError::NoAddress { setting, address },
+        _ => ServerError::Listen { setting, address, source },
     }
 }
 

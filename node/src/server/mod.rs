@@ -1,6 +1,6 @@
 //! `capstan server`: runs one node.
 //!
-//! A node starts in this order, and stops in the reverse one:
+//! A server starts in this order, and stops in the reverse one:
 //!
 //! 1. It reaches its guardian service, or starts a guardian, while the process has one thread.
 //! 2. It joins a cluster or restores one, if it should and has not yet.
@@ -12,6 +12,8 @@
 //!
 //! * `preparing` has steps 1 to 4, `serving` has steps 5 and 6, and `stopping` ends the node. `open_node` has
 //!   the parts of a node that most other modules use.
+//! * `worker` starts a worker instead, which has no store, peers or API, and `worker_join` gives it its identity.
+//!   `host` has the steps that both kinds share, and `server_role` the steps of stopping that only a server has.
 //! * `joining` makes this machine a member of a cluster. `founding` completes a new cluster, and `restoring`
 //!   makes one of a backup.
 //! * `data` checks the data directory, `space` waits for disk space, and `storage` opens the store.
@@ -35,6 +37,7 @@ mod descriptors;
 mod error;
 mod founding;
 mod health;
+mod host;
 mod jobs_surface;
 mod joining;
 mod listeners;
@@ -44,6 +47,7 @@ mod own_token;
 mod page;
 mod preparing;
 mod restoring;
+mod server_role;
 mod serving;
 mod signals;
 mod space;
@@ -52,6 +56,8 @@ mod stopping;
 mod storage;
 mod systemd;
 mod work;
+mod worker;
+mod worker_join;
 
 use std::process;
 
@@ -60,12 +66,8 @@ use tracing::{info, warn};
 
 pub(crate) use self::{admin_token::WANTED as ADMIN_TOKEN_WANTED, data::prepare as prepare_data};
 use self::{
-    descriptors::{Descriptors, Shares},
-    preparing::Preparation,
-    signals::Stop,
-    specs::OwnSpecs,
-    stopping::STOP_PATIENCE,
-    systemd::Systemd,
+    descriptors::Descriptors, preparing::Preparation, signals::Stop, specs::OwnSpecs,
+    stopping::STOP_PATIENCE, systemd::Systemd, worker::WorkerStart,
 };
 pub use self::{
     error::{EXIT_GUARDIAN, EXIT_STORAGE, ServerError},
@@ -102,7 +104,11 @@ pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines)
     addresses::resolve(&mut config)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);
-    let preparation = Preparation::begin(config, log_lines)?;
+    let begun = if config.start.is_worker() {
+        Begun::Worker(Box::new(WorkerStart::begin(config)?))
+    } else {
+        Begun::Server(Box::new(Preparation::begin(config, log_lines)?))
+    };
     let descriptors = Descriptors::raise();
     let descriptors = descriptors.map_err(ServerError::system("raise the limit of open files"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -110,7 +116,7 @@ pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines)
         .enable_all()
         .build()
         .map_err(ServerError::system("start a runtime"))?;
-    let result = runtime.block_on(run_prepared(preparation, supervision, descriptors.shares()));
+    let result = runtime.block_on(run_begun(begun, supervision, &descriptors));
     if matches!(result, Ok(End::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. }))
         && let Err(error) = directory::note_removal(&data)
     {
@@ -154,14 +160,15 @@ pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
 }
 
 fn log_start(config: &Config) {
+    let of_server = (!config.start.is_worker()).then_some(config);
     info!(
         node = config.node().map(|node| node.0),
         version = env!("CARGO_PKG_VERSION"),
         pid = process::id(),
         data = %config.data.display(),
-        http = %config.http_listen,
-        peer = %config.peer_listen,
-        voters = config.voters.len(),
+        http = of_server.map(|config| display(config.http_listen)),
+        peer = of_server.map(|config| display(config.peer_listen)),
+        voters = of_server.map(|config| config.voters.len()),
         slots = config.slots,
         "starting"
     );
@@ -170,21 +177,32 @@ fn log_start(config: &Config) {
     }
 }
 
-/// Opens the node, serves until it has a reason to stop, and stops it. Returns the reason.
-async fn run_prepared(
-    preparation: Preparation,
+/// A node whose runtime has not started yet.
+enum Begun {
+    Server(Box<Preparation>),
+    Worker(Box<WorkerStart>),
+}
+
+/// Opens the node, runs until it has a reason to stop, and stops it. Returns the reason.
+async fn run_begun(
+    begun: Begun,
     supervision: Supervision,
-    shares: Shares,
+    descriptors: &Descriptors,
 ) -> Result<End, ServerError> {
     let (systemd, vital) = (Systemd::of_environment(), watch::Sender::new(None));
     tokio::spawn(systemd.clone().report_progress(vital.subscribe()));
     let mut stop = Stop::listen(supervision).map_err(ServerError::system("listen to signals"))?;
+    let preparation = match begun {
+        Begun::Server(preparation) => preparation,
+        Begun::Worker(worker) => return worker.run(&systemd, &vital, &mut stop).await,
+    };
+    let shares = descriptors.shares();
     let Some(prepared) = preparation.open(supervision, shares, &mut stop).await? else {
         return Ok(End::Stopped);
     };
     joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
-    let mut serving = prepared.serve(shares.callers, systemd, &vital)?;
-    let reason = serving.reason_to_stop(&mut stop).await;
-    serving.stop(&reason, &mut stop).await;
+    let mut running = prepared.serve(shares, systemd, &vital)?;
+    let reason = running.until_stopped(&mut stop).await;
+    running.role.node.net.close();
     reason
 }

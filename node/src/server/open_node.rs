@@ -1,22 +1,17 @@
-//! A node with an open store.
+//! A server with an open store.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use capstan_model::{
     members::{self, Removed},
     versions::{self, Wish},
 };
 use capstan_raft_store::handle::ClusterHandle;
-use tokio::task::spawn_blocking;
-use tracing::{info, warn};
+use tracing::info;
 
-use super::{cell::make_cell, error::ServerError, joining::Member};
+use super::{error::ServerError, host::Host, joining::Member};
 use crate::{
-    cell::CellTools,
     config::{Config, Start},
-    executor::host::HostExecutor,
-    images::Images,
-    jobs::JobTypes,
     peer_net::PeerNet,
     tls::NodeKey,
 };
@@ -26,10 +21,7 @@ pub(super) struct OpenNode {
     pub(super) config: Config,
     pub(super) member: Member,
     pub(super) key: Arc<NodeKey>,
-    pub(super) job_types: JobTypes,
-    pub(super) executor: Arc<HostExecutor>,
-    /// `None` without `cell.images`.
-    pub(super) images: Option<Arc<Images>>,
+    pub(super) host: Host,
     pub(super) net: PeerNet,
     pub(super) cluster: ClusterHandle,
 }
@@ -68,30 +60,9 @@ impl OpenNode {
         matches!(config.start, Start::Found | Start::Restore(_)) || is_first && cluster.cluster_id().is_none()
     }
 
-    /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
-    /// the tools of the cell, if the node is one. The cell gets the instances that a guardian service has
-    /// kept.
-    pub(super) async fn begin_incarnation(&self) -> Result<Option<CellTools>, ServerError> {
-        let Self { config, member, executor, cluster, .. } = self;
-        if !executor.is_service() {
-            end_earlier_processes(config).await?;
-        }
-        let keeps = self.keeps_instances();
-        executor.begin_with(cluster.incarnation(), keeps).await?;
-        if !config.settings.cell.enabled {
-            return Ok(None);
-        }
-        let kept = if keeps { executor.instances().kept().await? } else { Vec::new() };
-        let address = config.cell_address.as_ref().unwrap_or(&member.host);
-        make_cell(self, address, kept).await.map(Some)
-    }
-
     /// Whether the next incarnation of this node takes over the instances and tasks of this one.
     pub(super) fn keeps_instances(&self) -> bool {
-        let Self { config, executor, cluster, .. } = self;
-        executor.is_service()
-            && config.settings.cell.enabled
-            && cluster.view().state().allows(versions::UPDATES)
+        self.host.can_keep(&self.config) && self.cluster.view().state().allows(versions::UPDATES)
     }
 
     pub(super) fn log_opened(&self) {
@@ -107,17 +78,4 @@ pub(super) fn removal(cluster: &ClusterHandle) -> Option<Removed> {
         members::Member::Removed(removed) => Some(removed.clone()),
         members::Member::Present(_) => None,
     }
-}
-
-async fn end_earlier_processes(config: &Config) -> Result<(), ServerError> {
-    let data = config.data.clone();
-    let cleared = spawn_blocking(move || capstan_guardian::clean_up(&data))
-        .await
-        .map_err(io::Error::other)
-        .flatten()
-        .map_err(ServerError::EarlierProcesses)?;
-    if cleared.killed > 0 || cleared.waited {
-        warn!(killed = cleared.killed, waited = cleared.waited, "ended processes of an earlier incarnation");
-    }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Prepares a node, up to its open store. Until then, the node starts no work and answers no calls.
+//! Prepares a server, up to its open store. Until then, the node starts no work and answers no calls.
 
 use std::{io, sync::Arc};
 
@@ -9,35 +9,27 @@ use tokio::{
     net::TcpListener,
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
-    time::timeout,
 };
-use tracing::info;
 
 use super::{
     Supervision,
     callers::Doors,
-    cell, data,
     descriptors::Shares,
     error::ServerError,
+    host::{self, Host},
     joining::{self, Member},
     listeners::Listeners,
     open_node::OpenNode,
     restoring,
     signals::Stop,
     specs::OwnSpecs,
-    stopping::{GuardianEnd, STOP_PATIENCE, guardian_end},
+    stopping::GuardianEnd,
     storage::{self, data_directory, open_once_there_is_room, open_unless_stopped},
-    work,
 };
 use crate::{
     cell::CellTools,
-    config::{
-        Config, Secret, Start,
-        directory::{self, FOUND_WANTED, JOIN_WANTED},
-    },
-    executor::{Executor, host::HostExecutor},
-    instance::network::namespace::Namespace,
-    jobs::{JobTypes, lrp, plugin},
+    config::{Config, Secret, Start},
+    jobs::{JobTypes, lrp},
     peer_net::{PeerNet, PeerNetOptions},
     telemetry::{Metrics, RecentLines},
     tls::NodeKey,
@@ -79,23 +71,11 @@ impl Preparation {
     /// Does everything that must happen before the runtime starts. Call it while the process has one thread.
     pub(super) fn begin(config: Config, log_lines: RecentLines) -> Result<Self, ServerError> {
         let specs = OwnSpecs::load(config.settings.specs.directory.clone())?;
-        if config.settings.cell.enabled && config.settings.cell.netns {
-            Namespace::make().map_err(ServerError::Networks)?;
-        }
-        data::prepare(&config.data)?;
+        host::check_machine(&config)?;
         let listeners = Listeners::bind(&config)?;
-        let in_data = |source| ServerError::Data { path: config.data.clone(), source };
-        let key = Arc::new(NodeKey::load_or_create(&config.data).map_err(in_data)?);
-        note_start(&config).map_err(in_data)?;
+        let (key, guardian) = host::begin(&config)?;
         let metrics = Metrics::start().map_err(io::Error::other);
         let metrics = Arc::new(metrics.map_err(ServerError::system("collect metrics"))?);
-        let guardian = match Guardian::reach(&config.data)? {
-            Some(service) => service,
-            None => {
-                info!("no guardian service listens in the data directory: all processes end with this node");
-                Guardian::launch(&config.data).map_err(ServerError::system("start the guardian"))?
-            }
-        };
         Ok(Self { config, listeners, key, guardian, shown: Shown { specs, metrics, log_lines } })
     }
 
@@ -110,20 +90,14 @@ impl Preparation {
         let Self { config, listeners, key, guardian, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let (doors, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
-        let executor = HostExecutor::connect(guardian).map_err(ServerError::system("reach the guardian"))?;
-        let executor = Arc::new(executor.traced(config.settings.telemetry.otlp.is_some()));
-        // This must receive every event, because the guardian may die while the node starts.
-        let guardian_end = guardian_end(executor.events());
-        work::isolate(&config, &executor).await?;
-        let images = cell::images(&config, &executor, doors.dns.as_ref())?;
-        let (mut job_types, surface) = job_types(&config, &doors, &executor)?;
-        if let Some(images) = &images {
-            executor.clean_up_with(images);
-            job_types.run_images(Arc::clone(images) as _);
-        }
+        let on_loopback = doors.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
+        let surface = watch::Sender::new(lrp::Surface::of(&config, on_loopback));
+        let mut job_types = JobTypes::built_in();
+        job_types.reach_lrps(surface.subscribe());
+        let (host, guardian_end) = Host::open(&config, guardian, job_types, doors.dns.as_ref()).await?;
 
         let Some(member) = member(&config, shares, &key, stop).await? else {
-            end_kept(&executor, stop).await;
+            host.end_kept(stop).await;
             return Ok(None);
         };
         let net = PeerNet::new(PeerNetOptions {
@@ -138,7 +112,7 @@ impl Preparation {
             config: &config,
             member: &member,
             key: &key,
-            job_types: &job_types,
+            job_types: &host.job_types,
             net: &net,
         };
         let opened = match supervision {
@@ -146,16 +120,17 @@ impl Preparation {
             Supervision::Stdin => open_once_there_is_room(store, shares, stop).await?,
         };
         let Some(Started { handle: cluster, peers: store_service }) = opened else {
-            end_kept(&executor, stop).await;
+            host.end_kept(stop).await;
             return Ok(None);
         };
 
-        let node = OpenNode { config, member, key, job_types, executor, images, net, cluster };
+        let node = OpenNode { config, member, key, host, net, cluster };
         let begin = async {
             node.may_start()?;
             node.raise_version_if_founding()?;
             node.log_opened();
-            node.begin_incarnation().await
+            let (incarnation, keeps) = (node.cluster.incarnation(), node.keeps_instances());
+            node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps).await
         };
         let cell = begin.await;
         if cell.is_err() {
@@ -177,51 +152,6 @@ impl Preparation {
     }
 }
 
-/// Ends the instances that a guardian service has kept, for a node that is stopped before it could take them
-/// over. They stay if it starts again at once.
-async fn end_kept(executor: &HostExecutor, stop: &Stop) {
-    if executor.is_service() && !stop.is_restart() {
-        // After the time limit, the guardian waits for the next node, and then ends them itself.
-        let _ = timeout(STOP_PATIENCE, executor.shut_down()).await;
-    }
-}
-
-/// Notes in the data directory how the node starts, if its next start depends on that.
-fn note_start(config: &Config) -> io::Result<()> {
-    let data = &config.data;
-    match config.start {
-        Start::Found => directory::begin_founding(data)?,
-        Start::Node(_) => {
-            for file in [FOUND_WANTED, JOIN_WANTED].into_iter().filter(|file| data.join(file).exists()) {
-                info!(file, "the data directory belongs to a node already: removing this file");
-                directory::remove(data, file)?;
-            }
-        }
-        Start::Join(_) | Start::Restore(_) => {}
-    }
-    match &config.host {
-        Some(host) if config.me().is_none() => directory::keep_host(data, host),
-        _ => Ok(()),
-    }
-}
-
-/// The job types of this node, and the sender of the addresses and credentials that `lrp/…` jobs use.
-fn job_types(
-    config: &Config,
-    doors: &Doors,
-    executor: &Arc<HostExecutor>,
-) -> Result<(JobTypes, watch::Sender<lrp::Surface>), ServerError> {
-    let mut job_types = JobTypes::built_in();
-    let on_loopback = doors.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
-    let surface = watch::Sender::new(lrp::Surface::of(config, on_loopback));
-    job_types.reach_lrps(surface.subscribe());
-    if let Some(directory) = &config.settings.jobs.directory {
-        let executor = Arc::clone(executor) as Arc<dyn Executor>;
-        plugin::discover(directory, &executor, &mut job_types)?;
-    }
-    Ok((job_types, surface))
-}
-
 /// Returns this node as a member of its cluster. A node without a cluster first joins or restores one. `None`
 /// if the node is stopped meanwhile.
 async fn member(
@@ -236,14 +166,8 @@ async fn member(
             Start::Restore(restoration) => {
                 restoring::begin(config, restoration, key, data_directory(config, shares)?).await
             }
-            Start::Node(_) | Start::Found => Ok(Member::of(config)),
+            Start::Node(_) | Start::Worker(_) | Start::Found => Ok(Member::of(config)),
         }
     };
-    tokio::select! {
-        member = member => member.map(Some),
-        reason = stop.requested() => {
-            info!("stopping: {reason}");
-            Ok(None)
-        }
-    }
+    stop.unless_requested(member).await.transpose()
 }

@@ -1,4 +1,4 @@
-//! Starts the work of a prepared node, and serves its peers and callers.
+//! Starts the work of a prepared server, and serves its peers and callers.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -11,14 +11,15 @@ use capstan_api::{
 };
 use capstan_model::settings::PlainHttp;
 use capstan_raft_store::peer::{PeerService, Transport};
-use futures::future::{Fuse, FutureExt};
-use tokio::{net::TcpListener, signal::unix::Signal, sync::watch, task::JoinHandle, time::interval};
+use futures::future::FutureExt;
+use tokio::{signal::unix::Signal, sync::watch, time::interval};
 
 use super::{
     actor_thread::ActorThread,
     admin_token,
     backups::Backups,
     callers::Opening,
+    descriptors::Shares,
     error::ServerError,
     founding::Founding,
     health::Health,
@@ -27,30 +28,33 @@ use super::{
     open_node::OpenNode,
     page::Page,
     preparing::{Prepared, Shown},
+    server_role::Server,
     specs,
-    stopping::GuardianEnd,
+    stopping::Running,
     systemd::{Systemd, Vital},
     work,
 };
 use crate::{
-    actors::{Alarm, BackupFirst, Tools, liveness},
+    actors::{self, Alarm, BackupFirst, Tools, liveness},
     callbacks::HttpCallbacks,
     cell::CellTools,
     clock::SystemClock,
     config::{Config, Start},
     entropy::SystemEntropy,
-    exec::{AllSessions, Sessions},
+    exec::AllSessions,
     executor::lease,
+    gateway::{Gateway, GatewayParts},
     image_tags::TagResolver,
-    instance::host::Folders,
     instance_output::Outputs,
     instance_usage::Usages,
     job_output::JobOutputs,
     keyring::{KeyFile, Keyring},
+    link::ServerLink,
     live_status::Statuses,
     node_status::AskedNodes,
+    peer_net::workers::WorkerPort,
     peer_spans::WithRequestIds,
-    peers_answered::PeersAnswered,
+    peers_answered::{CellCalls, PeersAnswered},
     telemetry::Metrics,
     tls::{self, authority::RealAuthorities, http::OwnCertificate},
     traces,
@@ -60,33 +64,14 @@ use crate::{
 const HTTP_DRAIN: Duration = Duration::from_secs(3);
 const METRICS_UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// A node that serves, with the parts that have to end in order.
-pub(super) struct Serving {
-    pub(super) node: OpenNode,
-    pub(super) guardian_end: GuardianEnd,
-    pub(super) actors: ActorThread,
-    /// `None` if the node is no cell.
-    pub(super) cell: Option<CellTools>,
-    pub(super) health: Arc<Health>,
-    pub(super) http: HttpServer,
-}
-
-/// The task that serves callers.
-pub(super) struct HttpServer {
-    /// Ends the task once it has the value true.
-    pub(super) stop: watch::Sender<bool>,
-    pub(super) task: Fuse<JoinHandle<Result<(), ServerError>>>,
-}
-
 /// Finds answers about running processes, also those of other nodes.
 struct Answers {
     statuses: Statuses,
-    outputs: Outputs,
     job_outputs: JobOutputs,
-    usages: Usages,
-    image_tags: TagResolver,
-    sessions: Sessions,
+    cell: CellCalls,
     keyring: Keyring,
+    /// Reaches servers and workers, for HTTP handlers.
+    transport: Arc<dyn Transport>,
     /// Gets the API once this node serves callers.
     api: Arc<OnceLock<Api>>,
 }
@@ -95,32 +80,36 @@ impl Prepared {
     /// Starts the node's work, and everything that runs beside it. Call it on the node's runtime.
     pub(super) fn serve(
         self,
-        callers_max: usize,
+        shares: Shares,
         systemd: Systemd,
         vital: &watch::Sender<Option<Vital>>,
-    ) -> Result<Serving, ServerError> {
+    ) -> Result<Running<Server>, ServerError> {
         let Self { node, cell, guardian_end, surface, peer_listener, store_service, doors, shown, hangup } =
             self;
         let (config, cluster) = (&node.config, &node.cluster);
         cluster.begin_reports();
-        tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.executor) as _));
+        tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.host.executor) as _));
         let keys = Box::new(KeyFile::of(&config.data));
         let keyring =
             Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
         let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
         tokio::spawn(keyring.clone().follow());
-        let answers = answer_peers(&node, cell.as_ref(), peer_listener, store_service, keyring.clone());
+        let gateway = start_gateway(&node, keyring.clone());
+        let answers = Answers::new(&node, cell.as_ref(), keyring.clone(), &gateway);
+        let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
+        node.net.serve_with(peer_listener, answers.for_peers(store_service, gateway.clone()), Some(workers));
         // This must begin before the first job starts.
         let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
         tokio::spawn(surface.follow());
         let backups = Backups::new(&config.settings.backup);
-        let actors = ActorThread::start(tools(&node, cell.clone(), backups.clone(), keyring.clone()));
+        let tools = tools(&node, cell.clone(), backups.clone(), keyring.clone(), &gateway);
+        let actors = ActorThread::start(async || actors::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let (data, pulse) = (config.data.clone(), actors.pulse());
-        vital.send_replace(Some(Vital { cluster: cluster.clone(), actors: pulse, data }));
+        vital.send_replace(Some(Vital { cluster: Some(cluster.clone()), actors: pulse, data }));
 
         let certificate = own_certificate(config);
-        let work_is_admin = work::is_admin(config, &node.executor);
+        let work_is_admin = work::is_admin(config, &node.host.executor);
         let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone(), work_is_admin));
         let health = Arc::new(Health::new(
             shown.specs.clone(),
@@ -128,84 +117,92 @@ impl Prepared {
             config.http_needs_auth.then(|| cluster.clone()),
             backups.clone(),
             Arc::clone(&machine),
-            node.images.clone(),
+            node.host.images.clone(),
+            gateway.clone(),
         ));
         let api = api(&node, answers, &shown, &health);
+        gateway.list_endpoints(api.endpoints());
         let tls = Some(certificates(&node, certificate));
-        let options = HttpOptions { connections_max: callers_max, drain_max: HTTP_DRAIN, tls };
-        let (stop, stopped) = watch::channel(false);
-        let task = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
+        let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
+        let (stop_http, stopped) = watch::channel(false);
+        let http = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
+        let link =
+            Arc::new(ServerLink::new(cluster.clone(), Arc::new(keyring.clone()), Arc::new(SystemEntropy)));
         start_helpers(&node, shown, machine, backups, keyring, hangup);
-        Ok(Serving { node, guardian_end, actors, cell, health, http: HttpServer { stop, task } })
+        let executor = Arc::clone(&node.host.executor);
+        Ok(Running {
+            role: Server { node, health, stop_http, http },
+            link,
+            executor,
+            guardian_end,
+            actors,
+            cell,
+        })
     }
 }
 
-/// Begins to answer the other nodes.
-fn answer_peers(
-    node: &OpenNode,
-    cell: Option<&CellTools>,
-    listener: TcpListener,
-    store: Arc<dyn PeerService>,
-    keyring: Keyring,
-) -> Answers {
-    let statuses = Statuses {
+fn start_gateway(node: &OpenNode, keyring: Keyring) -> Gateway {
+    Gateway::start(GatewayParts {
         cluster: node.cluster.clone(),
-        executor: Arc::clone(&node.executor) as _,
-        jobs: node.job_types.clone(),
-        transport: handlers_transport(node),
-    };
-    let outputs = Outputs {
-        folders: Folders::of(&node.config.data),
-        me: node.member.node,
-        transport: handlers_transport(node),
-    };
-    let job_outputs = JobOutputs {
-        cluster: node.cluster.clone(),
-        executor: Arc::clone(&node.executor) as _,
-        transport: handlers_transport(node),
-    };
-    let usages = Usages {
-        guardian: node.executor.instances(),
-        me: node.member.node,
-        transport: handlers_transport(node),
-    };
-    let drivers = cell.map(|cell| Arc::clone(&cell.drivers));
-    let image_tags = TagResolver {
-        cluster: node.cluster.clone(),
-        drivers: drivers.clone(),
-        transport: handlers_transport(node),
-    };
-    let in_data = Folders::of(&node.config.data);
-    let folders = node.executor.work_directory().map_or(in_data.clone(), |work| in_data.with_work_in(work));
-    let sessions = Sessions::new(drivers, folders.downloads);
-    let api = Arc::new(OnceLock::new());
-    let answers = PeersAnswered {
-        store,
-        statuses: statuses.clone(),
-        outputs: outputs.clone(),
-        job_outputs: job_outputs.clone(),
-        usages: usages.clone(),
-        image_tags: image_tags.clone(),
-        sessions: sessions.clone(),
-        keyring: keyring.clone(),
-        api: Arc::clone(&api),
-    };
-    node.net.serve(listener, Arc::new(answers));
-    Answers { statuses, outputs, job_outputs, usages, image_tags, sessions, keyring, api }
+        transport: Arc::new(node.net.clone()),
+        secret_keys: Arc::new(keyring),
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        timing: node.config.timing.clone(),
+    })
 }
 
-fn handlers_transport(node: &OpenNode) -> Arc<dyn Transport> {
-    Arc::new(WithRequestIds { transport: Arc::new(node.net.clone()), cluster: node.cluster.clone() })
+impl Answers {
+    fn new(node: &OpenNode, cell: Option<&CellTools>, keyring: Keyring, gateway: &Gateway) -> Self {
+        let OpenNode { config, host, net, cluster, .. } = node;
+        let transport = gateway.transport(Arc::new(net.clone()));
+        let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: cluster.clone() });
+        Self {
+            statuses: Statuses {
+                cluster: cluster.clone(),
+                executor: Arc::clone(&host.executor) as _,
+                jobs: host.job_types.clone(),
+                transport: Arc::clone(&transport),
+            },
+            job_outputs: JobOutputs {
+                cluster: cluster.clone(),
+                executor: Arc::clone(&host.executor) as _,
+                transport: Arc::clone(&transport),
+            },
+            cell: host.cell_calls(config, cell),
+            keyring,
+            transport,
+            api: Arc::default(),
+        }
+    }
+
+    fn for_peers(&self, store: Arc<dyn PeerService>, gateway: Gateway) -> Arc<dyn PeerService> {
+        Arc::new(PeersAnswered {
+            store,
+            statuses: self.statuses.clone(),
+            job_outputs: self.job_outputs.clone(),
+            keyring: self.keyring.clone(),
+            cell: self.cell.clone(),
+            gateway,
+            api: Arc::clone(&self.api),
+        })
+    }
 }
 
 /// The dependencies of the actors.
-fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>, keyring: Keyring) -> Tools {
+fn tools(
+    node: &OpenNode,
+    cell: Option<CellTools>,
+    backups: Option<Backups>,
+    keyring: Keyring,
+    gateway: &Gateway,
+) -> Tools {
     let config = &node.config;
     Tools {
         alarm: Alarm::default(),
         cluster: node.cluster.clone(),
-        executor: Arc::clone(&node.executor) as _,
-        jobs: node.job_types.clone(),
+        executor: Arc::clone(&node.host.executor) as _,
+        jobs: node.host.job_types.clone(),
         specs: Arc::default(),
         secret_keys: Arc::new(keyring),
         clock: Arc::new(SystemClock),
@@ -218,9 +215,11 @@ fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>, key
         // Clients of a cluster with configured voters may know only plain HTTP.
         plain_http: match config.start {
             Start::Found => PlainHttp::Loopback,
-            Start::Node(_) | Start::Join(_) | Start::Restore(_) => PlainHttp::Anywhere,
+            Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => PlainHttp::Anywhere,
         },
         backup_first: backups.map(|backups| Arc::new(backups) as Arc<dyn BackupFirst>),
+        name: config.name(),
+        workers: gateway.roster(),
         state_bytes_max: capstan_model::budget::of_memory(crate::cell::capacity::own_memory_bytes()),
     }
 }
@@ -228,21 +227,19 @@ fn tools(node: &OpenNode, cell: Option<CellTools>, backups: Option<Backups>, key
 fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
+    let CellCalls { folders, guardian, drivers, sessions } = answers.cell;
+    let (me, transport) = (node.member.node, || Arc::clone(&answers.transport));
     let parts = capstan_api::Parts {
         cluster: node.cluster.clone(),
         workflows: Arc::new(shown.specs.clone()),
-        job_types: Arc::new(node.job_types.clone()),
+        job_types: Arc::new(node.host.job_types.clone()),
         live_status: Arc::new(answers.statuses),
-        output: Arc::new(answers.outputs),
+        output: Arc::new(Outputs { folders, me, transport: transport() }),
         job_output: Arc::new(answers.job_outputs),
-        instance_usage: Arc::new(answers.usages),
-        exec: Arc::new(AllSessions {
-            own: answers.sessions,
-            me: node.member.node,
-            transport: handlers_transport(node),
-        }),
-        image_tags: Arc::new(answers.image_tags),
-        other_nodes: Arc::new(AskedNodes { transport: handlers_transport(node) }),
+        instance_usage: Arc::new(Usages { guardian, me, transport: transport() }),
+        exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
+        image_tags: Arc::new(TagResolver { cluster: node.cluster.clone(), drivers, transport: transport() }),
+        other_nodes: Arc::new(AskedNodes { transport: transport() }),
         health: Arc::clone(health) as _,
         metrics: Arc::new(metrics),
         log_lines: Arc::new(shown.log_lines.clone()),
@@ -271,7 +268,7 @@ fn opening(node: &OpenNode) -> Opening {
             entropy: Arc::new(SystemEntropy),
         })),
         Start::Node(_) if config.me().is_some() => Opening::AtOnce,
-        Start::Node(_) | Start::Join(_) | Start::Restore(_) => Opening::Informed {
+        Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => Opening::Informed {
             cluster: cluster.clone(),
             exposed: config.http_needs_auth.then_some(config.http_listen),
         },

@@ -62,6 +62,17 @@ impl Stop {
         self.last == Some(StopRequest::Restart)
     }
 
+    /// Runs a step of the start. `None` if the node is stopped meanwhile.
+    pub(super) async fn unless_requested<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            done = step => Some(done),
+            request = self.requested() => {
+                tracing::info!("stopping: {request}");
+                None
+            }
+        }
+    }
+
     /// Waits for the next signal, or the end of the supervisor.
     pub(super) async fn requested(&mut self) -> StopRequest {
         let supervisor_gone = async {

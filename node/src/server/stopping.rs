@@ -1,22 +1,20 @@
 //! Waits until a node has a reason to stop, and stops it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use capstan_raft_store::handle::ClusterHandle;
 use futures::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tokio::{
     sync::broadcast::{self, error::RecvError},
-    time::{sleep, timeout},
+    time::timeout,
 };
 use tracing::{error, info, warn};
 
-use super::{End, error::ServerError, open_node::removal, serving::Serving, signals::Stop};
+use super::{End, actor_thread::ActorThread, error::ServerError, signals::Stop};
 use crate::{
     cell::CellTools,
     config::EXIT_CONFIG,
-    executor::{ExecEvent, Executor, Standing},
-    instance::stop::StopRules,
-    leave, lost,
+    executor::{ExecEvent, Executor, Standing, host::HostExecutor},
+    link::Link,
 };
 
 /// The limit for all steps of stopping. After it the process ends as in a crash.
@@ -25,8 +23,6 @@ pub(super) const STOP_PATIENCE: Duration = Duration::from_secs(10);
 const INSTANCES_PATIENCE: Duration = Duration::from_secs(35);
 /// The time for the reports of instances and tasks that have just ended, when a guardian keeps the others.
 const LAST_REPORTS: Duration = Duration::from_secs(1);
-/// Longer than the time for which the leader still sends its log to a removed node.
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Completes when the guardian has ended.
 pub(super) type GuardianEnd = Fuse<BoxFuture<'static, ()>>;
@@ -45,58 +41,76 @@ async fn guardian_gone(mut events: broadcast::Receiver<ExecEvent>) {
     }
 }
 
-/// Waits until another member has refused this node as removed, and returns its reason. It returns late, so
-/// that the node can first find its removal in its own log, and end without an error.
-async fn refused_as_removed(cluster: &ClusterHandle) -> String {
-    let reason = cluster.refused_as_removed().await;
-    sleep(REMOVAL_PATIENCE).await;
-    reason
+/// The steps of stopping in which servers and workers differ.
+pub(super) trait Role {
+    /// Waits until the cluster, or a part that only this kind of node has, ends the node.
+    async fn ended(&mut self) -> Result<End, ServerError>;
+
+    /// Whether the next incarnation of this node takes over the instances and tasks of this one.
+    fn keeps_instances(&self) -> bool;
+
+    /// Lets other nodes take the work. If the node `restarts`, its instances and tasks stay.
+    async fn hand_over(&self, restarts: bool);
+
+    /// Reports that the node takes no new requests.
+    fn drain(&self) {}
+
+    /// Accepts no more callers. The result waits for those that are left.
+    fn close_api(&mut self) -> impl Future<Output = ()> {
+        async {}
+    }
+
+    /// Sends no more reports to the cluster.
+    async fn disconnect(&mut self);
+}
+
+/// A node that runs, with the parts that have to end in order.
+pub(super) struct Running<R> {
+    pub(super) role: R,
+    pub(super) link: Arc<dyn Link>,
+    pub(super) executor: Arc<HostExecutor>,
+    pub(super) guardian_end: GuardianEnd,
+    pub(super) actors: ActorThread,
+    /// `None` if the node is no cell.
+    pub(super) cell: Option<CellTools>,
 }
 
 /// Stops the instances and tasks that are still here, also those that another cell has replaced just now.
-async fn stop_instances(cell: Option<&CellTools>, cluster: &ClusterHandle) {
+async fn stop_instances(cell: Option<&CellTools>, link: &dyn Link) {
     let Some(cell) = cell else { return };
-    let patience = INSTANCES_PATIENCE.max(longest_pinned_stop(cluster));
+    let patience = INSTANCES_PATIENCE.max(longest_pinned_stop(link));
     if timeout(patience, cell.shutdown.stop_all()).await.is_err() {
         warn!("instances or tasks did not stop within {} s: killing them", patience.as_secs());
     }
 }
 
 /// No other cell replaces a pinned instance, and it may have data to write. So it gets all its time.
-fn longest_pinned_stop(cluster: &ClusterHandle) -> Duration {
-    let view = cluster.view();
-    let lrps = &view.state().lrps;
-    let rollouts =
-        lrps.pinned_to(cluster.node_id()).filter_map(|record| lrps.rollout(record.key.guid.as_str()));
-    let stops = rollouts.map(|rollout| StopRules::from(&rollout.rules));
-    stops.map(|rules| rules.after + rules.within).max().unwrap_or_default()
+fn longest_pinned_stop(link: &dyn Link) -> Duration {
+    let assignment = link.assignment();
+    let stops =
+        assignment.instances.values().filter(|given| given.is_pinned()).filter_map(|given| given.stop_ms);
+    Duration::from_millis(stops.map(|(after, within)| after.saturating_add(within)).max().unwrap_or_default())
 }
 
-impl Serving {
-    /// Waits until the node has to stop, and returns the reason.
-    pub(super) async fn reason_to_stop(&mut self, stop: &mut Stop) -> Result<End, ServerError> {
-        let cluster = &self.node.cluster;
-        tokio::select! {
+impl<R: Role> Running<R> {
+    /// Runs until the node has a reason to stop, and stops it. Returns the reason.
+    pub(super) async fn until_stopped(&mut self, stop: &mut Stop) -> Result<End, ServerError> {
+        let reason = tokio::select! {
             request = stop.requested() => {
                 info!("stopping: {request}");
                 Ok(End::Stopped)
             }
-            () = cluster.removed() => Ok(End::Removed),
-            reason = refused_as_removed(cluster) => Err(ServerError::Refused { reason }),
-            // Its removal ends this incarnation too.
-            () = lost::declared(cluster.clone()) => match removal(cluster) {
-                Some(_) => Ok(End::Removed),
-                None => Ok(End::Lost),
-            },
-            Ok(Err(error)) = &mut self.http.task => Err(error),
+            reason = self.role.ended() => reason,
             () = &mut self.guardian_end => Err(ServerError::Guardian),
             () = self.actors.ended() => Err(ServerError::Actors),
-        }
+        };
+        self.stop(&reason, stop).await;
+        reason
     }
 
     /// Hands the work over if other nodes can still take it, and ends everything. If the node starts again
     /// soon, a guardian service keeps its instances and tasks.
-    pub(super) async fn stop(&mut self, reason: &Result<End, ServerError>, stop: &mut Stop) {
+    async fn stop(&mut self, reason: &Result<End, ServerError>, stop: &mut Stop) {
         match reason {
             Ok(End::Stopped) => {}
             Ok(End::Lost) => {
@@ -105,19 +119,19 @@ impl Serving {
             Ok(End::Removed) => warn!("this node was removed from its cluster: stopping"),
             Err(error) => error!("stopping: {error}"),
         }
-        self.health.drain();
+        self.role.drain();
         match reason {
             Ok(End::Stopped) => self.hand_over(stop).await,
             // Other nodes run its work by now.
-            Ok(End::Lost) if self.node.keeps_instances() => self.node.executor.let_go(),
+            Ok(End::Lost) if self.role.keeps_instances() => self.executor.let_go(),
             // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
             Ok(End::Removed) if !self.runs_jobs().await => {
-                stop_instances(self.cell.as_ref(), &self.node.cluster).await;
+                stop_instances(self.cell.as_ref(), &*self.link).await;
             }
-            Ok(End::Lost | End::Removed) => drop(self.node.executor.shut_down().await),
+            Ok(End::Lost | End::Removed) => drop(self.executor.shut_down().await),
             Err(_) => {}
         }
-        let keeps = starts_again(reason, stop) && self.node.keeps_instances();
+        let keeps = starts_again(reason, stop) && self.role.keeps_instances();
         if timeout(STOP_PATIENCE, self.end_all(keeps)).await.is_err() {
             warn!("stopping took more than {} s: ending at once", STOP_PATIENCE.as_secs());
         }
@@ -125,20 +139,17 @@ impl Serving {
     }
 
     async fn runs_jobs(&self) -> bool {
-        let tries = self.node.executor.register().await.unwrap_or_default();
+        let tries = self.executor.register().await.unwrap_or_default();
         tries.iter().any(|registered| matches!(registered.standing, Standing::Running))
     }
 
     /// Hands the work over and stops the instances, until that is done or another request to stop arrives.
     async fn hand_over(&mut self, stop: &mut Stop) {
-        let restarts = stop.is_restart() && self.node.keeps_instances();
-        let (cluster, cell) = (&self.node.cluster, self.cell.as_ref());
+        let restarts = stop.is_restart() && self.role.keeps_instances();
         let handed_over = async {
-            if restarts {
-                leave::for_restart(cluster).await;
-            } else {
-                leave::hand_everything_over(cluster).await;
-                stop_instances(cell, cluster).await;
+            self.role.hand_over(restarts).await;
+            if !restarts {
+                stop_instances(self.cell.as_ref(), &*self.link).await;
             }
         };
         tokio::select! {
@@ -150,8 +161,8 @@ impl Serving {
 
     /// Ends all parts, in the reverse order of their start. `keeps`: the guardian keeps the instances.
     async fn end_all(&mut self, keeps: bool) {
-        let Self { node, guardian_end, actors, cell, http, health: _ } = self;
-        http.stop.send_replace(true);
+        let Self { role, executor, guardian_end, actors, cell, link: _ } = self;
+        let last_callers = role.close_api();
         if keeps {
             // This comes before the wait for callers, because the cluster already counts the time until the
             // next incarnation.
@@ -160,25 +171,21 @@ impl Serving {
                 // A task whose end is not reported by then counts as failed.
                 let _ = timeout(LAST_REPORTS, cell.drivers.leave()).await;
             }
-            node.executor.let_go();
+            executor.let_go();
         }
-        // A panic of this task changes nothing here.
-        if !http.task.is_terminated() {
-            let _ = (&mut http.task).await;
-        }
+        last_callers.await;
         actors.stop().await;
-        // The store stops before the instances end. Otherwise this node would report them as crashed.
-        node.cluster.shutdown().await;
+        // This comes before the instances end. Otherwise this node would report them as crashed.
+        role.disconnect().await;
         if !keeps {
-            if let Err(error) = node.executor.shut_down().await {
+            if let Err(error) = executor.shut_down().await {
                 warn!("cannot read the exit status of the guardian: {error}");
             }
-            if !node.executor.is_service() && !guardian_end.is_terminated() {
+            if !executor.is_service() && !guardian_end.is_terminated() {
                 // The executor must finish its search for remaining processes.
                 guardian_end.await;
             }
         }
-        node.net.close();
     }
 }
 

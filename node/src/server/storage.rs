@@ -9,7 +9,7 @@ use capstan_raft_store::{
     peer::{KnownPeer, NodeFacts},
     ports::FatalSink,
 };
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use super::{
     descriptors::Shares,
@@ -42,12 +42,8 @@ pub(super) async fn open_once_there_is_room(
     let mut wanted = Room::RESERVE;
     loop {
         let disk = data_directory(opening.config, shares)?;
-        tokio::select! {
-            () = wanted.wait_for(&disk) => {}
-            reason = stop.requested() => {
-                info!("stopping: {reason}");
-                return Ok(None);
-            }
+        if stop.unless_requested(wanted.wait_for(&disk)).await.is_none() {
+            return Ok(None);
         }
         match open_unless_stopped(opening, disk, stop).await {
             Err(ServerError::Store { source, .. }) if source.is_disk_full() => {
@@ -65,13 +61,7 @@ pub(super) async fn open_unless_stopped(
     disk: RocksDisk,
     stop: &mut Stop,
 ) -> Result<Option<Started>, ServerError> {
-    tokio::select! {
-        opened = open(opening, disk) => opened.map(Some),
-        reason = stop.requested() => {
-            info!("stopping: {reason}");
-            Ok(None)
-        }
-    }
+    stop.unless_requested(open(opening, disk)).await.transpose()
 }
 
 pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDisk, ServerError> {

@@ -17,6 +17,7 @@ use std::{
 
 use capstan_guardian::notify::Supervisor;
 use capstan_raft_store::handle::ClusterHandle;
+use futures::future::{FutureExt, OptionFuture};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -41,7 +42,8 @@ pub(super) struct Systemd {
 /// The parts of a running node that must make progress.
 #[derive(Clone)]
 pub(super) struct Vital {
-    pub(super) cluster: ClusterHandle,
+    /// `None` on a worker.
+    pub(super) cluster: Option<ClusterHandle>,
     pub(super) actors: ActorPulse,
     /// The data directory.
     pub(super) data: PathBuf,
@@ -60,7 +62,7 @@ impl Systemd {
         Self { supervisor, patience: patience.map(Duration::from_micros) }
     }
 
-    /// Reports that the node serves callers.
+    /// Reports that the node serves callers, or that a worker runs.
     pub(super) fn ready(&self) {
         self.send("READY=1");
     }
@@ -92,7 +94,8 @@ impl Vital {
     /// itself notices its end.
     async fn answer(self, patience: Duration) {
         let Self { cluster, actors, data } = self;
-        all_answered(patience, cluster.raft_answers(), actors.answer(), disk_answers(data)).await;
+        let raft = OptionFuture::from(cluster.as_ref().map(ClusterHandle::raft_answers)).map(drop);
+        all_answered(patience, raft, actors.answer(), disk_answers(data)).await;
     }
 }
 

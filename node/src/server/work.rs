@@ -5,7 +5,6 @@
 //! files that belong to the user of the node. `capstan isolate` writes the note there.
 
 use capstan_guardian::protocol::NotIsolated;
-use capstan_raft_store::data_files::IDENTITY;
 use nix::unistd::geteuid;
 use tracing::{info, warn};
 
@@ -16,14 +15,15 @@ use crate::{
     isolate::default_user,
 };
 
-/// Call it before the store is opened, which makes the directory a used one.
+/// Call it before the node joins or opens its store, which makes the directory a used one.
 pub(super) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<(), ServerError> {
     let in_data = |source| ServerError::Data { path: config.data.clone(), source };
     let settings = &config.settings.work;
     let noted = directory::work_user(&config.data).map_err(in_data)?;
     let user = settings.user.as_ref().or(noted.as_ref());
     let is_required = settings.isolate.unwrap_or(user.is_some() || settings.directory.is_some());
-    let is_new = !matches!(config.start, Start::Restore(_)) && !config.data.join(IDENTITY).exists();
+    let is_new =
+        !matches!(config.start, Start::Restore(_)) && !directory::has_owner(&config.data).map_err(in_data)?;
     if is_required || is_new && settings.isolate.is_none() {
         let user = user.cloned().unwrap_or_else(default_user);
         match executor.isolate(user.clone(), settings.directory.clone()).await? {

@@ -48,7 +48,7 @@ const VERSIONS: [(u32, &[Table]); 3] = [
     (3, &[]),
 ];
 /// The tables of the newest version, which has no stored data before its release.
-const UNRELEASED: [Table; 7] = [
+const UNRELEASED: [Table; 11] = [
     Table::Secret,
     Table::SecretKeys,
     Table::Triggers,
@@ -56,6 +56,10 @@ const UNRELEASED: [Table; 7] = [
     Table::PendingTrigger,
     Table::Child,
     Table::Volume,
+    Table::Host,
+    Table::Worker,
+    Table::HighestWorker,
+    Table::Labels,
 ];
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =

@@ -257,8 +257,8 @@ END" >>"$CAPSTAN_OUTPUT""#;
 }
 
 /// A cluster, a directory of specs, and a server for `http` steps.
-struct World {
-    cluster: Cluster,
+pub(super) struct World {
+    pub(super) cluster: Cluster,
     user: User,
     specs: PathBuf,
     /// A step appends a line to `NAME.began` here, and waits while `NAME.held` exists.
@@ -272,10 +272,14 @@ impl World {
     }
 
     async fn start_as(plan: Plan) -> Self {
-        let cluster = Cluster::start_as(plan).await;
+        Self::of(Cluster::start_as(plan).await, "127.0.0.1").await
+    }
+
+    /// All machines of the cluster reach this process at `host`.
+    pub(super) async fn of(cluster: Cluster, host: &str) -> Self {
         let [specs, gates] = ["pipelines", "gates"].map(|name| cluster.directory.path().join(name));
         fs::create_dir(&specs).and_then(|()| fs::create_dir(&gates)).unwrap();
-        let server = Server::start(gates.clone()).await;
+        let server = Server::start(host, gates.clone()).await;
         let world = Self { user: User::of(&cluster.addresses(&[1, 2, 3])), cluster, specs, gates, server };
         world.write("web.yaml", include_str!("pipelines/web.yaml"));
         let is_newest = |status: &capstan_client::cluster::ClusterStatus| {
@@ -290,11 +294,16 @@ impl World {
 
     async fn with_release() -> Self {
         let mut world = Self::start().await;
-        world.cluster.node(2).client().put_secret("shop/db", PASSWORD).await.unwrap();
-        world.write("release.yaml", include_str!("pipelines/release.yaml"));
-        world.write("gate.sh", include_str!("pipelines/gate.sh"));
-        world.user.done(&["spec", "push", "--yes", world.specs.to_str().unwrap()]).await;
+        world.push_release("").await;
         world
+    }
+
+    /// Pushes the spec `release`, with more lines at its top.
+    pub(super) async fn push_release(&mut self, more: &str) {
+        self.cluster.node(2).client().put_secret("shop/db", PASSWORD).await.unwrap();
+        self.write("release.yaml", &format!("{more}{}", include_str!("pipelines/release.yaml")));
+        self.write("gate.sh", include_str!("pipelines/gate.sh"));
+        self.user.done(&["spec", "push", "--yes", self.specs.to_str().unwrap()]).await;
     }
 
     fn write(&self, name: &str, text: &str) -> String {
@@ -309,26 +318,26 @@ impl World {
     }
 
     /// Starts it through the leader, which so becomes its owner.
-    async fn release(&mut self, version: &str) -> String {
+    pub(super) async fn release(&mut self, version: &str) -> String {
         let args = json!({ "version": version, "gates": self.gates, "server": self.server.address });
         let create = CreateRequest { kind: "release".to_owned(), args: args.as_object().cloned() };
         let leader = self.cluster.leader().await;
         self.cluster.node(leader).client().create_request(&create).await.unwrap().id
     }
 
-    fn hold(&self, step: &str) {
+    pub(super) fn hold(&self, step: &str) {
         fs::write(self.gates.join(format!("{step}.held")), "").unwrap();
     }
 
-    fn open(&self, step: &str) {
+    pub(super) fn open(&self, step: &str) {
         fs::remove_file(self.gates.join(format!("{step}.held"))).unwrap();
     }
 
-    fn starts(&self, step: &str) -> usize {
+    pub(super) fn starts(&self, step: &str) -> usize {
         fs::read(self.gates.join(format!("{step}.began"))).map_or(0, |lines| lines.len())
     }
 
-    async fn began(&self, step: &str) {
+    pub(super) async fn began(&self, step: &str) {
         until(step, async || (self.starts(step) > 0).then_some(())).await;
     }
 
@@ -336,7 +345,7 @@ impl World {
         self.cluster.running().client().request_detail(id, ReadOptions::default()).await.unwrap()
     }
 
-    async fn ended(&mut self, id: &str) -> RequestDetail {
+    pub(super) async fn ended(&mut self, id: &str) -> RequestDetail {
         until("a request to end", async || Some(self.shown(id).await).filter(|it| it.finished_at.is_some()))
             .await
     }
@@ -358,8 +367,8 @@ struct Server {
 type Calls = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
 
 impl Server {
-    async fn start(gates: PathBuf) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    async fn start(host: &str, gates: PathBuf) -> Self {
+        let listener = TcpListener::bind((host, 0)).await.unwrap();
         let server = Self { address: listener.local_addr().unwrap(), calls: Calls::default() };
         let calls = Arc::clone(&server.calls);
         tokio::spawn(async move {
@@ -401,7 +410,7 @@ impl Server {
     }
 }
 
-fn files_below(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let files = entries.flat_map(|entry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => files_below(&entry.path()),

@@ -42,12 +42,14 @@ const KEYED: &str = "/cluster/v1/variables/keyed";
 const KEY: [(&str, &str); 1] = [("Idempotency-Key", "once")];
 
 /// Calls that are not compared, with the reason.
-const LEFT_OUT: [(&str, &str); 20] = [
+const LEFT_OUT: [(&str, &str); 22] = [
     ("/cluster/v1/triggers/{request_type}/{trigger}", "the list of triggers has the same fields"),
     ("/ready", "the nodes are others"),
     ("/metrics", "the nodes are others"),
     ("/cluster/v1/status", "the nodes are others"),
     ("/cluster/v1/nodes", "the nodes are others"),
+    ("/cluster/v1/machines", "the nodes are others"),
+    ("/cluster/v1/machines/{machine}", "the nodes are others"),
     ("/cluster/v1/bundle", "the nodes are others"),
     ("/cluster/v1/cells", "the cells are others"),
     ("/cluster/v1/cells/{cell_id}", "the cells are others"),

@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 use super::machines::{connect_machines, run};
 use crate::harness::{
-    Cluster,
+    Cluster, Node,
     cli::User,
     lrps::node_of,
     program, until,
@@ -35,7 +35,7 @@ const INSTANCES: usize = 7;
 /// The pause between two calls of one caller, and between two counts of the database's servers.
 const PACE: Duration = Duration::from_millis(100);
 /// A tmpfs of this test, from `connect_machines`. Deleting the images of three nodes from a disk can take minutes.
-const MEMORY: &str = "/run";
+pub(super) const MEMORY: &str = "/run";
 
 fn address(node: u64) -> Ipv4Addr {
     format!("10.0.0.1{node}").parse().unwrap()
@@ -50,22 +50,49 @@ fn install(cluster: &Cluster, node: u64, binary: &Path) -> PathBuf {
     link
 }
 
-async fn start_machines(registry: &Registry) -> Cluster {
+/// Makes the network and the registry. `None` if this machine cannot run containers. One thread must run all
+/// of the test, because the new namespaces are only its own.
+pub(super) fn make_network() -> Option<Registry> {
+    if !allow_containers() {
+        return None;
+    }
+    // Building the images takes the machine's network.
+    for image in ["postgres", "redis", "nginx"] {
+        Registry::start().image(image);
+    }
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    run("ip link set lo up");
+    connect_machines();
+    Some(Registry::start_at(Ipv4Addr::new(10, 0, 0, 1).into()))
+}
+
+/// Lets a node run `binary` in the network namespace `mID`.
+pub(super) fn move_to_machine(node: &mut Node, binary: &Path) {
+    node.program = node.config.with_extension("sh");
+    let script =
+        format!("#!/bin/sh\nexec nsenter --net=/run/netns/m{} {} \"$@\"\n", node.id, binary.display());
+    fs::write(&node.program, script).unwrap();
+    fs::set_permissions(&node.program, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The settings of a cell that pulls from `registry`.
+pub(super) fn with_images(registry: &Registry) -> String {
+    format!("images = true, insecure_registries = [\"{}\"]", registry.address())
+}
+
+/// Starts three servers with these settings of their cells.
+pub(super) async fn start_machines(cell: &str) -> Cluster {
     let mut cluster = Cluster::place(3).await;
     let voter = |id| format!("[[voter]]\nid = {id}\npeer = \"{0}:8741\"\nhttp = \"{0}:8641\"\n", address(id));
     let voters: String = (1..=3).map(voter).collect();
     for id in 1..=3 {
         let binary = install(&cluster, id, &program());
         let node = cluster.node(id);
-        (node.http, node.program) = ((address(id), 8641).into(), binary.with_extension("sh"));
-        node.data = format!("{MEMORY}/n{id}").into();
-        let script = format!("#!/bin/sh\nexec nsenter --net=/run/netns/m{id} {} \"$@\"\n", binary.display());
-        fs::write(&node.program, script).unwrap();
-        fs::set_permissions(&node.program, fs::Permissions::from_mode(0o755)).unwrap();
-        let (data, registry) = (&node.data, registry.address());
+        (node.http, node.data) = ((address(id), 8641).into(), format!("{MEMORY}/n{id}").into());
+        move_to_machine(node, &binary);
         let config = format!(
-            "node = {{ id = {id}, data = {data:?} }}\nlog = {{ color = false }}\n\
-             cell = {{ images = true, insecure_registries = [\"{registry}\"] }}\n{voters}"
+            "node = {{ id = {id}, data = {:?} }}\nlog = {{ color = false }}\ncell = {{ {cell} }}\n{voters}",
+            node.data
         );
         fs::write(&node.config, config).unwrap();
         fs::create_dir(&node.data).unwrap();
@@ -79,7 +106,7 @@ async fn start_machines(registry: &Registry) -> Cluster {
         })
         .await;
     User::of(&cluster.addresses(&[1])).done(&["cluster", "finalize"]).await;
-    all_open(&cluster.nodes[0].client()).await;
+    cluster.every_status("the newest version", |it| it.version >= Some(versions::NEWEST)).await;
     cluster
 }
 
@@ -92,7 +119,7 @@ async fn all_open(client: &Client) {
 }
 
 /// Waits until all instances run, and only pinned ones on the node `without`.
-async fn settled(client: &Client, without: Option<u64>) -> Vec<ActualLrp> {
+pub(super) async fn settled(client: &Client, without: Option<u64>) -> Vec<ActualLrp> {
     let is_pinned = |lrp: &ActualLrp| !matches!(&*lrp.process_guid, "shop-web" | "shop-worker");
     let is_placed = |lrp: &ActualLrp| {
         lrp.state == ActualLrpState::Running && (is_pinned(lrp) || Some(node_of(lrp)) != without)
@@ -118,12 +145,12 @@ fn partition(node: u64, is_cut: bool) {
 }
 
 /// The callers of the shop, and what they have seen.
-struct Callers {
+pub(super) struct Callers {
     proxy: SocketAddr,
     /// Is in the command line of the database's servers.
     mark: String,
     /// Whether an order may fail, and nginx may repeat a call, because a machine or the database is unreachable.
-    may_fail: Cell<bool>,
+    pub(super) may_fail: Cell<bool>,
     pages: Cell<usize>,
     committed: RefCell<Vec<u64>>,
     /// The pid namespaces of all servers that the database has had.
@@ -131,6 +158,25 @@ struct Callers {
 }
 
 impl Callers {
+    /// Browses, orders and counts the database's servers until `operator` is done.
+    pub(super) async fn call_during(&self, operator: impl Future<Output = ()>) {
+        tokio::select! {
+            () = operator => {}
+            _ = async { tokio::join!(self.browse(), self.order(), self.count_servers()) } => {}
+        }
+    }
+
+    /// Checks that the database has each committed order once, and that the last one is shipped.
+    pub(super) async fn lost_no_order(&self) {
+        let committed = self.committed.take();
+        let last = (*committed.last().unwrap(), true);
+        until("the worker", async || self.orders().await.contains(&last).then_some(())).await;
+        let stored: BTreeSet<u64> = self.orders().await.into_iter().map(|(id, _)| id).collect();
+        assert!(committed.is_sorted_by(|a, b| a < b), "an id was given twice: {committed:?}");
+        assert_eq!(committed.iter().find(|id| !stored.contains(*id)), None, "a committed row is lost");
+        println!("{} pages and {} orders", self.pages.get(), committed.len());
+    }
+
     /// The time limits of nginx bound it.
     async fn call(&self, request: &str) -> Answer {
         let mut wire = Wire::to(self.proxy);
@@ -179,7 +225,7 @@ impl Callers {
     }
 
     /// Waits until calls that begin from now on have succeeded.
-    async fn served(&self, with_orders: bool) {
+    pub(super) async fn served(&self, with_orders: bool) {
         let counts = || (self.pages.get(), self.committed.borrow().len());
         let (pages, orders) = counts();
         until("calls", async || {
@@ -260,9 +306,10 @@ async fn disturb(cluster: &mut Cluster, callers: &Callers, home: u64) {
 }
 
 /// Lets `up` replace the server of the database, and then replaces all instances of web.
-async fn update(user: &User, client: &Client, callers: &Callers, up: &[&str]) {
+async fn update(user: &User, client: &Client, callers: &Callers, shop: &Shop) {
+    shop.tune_database();
     callers.may_fail.set(true);
-    user.done(up).await;
+    shop.up(user).await;
     callers.served(true).await;
     callers.may_fail.set(false);
 
@@ -280,70 +327,81 @@ async fn update(user: &User, client: &Client, callers: &Callers, up: &[&str]) {
     callers.served(true).await;
 }
 
-/// One thread runs all of the test, because the new namespaces are only its own.
+/// The files of `examples/stack`, with the images of a test.
+pub(super) struct Shop {
+    /// The arguments of `capstan` that deploy it.
+    up: [String; 8],
+    images: String,
+    mark: String,
+}
+
+impl Shop {
+    pub(super) fn new(cluster: &Cluster, registry: &Registry) -> Self {
+        let [postgres, redis, nginx] = ["postgres", "redis", "nginx"].map(|image| registry.image(image));
+        let mark = format!("cluster_name={}", cluster.directory.path().display());
+        let app =
+            ["migrate", "web", "worker"].map(|name| format!("  {name}: {{image: '{postgres}'}}\n")).concat();
+        let images = format!(
+            "services:\n{app}  db: {{image: '{postgres}', command: [-c, '{mark}']}}\n  \
+             queue: {{image: '{redis}'}}\n  proxy: {{image: '{nginx}'}}\n"
+        );
+        let [images_file, env_file] =
+            ["images.yaml", "shop.env"].map(|name| format!("{}/{name}", cluster.directory.path().display()));
+        fs::write(&images_file, &images).unwrap();
+        fs::write(&env_file, "DB_PASSWORD=not-a-real-one\n").unwrap();
+        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stack/compose.yaml");
+        let up = ["compose", "-f", example, "-f", &images_file, "--env-file", &env_file, "up"];
+        Self { up: up.map(str::to_owned), images, mark }
+    }
+
+    pub(super) async fn up(&self, user: &User) -> String {
+        user.done(&self.up.each_ref().map(String::as_str)).await
+    }
+
+    /// Changes the command of the database, for the next [`Self::up`].
+    fn tune_database(&self) {
+        fs::write(&self.up[4], self.images.replace("[-c, ", "[-c, work_mem=8MB, -c, ")).unwrap();
+    }
+
+    pub(super) fn callers(&self, proxy: Ipv4Addr) -> Callers {
+        Callers {
+            proxy: (proxy, 8080).into(),
+            mark: self.mark.clone(),
+            may_fail: Cell::default(),
+            pages: Cell::default(),
+            committed: RefCell::default(),
+            servers: RefCell::default(),
+        }
+    }
+}
+
+/// The instance of the database. Its cell also has the proxy.
+pub(super) fn database(all: &[ActualLrp]) -> &ActualLrp {
+    all.iter().find(|lrp| lrp.process_guid == "shop-db").unwrap()
+}
+
 #[tokio::test]
 async fn a_stack_loses_no_row_and_no_call_while_each_node_is_disturbed() {
-    if !allow_containers() {
-        return;
-    }
-    // Building the images takes the machine's network.
-    for image in ["postgres", "redis", "nginx"] {
-        Registry::start().image(image);
-    }
-    unshare(CloneFlags::CLONE_NEWNET).unwrap();
-    run("ip link set lo up");
-    connect_machines();
-    let registry = Registry::start_at(Ipv4Addr::new(10, 0, 0, 1).into());
-    let mut cluster = start_machines(&registry).await;
-
-    let [postgres, redis, nginx] = ["postgres", "redis", "nginx"].map(|image| registry.image(image));
-    let mark = format!("cluster_name={}", cluster.directory.path().display());
-    let app =
-        ["migrate", "web", "worker"].map(|name| format!("  {name}: {{image: '{postgres}'}}\n")).concat();
-    let images = format!(
-        "services:\n{app}  db: {{image: '{postgres}', command: [-c, '{mark}']}}\n  queue: {{image: '{redis}'}}\n  \
-         proxy: {{image: '{nginx}'}}\n"
-    );
-    let [images_file, env_file] =
-        ["images.yaml", "shop.env"].map(|name| format!("{}/{name}", cluster.directory.path().display()));
-    fs::write(&images_file, &images).unwrap();
-    fs::write(&env_file, "DB_PASSWORD=not-a-real-one\n").unwrap();
-    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stack/compose.yaml");
-    let up = ["compose", "-f", example, "-f", &images_file, "--env-file", &env_file, "up"];
+    let Some(registry) = make_network() else { return };
+    let mut cluster = start_machines(&with_images(&registry)).await;
     let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());
-    println!("{}", user.done(&up).await);
+    all_open(&client).await;
+    let shop = Shop::new(&cluster, &registry);
+    println!("{}", shop.up(&user).await);
     let first = settled(&client, None).await;
-    user.done(&up).await;
+    shop.up(&user).await;
     assert_eq!(settled(&client, None).await, first, "a second up restarts nothing");
 
-    let db = |all: &[ActualLrp]| all.iter().find(|lrp| lrp.process_guid == "shop-db").unwrap().clone();
-    let home = node_of(&db(&first));
-    let callers = Callers {
-        proxy: (address(home), 8080).into(),
-        mark,
-        may_fail: Cell::default(),
-        pages: Cell::default(),
-        committed: RefCell::default(),
-        servers: RefCell::default(),
-    };
+    let home = node_of(database(&first));
+    let callers = shop.callers(address(home));
     let operator = async {
         disturb(&mut cluster, &callers, home).await;
-        fs::write(&images_file, images.replace("[-c, ", "[-c, work_mem=8MB, -c, ")).unwrap();
-        update(&user, &client, &callers, &up).await;
+        update(&user, &client, &callers, &shop).await;
     };
-    tokio::select! {
-        () = operator => {}
-        _ = async { tokio::join!(callers.browse(), callers.order(), callers.count_servers()) } => {}
-    }
+    callers.call_during(operator).await;
 
-    assert_ne!(db(&settled(&client, None).await).instance_guid, db(&first).instance_guid);
-    let committed = callers.committed.take();
-    let last = (*committed.last().unwrap(), true);
-    until("the worker", async || callers.orders().await.contains(&last).then_some(())).await;
-    let stored: BTreeSet<u64> = callers.orders().await.into_iter().map(|(id, _)| id).collect();
-    assert!(committed.is_sorted_by(|a, b| a < b), "an id was given twice: {committed:?}");
-    assert_eq!(committed.iter().find(|id| !stored.contains(*id)), None, "a committed row is lost");
-    println!("{} pages and {} orders", callers.pages.get(), committed.len());
+    assert_ne!(database(&settled(&client, None).await).instance_guid, database(&first).instance_guid);
+    callers.lost_no_order().await;
     user.done(&["compose", "-p", "shop", "down"]).await;
     cluster.end().await;
 }

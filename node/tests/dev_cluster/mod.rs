@@ -22,6 +22,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ReadyFile {
     pub(crate) nodes: Vec<ReadyNode>,
+    pub(crate) workers: Vec<ReadyWorker>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct ReadyWorker {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) pid: i32,
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -10,6 +10,7 @@ pub(crate) mod lrps;
 mod members;
 mod node;
 pub(crate) mod wire;
+mod workers;
 
 use std::{
     fmt,
@@ -80,6 +81,7 @@ pub(crate) struct Plan {
 /// Three voters, each a process with its own folder. They end when this value is dropped.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
+    pub(crate) workers: Vec<Node>,
     /// It is deleted after the nodes have ended.
     pub(crate) directory: TempDir,
     /// Empty, unless the plan has cables.
@@ -135,7 +137,7 @@ impl Cluster {
         let turn = TURN.lock().await;
         let directory = tempfile::tempdir().unwrap();
         let nodes = (1..=nodes).map(|id| Node::place(directory.path(), id)).collect();
-        Self { nodes, directory, cables: Cables::default(), _turn: turn }
+        Self { nodes, workers: Vec::new(), directory, cables: Cables::default(), _turn: turn }
     }
 
     /// The node of this id, counted from 1.
@@ -220,7 +222,7 @@ impl Cluster {
 
     /// Ends the test. Checks that no node has panicked, and that all running nodes stop at SIGTERM.
     pub(crate) async fn end(mut self) {
-        for node in &mut self.nodes {
+        for node in self.workers.iter_mut().chain(&mut self.nodes) {
             let log = node.log();
             let panics: Vec<_> = log.lines().filter(|line| line.contains("panicked at")).collect();
             assert_eq!(panics, Vec::<&str>::new(), "node {}", node.id);
@@ -235,7 +237,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let lines = if std::env::var_os(node::LOG_LEVEL).is_some() { usize::MAX } else { 40 };
-            for node in &self.nodes {
+            for node in self.nodes.iter().chain(&self.workers) {
                 eprintln!("--- the end of the log of node {} ---\n{}", node.id, tail(&node.log(), lines));
             }
         }

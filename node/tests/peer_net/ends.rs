@@ -74,7 +74,7 @@ pub(crate) fn identity(node: NodeId) -> PeerIdentity {
 /// The only invitation.
 pub(crate) fn token(addresses: &[SocketAddr]) -> JoinToken {
     let addresses = addresses.iter().map(ToString::to_string).collect();
-    JoinToken { id: InvitationId([1; 8]), secret: [2; 16], addresses }
+    JoinToken { id: InvitationId([1; 8]), secret: [2; 16], addresses, is_worker: false }
 }
 
 pub(crate) fn members() -> Vec<KnownPeer> {

@@ -51,10 +51,10 @@ pub(crate) fn free_address() -> SocketAddr {
     panic!("no free port from {} on", slice());
 }
 
-/// The ports for the instances on a node, 1 to 3. Test programs must not share them: an instance binds its
+/// The ports for the instances on a node. Nodes 4 and up share those of 1 to 3. Test programs must not share them: an instance binds its
 /// port a little after the node has found it free.
 pub(crate) fn of_instances(node: u64) -> RangeInclusive<u16> {
-    let before = u16::try_from(node - 1).expect("a cluster has three nodes") * OF_INSTANCES;
+    let before = u16::try_from((node - 1) % 3).expect("below three") * OF_INSTANCES;
     let first = slice() + OF_NODES + before;
     first..=first + OF_INSTANCES - 1
 }

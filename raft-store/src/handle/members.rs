@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{CLIENT_DEADLINE, ClusterHandle, PROGRESS_DEADLINE, ProposeError};
 use crate::{
     membership::ChangeError,
-    peer::{Channel, ForwardError, PeerReply, PeerRequest, network::unexpected},
+    peer::{Channel, ForwardError, JoinRefusal, KnownPeer, PeerReply, PeerRequest, network::unexpected},
 };
 
 impl ClusterHandle {
@@ -109,6 +109,16 @@ impl ClusterHandle {
             Ok(other) => Err(unexpected(&other)),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// The keys and addresses of the members, this node included.
+    pub fn list_members(&self) -> Vec<KnownPeer> {
+        self.shared.list_members()
+    }
+
+    /// The refusal of a join token that this node does not know.
+    pub fn refuse_token(&self) -> JoinRefusal {
+        self.shared.refuse_token()
     }
 
     /// Resolves once this node has been removed from the cluster. Then it must stop.

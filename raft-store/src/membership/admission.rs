@@ -6,7 +6,7 @@ use capstan_model::{
     buggify,
     command::Command,
     ids::{DiskId, Incarnation, NodeId},
-    members::{Admit, KeyHash, Member, MembersCommand, Removed, Role},
+    members::{self, Admit, InvitationId, KeyHash, Member, MembersCommand, Removed, Role},
     reply::CommandOutput,
     sometimes,
     state::State,
@@ -294,6 +294,7 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
              install a newer one"
         )));
     }
+    check_room(handle.view().state(), invitation, key)?;
     let admit = MembersCommand::Admit(Box::new(Admit { invitation, hash, key, address }));
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
     let node = match committed?.reply {
@@ -307,6 +308,15 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
     let member = view.state().members.get(node);
     let learner = matches!(member, Some(Member::Present(member)) if member.role == Role::Learner);
     Ok(Joined { cluster, node, peers: handle.shared.list_members(), learner })
+}
+
+/// Refuses a new server beyond the limit. Apply does so only from version 4 on.
+fn check_room(state: &State, invitation: InvitationId, key: KeyHash) -> Result<(), JoinRefusal> {
+    if state.members.with_key(key).is_some() {
+        return Ok(());
+    }
+    let replaces = state.members.invitation(invitation).and_then(|invitation| invitation.replaces);
+    members::check_room(state, replaces).map_err(|full| JoinRefusal::Lasting(full.to_string()))
 }
 
 impl From<ProposeError> for JoinRefusal {

@@ -211,9 +211,7 @@ async fn survey(node: NodeId, closed: Closed, last_leader: Option<LastLeader>) -
     }
     // This node has everything that was committed when that leader answered.
     let complete = last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
-    let elsewhere = state.requests.iter().filter(|live| {
-        live.tally().running > 0 && live.progress.owner.is_some_and(|owner| owner.node != node)
-    });
+    let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
     let instances = state.lrps.counts();
     Ok(Plan {
         cluster: cluster.id,

@@ -139,5 +139,7 @@ fn tools(parts: &Parts, jobs: &JobTypes) -> Tools {
         plain_http: PlainHttp::Anywhere,
         backup_first: None,
         state_bytes_max: u64::MAX,
+        workers: Default::default(),
+        name: format!("server-{}", parts.cluster.node_id()).into(),
     }
 }

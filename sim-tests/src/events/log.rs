@@ -215,6 +215,8 @@ impl EventLog {
             | Event::NewCluster { .. }
             | Event::BudgetReported { .. }
             | Event::Released { .. }
+            | Event::WorkerChanged { .. }
+            | Event::LabelsChanged { .. }
             | Event::Members(_) => return None,
         })
     }

@@ -56,6 +56,9 @@ const NAMES: &[&str] = &[
 /// The places that only runs with pipelines reach. Random schedules leave them out.
 pub(crate) const OF_PIPELINES: &[&str] = &["child: built, not started", "trigger: built, not fired"];
 
+/// The same for runs with workers.
+pub(super) const OF_WORKERS: &[&str] = &["gateway: report committed"];
+
 /// Much depends on the steps after these places, and random kills hardly ever hit them.
 const CRITICAL: &[&str] = &[
     "try: claimed, not started",
@@ -120,7 +123,7 @@ impl TryFrom<String> for Failpoint {
     type Error = String;
 
     fn try_from(name: String) -> Result<Self, String> {
-        let known = NAMES.iter().chain(OF_PIPELINES).copied().find(|known| *known == name);
+        let known = NAMES.iter().chain(OF_PIPELINES).chain(OF_WORKERS).copied().find(|known| *known == name);
         known.map(Self).ok_or_else(|| format!("there is no failpoint {name:?}"))
     }
 }

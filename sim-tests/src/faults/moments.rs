@@ -11,7 +11,7 @@ use super::{
     ClockFault, DiskFault, Draw, Fault, GuidedFault, OperatorFault, Planned, ProcessFault, StagedFault,
     Swarm, Target, members,
     operator::{long_drain, restart, stays_away},
-    staged, versions,
+    staged, versions, workers,
 };
 use crate::disk::Flips;
 
@@ -52,6 +52,8 @@ pub(crate) enum Moment {
     Pipeline,
     /// The cell of a pinned instance is silent, lost, drained or restarted.
     Volumes,
+    /// A worker or its gateway fails while it has work.
+    Workers,
 }
 
 type Kind = fn(&mut Draw) -> Fault;
@@ -130,6 +132,10 @@ impl Moment {
                     powerless,
                 ],
                 9_000,
+            ),
+            Self::Workers => (
+                &[of_workers, of_workers, of_workers, workers::of_machines, workers::of_machines, killed],
+                6_000,
             ),
             Self::Pipeline => (
                 &[
@@ -322,6 +328,10 @@ fn growth(draw: &mut Draw) -> Fault {
 
 fn of_versions(draw: &mut Draw) -> Fault {
     one_of_kind(draw, versions::KINDS)
+}
+
+fn of_workers(draw: &mut Draw) -> Fault {
+    one_of_kind(draw, workers::KINDS)
 }
 
 fn one_of_kind(draw: &mut Draw, kinds: &[super::Kind]) -> Fault {

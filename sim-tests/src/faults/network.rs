@@ -173,7 +173,7 @@ impl NetworkFault {
 }
 
 /// Cuts two groups off from each other.
-fn apart(one: &[Place], other: &[Place]) -> Vec<Rule> {
+pub(super) fn apart(one: &[Place], other: &[Place]) -> Vec<Rule> {
     let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b)));
     pairs.flat_map(|(a, b)| [Rule::Cut(a, b), Rule::Cut(b, a)]).collect()
 }

@@ -100,13 +100,13 @@ pub(super) async fn leave(strike: Strike, node: Place) {
 pub(crate) async fn keep_undrained(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
-        for record in state.nodes.values() {
+        for record in state.records() {
             let node = record.incarnation.node;
             let leaves = match state.members.get(node) {
                 Some(Member::Present(member)) => member.role == Role::Leaving,
                 // The record of a removed node stays as it was.
                 Some(Member::Removed(_)) => continue,
-                None => false,
+                None => state.workers.get(node).is_some_and(|worker| worker.is_leaving),
             };
             if record.draining != leaves {
                 set_drained(&world, node.0, leaves).await;

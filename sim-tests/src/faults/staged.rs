@@ -265,7 +265,7 @@ impl Strike {
     }
 
     /// Applies rules for a while.
-    async fn under(&self, rules: Vec<Rule>, lasts: Duration) {
+    pub(super) async fn under(&self, rules: Vec<Rule>, lasts: Duration) {
         let net = &self.world.machines.net;
         net.begin(self.number, rules);
         tokio::time::sleep(lasts).await;
@@ -273,7 +273,7 @@ impl Strike {
     }
 
     /// A node receives nothing on one kind of connection.
-    fn cut_to(&self, node: Place, channel: Channel) -> Vec<Rule> {
+    pub(super) fn cut_to(&self, node: Place, channel: Channel) -> Vec<Rule> {
         self.others(node).map(|other| Rule::CutChannel(other, node, channel)).collect()
     }
 
@@ -315,8 +315,9 @@ impl Strike {
     async fn leave_unforwarded(&self) {
         operator::give_work(&self.world).await;
         let leader = self.resolve(Target::Leader);
-        let Some(node) = self.runner_among(LONG_RUN, |node| node != leader).await else { return };
         let machines = &self.world.machines;
+        let is_follower = |node| node != leader && !machines.is_worker(node);
+        let Some(node) = self.runner_among(LONG_RUN, is_follower).await else { return };
         let is_leaving = || {
             let record = machines.oracle.committed_state().nodes.get(&NodeId(node)).cloned();
             record.is_some_and(|record| record.leaving)

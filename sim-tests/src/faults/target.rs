@@ -11,6 +11,8 @@ pub enum Target {
     Follower(u64),
     /// This node, counted round.
     Node(Place),
+    /// A worker, counted round; a server until one has joined.
+    Worker(u64),
 }
 
 impl Target {
@@ -23,6 +25,9 @@ impl Target {
             Self::Leader => leader,
             // A shrunk plan may have fewer nodes than the schedule was drawn for.
             Self::Node(node) => *nth(&nodes, node - 1).expect("a world has nodes"),
+            Self::Worker(which) => {
+                *nth(&world.machines.workers(), which).or(nth(&nodes, which)).expect("a world has nodes")
+            }
             Self::Follower(which) => {
                 let others: Vec<Place> = nodes.into_iter().filter(|node| *node != leader).collect();
                 nth(&others, which).copied().unwrap_or(leader)

@@ -19,6 +19,7 @@ use capstan_model::{
     time::Timestamp,
     triggers::TriggerCommand,
     volumes::VolumeCommand,
+    workers::WorkersCommand,
     workflow::{command::CreateRequest, event::WorkflowEvent},
 };
 
@@ -320,6 +321,7 @@ fn right(command: &Command) -> Option<&'static str> {
             | LrpCommand::Apply(_)
             | LrpCommand::RestartAll(_)
             | LrpCommand::Promote(_)
+            | LrpCommand::Rebalance { .. }
             | LrpCommand::Revert { .. },
         )
         | Command::Task(TaskCommand::Desire(_) | TaskCommand::Cancel { .. } | TaskCommand::Delete { .. }) => {
@@ -329,6 +331,9 @@ fn right(command: &Command) -> Option<&'static str> {
             AuthCommand::CreateToken(_) | AuthCommand::RevokeToken { .. } | AuthCommand::ChangePolicy(_),
         ) => "auth:admin",
         Command::Members(command) if !matches!(command, MembersCommand::Admit(_)) => "auth:admin",
+        Command::Workers(
+            WorkersCommand::Invite(_) | WorkersCommand::Remove { .. } | WorkersCommand::SetLabels(_),
+        ) => "auth:admin",
         Command::Release | Command::Volume(VolumeCommand::Remove { .. }) => "auth:admin",
         Command::Volume(VolumeCommand::Create { .. }) => "lrps:write",
         Command::Volume(VolumeCommand::Move { .. }) => "cluster:write",

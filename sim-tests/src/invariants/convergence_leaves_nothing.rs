@@ -1,12 +1,12 @@
 //! Each convergence gives all instances of drained cells other places, also in the middle of an update, unless
-//! they are pinned. The cluster gives up nodes that stay away for too long, and at the end no node is away.
+//! they are pinned. System instances wait for the other work there. The cluster gives up nodes that stay away for too long, and at the end no node is away.
 
 use std::collections::BTreeMap;
 
 use capstan_model::{
     command::Command,
     ids::NodeId,
-    lrp::{actual::ActualKey, command::LrpCommand, restart::Restart},
+    lrp::{Record, actual::ActualKey, command::LrpCommand, restart::Restart},
     state::State,
     time::Timestamp,
 };
@@ -54,8 +54,8 @@ impl ConvergenceLeavesNothing {
         let (state, now) = (&committed.after, committed.after.log_time());
         let is_overdue = |node: &NodeId| away_until(state, *node).is_some_and(|until| until <= now);
         self.overdue.retain(|node, _| is_overdue(node));
-        for node in state.nodes.keys().filter(|node| is_overdue(node)) {
-            let (entries, last) = self.overdue.entry(*node).or_default();
+        for node in nodes(state).filter(is_overdue) {
+            let (entries, last) = self.overdue.entry(node).or_default();
             if now.as_secs() > last.as_secs() {
                 (*entries, *last) = (*entries + 1, now);
             }
@@ -86,7 +86,11 @@ fn leaves_drained_cells(committed: &Committed) -> Result<(), String> {
 
 /// A node that the cluster still waits for.
 pub(crate) fn away(state: &State) -> Option<NodeId> {
-    state.nodes.keys().copied().find(|node| away_until(state, *node).is_some())
+    nodes(state).find(|node| away_until(state, *node).is_some())
+}
+
+fn nodes(state: &State) -> impl Iterator<Item = NodeId> {
+    state.records().map(|record| record.incarnation.node)
 }
 
 /// The time until which the cluster waits for a node that restarts.
@@ -100,7 +104,13 @@ fn away_until(state: &State, node: NodeId) -> Option<Timestamp> {
 /// The only copy of each index that has to leave a drained cell, with the guid of the instance.
 fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     let drained = state.lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
-    let records = drained.flat_map(move |(_, cell)| state.lrps.on_cell(cell.incarnation));
+    let records = drained.flat_map(move |(_, cell)| {
+        let is_system = |record: &Record<'_>| state.lrps.is_system(&record.key.guid);
+        let mut others = state.lrps.on_cell(cell.incarnation).filter(|record| !is_system(record));
+        let is_busy = others.any(|record| !record.actual.is_pinned())
+            || state.tasks.on_cell(cell.incarnation).next().is_some();
+        state.lrps.on_cell(cell.incarnation).filter(move |record| !is_busy || !is_system(record))
+    });
     records.filter_map(move |record| {
         let group = state.lrps.group(record.key)?;
         let is_wanted = record.actual.stopping().is_none() && !record.actual.is_pinned();

@@ -11,7 +11,7 @@ use capstan_model::{
 };
 
 use super::Invariant;
-use crate::{instances::UnitProcess, oracle::Observation, processes::Process};
+use crate::{instances::UnitProcess, oracle::Observation, processes::Process, world::is_copy};
 
 /// No process of an incarnation runs once it was declared lost, or its node has joined again.
 #[derive(Default)]
@@ -51,6 +51,8 @@ impl Invariant for FormerLivesRunNothing {
                 let may_stay = committed.before.allows(UPDATES);
                 for event in &committed.events {
                     let over = match event {
+                        // The cluster cannot tell a copy from a restart once the original is disconnected.
+                        Event::NodeJoined(joined) if is_copy(joined.incarnation) => continue,
                         Event::NodeLost { incarnation } => (!self.is_off).then_some(*incarnation),
                         Event::NodeJoined(joined) => self.newest.insert(joined.node(), joined.incarnation),
                         _ => None,

@@ -18,7 +18,7 @@ impl Invariant for HeldRunsNothing {
         match observation {
             Observation::Committed(committed) => {
                 self.is_held = committed.after.is_held();
-                let mut records = committed.after.nodes.values();
+                let mut records = committed.after.records();
                 match records.find(|record| self.is_held && record.is_available()) {
                     Some(record) => Err(format!("index {} gives work to {record:?}", committed.index)),
                     None => Ok(()),

@@ -73,7 +73,8 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
             ));
         }
     }
-    let missing = state.lrps.all_desired().find_map(|desired| {
+    // `system_lrps_follow_cells.rs` in the model checks the indexes of the others.
+    let missing = state.lrps.all_desired().filter(|desired| !desired.is_system()).find_map(|desired| {
         let keys = (0..desired.instances()).map(|index| ActualKey::new(&desired.guid, index));
         keys.into_iter().find(|key| state.lrps.group(key).is_none())
     });

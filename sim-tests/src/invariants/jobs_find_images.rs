@@ -1,27 +1,34 @@
-//! A request with a job in an image gets only owners that run images.
+//! A job in an image starts only on a machine that runs images.
 
-use capstan_model::{sometimes, steps::CONTAINER, workflow::event::WorkflowEvent};
+use capstan_model::{
+    invariant::log::claims::Claims, sometimes, steps::CONTAINER, workflow::event::WorkflowEvent,
+};
 
 use super::Invariant;
 use crate::oracle::Observation;
 
 #[derive(Default)]
-pub(crate) struct JobsFindImages;
+pub(crate) struct JobsFindImages(Claims);
 
 impl Invariant for JobsFindImages {
     fn name(&self) -> &'static str {
-        "the owner of a job with an image runs images"
+        "the machine of a job with an image runs images"
     }
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
-        let Observation::Committed(committed) = observation else { return Ok(()) };
+        let (Self(claims), Observation::Committed(committed)) = (self, observation) else { return Ok(()) };
         for event in committed.workflow() {
-            let WorkflowEvent::RequestOwned { request, owner, .. } = event else { continue };
-            let Some(live) = committed.after.requests.get(request) else { continue };
-            if live.chain().jobs().iter().any(|job| *job.job_type == *CONTAINER) {
-                sometimes!("a job with an image gets an owner");
-                if !committed.after.nodes[&owner.node].offers(CONTAINER) {
-                    return Err(format!("at {} request {request} goes to {owner}", committed.index));
+            // Another invariant judges the claims.
+            drop(claims.record(committed.index, event));
+            let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { continue };
+            let claim = claims.of(&claims.name(request, job, try_no));
+            if let Some(claim) = claim.filter(|_| *claims.spec(request, job).job_type == *CONTAINER) {
+                sometimes!("a job with an image gets a machine");
+                if committed.after.record(claim.owner.node).is_some_and(|record| !record.offers(CONTAINER)) {
+                    return Err(format!(
+                        "at {} a job of request {request} goes to {}",
+                        committed.index, claim.owner
+                    ));
                 }
             }
         }

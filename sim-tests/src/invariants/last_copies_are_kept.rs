@@ -100,7 +100,7 @@ impl LastCopiesAreKept {
         }
         // Only the end of its incarnation gives up a pinned instance. Its node may return before convergence.
         let lrps = &committed.after.lrps;
-        for record in committed.after.nodes.keys().flat_map(|node| lrps.pinned_to(*node)) {
+        for record in committed.before.records().flat_map(|record| lrps.pinned_to(record.incarnation.node)) {
             if record.actual.instance().is_some_and(|instance| lrps.host_of(instance.cell).is_none()) {
                 self.forget(record.actual);
             }

@@ -8,11 +8,12 @@ use std::{
 };
 
 use capstan_model::{
-    ids::{JobId, RequestId, TryNo},
+    ids::{Incarnation, JobId, RequestId, TryNo},
     sometimes,
     state::State,
     time::Timestamp,
     workflow::{
+        chain::JobPlace,
         event::WorkflowEvent,
         job::{Phase, takes_slot},
         locks::Lock,
@@ -118,20 +119,32 @@ fn queues(state: &State) -> Queues {
             if job.phase.runs() {
                 add(false, lock, turn(Some((id, job.try_no))), None);
             } else if job.phase == Phase::Ready && progress.owner.is_some() && live.control.paused.is_none() {
-                add(false, lock, turn(Some((id, TryNo(job.try_no.0 + 1)))), Some(has_slot(state, live)));
+                add(
+                    false,
+                    lock,
+                    turn(Some((id, TryNo(job.try_no.0 + 1)))),
+                    Some(has_slot(state, live.runs_on(place))),
+                );
             }
         }
     }
     queues
 }
 
-/// Whether the owner of a request is available, and has a free slot.
-fn has_slot(state: &State, live: &LiveRequest) -> bool {
-    let owner = live.progress.owner;
-    let jobs = state.requests.iter().filter(|live| live.progress.owner == owner).flat_map(LiveRequest::jobs);
-    let taken = jobs.filter(|(spec, job)| job.phase.runs() && takes_slot(&spec.job_type)).count();
+/// Whether the owner or the host of a job is available, and has a free slot. A job without a host waits for the
+/// auction.
+fn has_slot(state: &State, runner: Option<Incarnation>) -> bool {
+    let takes_one = |live: &LiveRequest, job: JobPlace| {
+        live.job_at(job).phase.runs()
+            && takes_slot(&live.chain().job(job).job_type)
+            && live.runs_on(job) == runner
+    };
+    let taken: usize = state
+        .requests
+        .iter()
+        .map(|live| live.chain().places().filter(|job| takes_one(live, *job)).count())
+        .sum();
     state
-        .nodes
-        .values()
-        .any(|node| Some(node.incarnation) == owner && node.is_available() && taken < node.slots as usize)
+        .records()
+        .any(|node| Some(node.incarnation) == runner && node.is_available() && taken < node.slots as usize)
 }

@@ -16,7 +16,7 @@ impl Invariant for NodesReturn {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Settled { state, serving, .. } = observation else { return Ok(()) };
-        let mut records = serving.iter().filter_map(|node| state.nodes.get(&NodeId(*node)));
+        let mut records = serving.iter().filter_map(|node| state.record(NodeId(*node)));
         match records.find(|record| !record.is_available()) {
             Some(record) => Err(format!("{record:?}")),
             None => Ok(()),

@@ -43,6 +43,10 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::Trigger, BUDGETS),
     (Table::PendingTrigger, BUDGETS),
     (Table::Volume, BUDGETS),
+    (Table::Worker, BUDGETS),
+    (Table::HighestWorker, BUDGETS),
+    (Table::Labels, BUDGETS),
+    (Table::Host, BUDGETS),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -140,6 +144,8 @@ fn since(command: &Command) -> u32 {
             BUDGETS
         }
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
+        Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
+        Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
         _ => FIRST,
     }
 }

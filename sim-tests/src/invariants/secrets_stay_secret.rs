@@ -1,7 +1,8 @@
 //! The value of a secret is in no entry and no row; events are rows too. It is encrypted with the current key, a
-//! rotation keeps it, and a process gets a value that its secret has had since the claim of its try.
+//! rotation keeps it, and a process gets a value that its secret has had since the claim of its try. A worker
+//! receives only the values that its own steps use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     encoding,
@@ -10,6 +11,7 @@ use capstan_model::{
     rows::RowChange,
     secrets::{Key, KeyId, SecretsEvent},
     sometimes,
+    workflow::event::WorkflowEvent,
 };
 
 use super::Invariant;
@@ -31,6 +33,8 @@ pub(crate) struct SecretsStaySecret {
     current: Option<KeyId>,
     /// The values of each secret, oldest first.
     values: BTreeMap<String, Vec<Revision>>,
+    /// Each machine with the secrets of the steps that it has been given.
+    used: BTreeSet<(u64, String)>,
 }
 
 impl Invariant for SecretsStaySecret {
@@ -48,6 +52,9 @@ impl Invariant for SecretsStaySecret {
                 self.heed(committed).map_err(|found| format!("index {}: {found}", committed.index))
             }
             Observation::ProcessStarted { process } => self.check(process),
+            Observation::SentToWorker { worker, bytes } if has_planted(bytes) => {
+                self.check_sent(*worker, bytes)
+            }
             _ => Ok(()),
         }
     }
@@ -57,8 +64,7 @@ impl SecretsStaySecret {
     fn heed(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             match event {
-                // Another invariant judges the claims.
-                Event::Workflow(event) => drop(self.claims.record(committed.index, event)),
+                Event::Workflow(event) => self.note_use(committed.index, event),
                 Event::Secrets(event) => self.change(committed.index, event)?,
                 _ => {}
             }
@@ -73,6 +79,33 @@ impl SecretsStaySecret {
         }
         let shows = |row: &&RowChange| matches!(row, RowChange::Put { key, value } if has_planted(key) || has_planted(value));
         committed.rows.iter().find(shows).map_or(Ok(()), |row| Err(format!("a value is in {row:?}")))
+    }
+
+    fn note_use(&mut self, index: u64, event: &WorkflowEvent) {
+        // Another invariant judges the claims.
+        drop(self.claims.record(index, event));
+        let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { return };
+        let claim = self.claims.of(&self.claims.name(request, job, try_no));
+        let step = self.claims.terms(request).frame.as_ref().and_then(|frame| frame.step(job));
+        if let Some((claim, step)) = claim.zip(step) {
+            self.used
+                .extend(step.environment.secrets.names().map(|name| (claim.owner.node.0, name.to_string())));
+        }
+    }
+
+    fn check_sent(&self, worker: u64, bytes: &[u8]) -> Result<(), String> {
+        let is_sent = |value: &Vec<u8>| bytes.windows(value.len()).any(|part| part == value);
+        for (name, values) in &self.values {
+            if values.iter().filter_map(|(_, value)| value.as_ref()).any(is_sent) {
+                sometimes!("a worker receives a secret");
+                if !self.used.contains(&(worker, name.clone())) {
+                    return Err(format!(
+                        "node {worker} receives the secret {name}, which none of its steps uses"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn change(&mut self, index: u64, event: &SecretsEvent) -> Result<(), String> {

@@ -30,6 +30,8 @@ pub(crate) struct StopsAreTold {
     stopped: BTreeMap<u64, BTreeSet<Stopped>>,
     /// The time at which a node could first act on a stop, in microseconds of virtual time.
     known: BTreeMap<(u64, Stopped), u64>,
+    /// The index of each node that is up.
+    applied: BTreeMap<u64, u64>,
     standing_still: BTreeSet<u64>,
 }
 
@@ -59,7 +61,14 @@ impl Invariant for StopsAreTold {
                 }
             }
             Observation::Applied { node, index, at_us } => {
-                for stopped in self.stopped.get(index).into_iter().flatten() {
+                // A worker does not see every index.
+                let before = self.applied.insert(*node, *index).unwrap_or(0).min(*index);
+                for stopped in self
+                    .stopped
+                    .range(before..=*index)
+                    .filter(|(at, _)| **at > before)
+                    .flat_map(|(_, all)| all)
+                {
                     self.known.insert((*node, *stopped), *at_us);
                 }
             }
@@ -73,6 +82,7 @@ impl Invariant for StopsAreTold {
             }
             Observation::Crashed { node, .. } => {
                 self.standing_still.remove(node);
+                self.applied.remove(node);
                 self.known.retain(|(of, _), _| of != node);
             }
             Observation::ProcessEnded { process, end: Some(End::Exited(_)), at_us } => {

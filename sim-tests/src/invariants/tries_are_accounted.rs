@@ -64,6 +64,8 @@ impl Invariant for TriesAreAccounted {
                         _ => None,
                     });
                     match reported {
+                        // It has found no host, so it never ran.
+                        None if self.claims.of(&name).is_none() && !self.processes.contains_key(&name) => {}
                         None => first = first.and(self.lost(&name, committed.index, &committed.after)),
                         Some(report)
                             if matches!(kind, "shell-command" | repeatable::NAME) && has_run(report) =>
@@ -115,5 +117,5 @@ fn has_run(report: &TryReport) -> bool {
 }
 
 fn is_over(state: &State, incarnation: Incarnation) -> bool {
-    state.nodes.get(&incarnation.node).is_none_or(|record| record.lost || record.incarnation != incarnation)
+    state.record(incarnation.node).is_none_or(|record| record.lost || record.incarnation != incarnation)
 }

@@ -141,11 +141,20 @@ fn retired(committed: &Committed, key: &ActualKey, old: &Actual) -> Option<Strin
         .then(|| format!("the new copy was healthy for {proved:?}, and not for {healthy_for:?}"))
 }
 
-/// Whether the cell of a record is there, and not drained, before and after the entry.
+/// Whether the cell of a record is there, and not drained, before and after the entry, and the entry neither
+/// relabels it nor moves instances.
 fn is_undisturbed(committed: &Committed, actual: &Actual) -> bool {
     let Some(instance) = actual.instance() else { return true };
     let states = [&committed.before, &committed.after];
-    states.iter().all(|state| state.lrps.is_present(instance.cell) && !is_drained(state, instance.cell))
+    let is_relabelled =
+        |event: &Event| matches!(event, Event::LabelsChanged { node, .. } if *node == instance.cell.node);
+    let is_rebalance =
+        |(command, _): &(Command, _)| matches!(command, Command::Lrp(LrpCommand::Rebalance { .. }));
+    !committed.events.iter().any(is_relabelled)
+        && !committed.commands.iter().any(is_rebalance)
+        && states
+            .iter()
+            .all(|state| state.lrps.is_present(instance.cell) && !is_drained(state, instance.cell))
 }
 
 /// Whether a cell is drained. That of a restarting node is not, because its instances continue.

@@ -36,7 +36,7 @@ pub(crate) async fn clean(world: World) {
 }
 
 /// Calls one node after another until a call succeeds.
-async fn call(world: &World, method: Method, path: &str) {
+pub(crate) async fn call(world: &World, method: Method, path: &str) {
     for through in world.serving() {
         let call = Request::builder().method(method.clone()).uri(path).body(Bytes::new());
         let call = call.expect("its parts are legal");

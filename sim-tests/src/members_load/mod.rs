@@ -182,7 +182,7 @@ impl Operator {
         let addresses = named.map(|node| machines.machine(*node).setup().endpoint.address.to_string());
         let addresses = addresses.collect();
         let (id, secret) = (InvitationId(self.rng.random()), self.rng.random());
-        let token = JoinToken { id, secret, addresses };
+        let token = JoinToken { id, secret, addresses, is_worker: false };
         let invite = Invite {
             id,
             hash: token.hash(),

@@ -82,6 +82,8 @@ impl Net {
             }
             Parcel::Streamed { call, part } => self.deliver_part(call, part),
             Parcel::Again { call, part } => self.lock().send_part(call, part),
+            Parcel::Segment(segment) => self.deliver_segment(segment),
+            Parcel::SegmentAgain(segment) => self.lock().send_segment(segment),
         }
     }
 

@@ -2,12 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{members::JoinToken, sometimes};
+use capstan_model::{auth::token::SecretHash, members::JoinToken, sometimes};
+use capstan_node::worker::admission::{self, Application};
 use capstan_raft_store::peer::{JoinRefusal, JoinRequest, Joined};
+use futures::FutureExt;
 use tokio::sync::oneshot;
 
 use super::{
-    CLIENTS, Endpoint, HTTP_BYTES, Job, Net,
+    CLIENTS, Endpoint, HTTP_BYTES, Net, Services,
     rules::{Leg, Place, Way},
 };
 
@@ -31,42 +33,49 @@ impl Net {
         address: &str,
         machine: &Endpoint,
     ) -> Result<Joined, NotJoined> {
+        let request = JoinRequest {
+            invitation: token.id,
+            hash: token.hash(),
+            key: machine.key,
+            address: Arc::clone(&machine.address),
+            newest: machine.newest,
+        };
+        self.apply_at(address, |services| async move {
+            prove(services.peers.invitation(request.invitation), request.hash)?;
+            services.peers.join(request).await
+        })
+        .await
+    }
+
+    /// The same for a machine that wants to become a worker.
+    pub(crate) async fn join_as_worker(
+        &self,
+        address: &str,
+        application: Application,
+    ) -> Result<Joined, NotJoined> {
+        self.apply_at(address, |services| async move {
+            prove(admission::invitation(&services.cluster, application.invitation), application.hash)?;
+            admission::admit(&services.cluster, application).await
+        })
+        .await
+    }
+
+    /// Lets the member at an address decide on a machine, as one of its tasks.
+    async fn apply_at<F>(
+        &self,
+        address: &str,
+        decide: impl FnOnce(Services) -> F + Send + 'static,
+    ) -> Result<Joined, NotJoined>
+    where
+        F: Future<Output = Result<Joined, JoinRefusal>> + Send + 'static,
+    {
         let Some((to, arrives_after)) = self.way_in(address) else { return Err(NotJoined::Unanswered) };
         tokio::time::sleep(arrives_after).await;
         let (answer, answered) = oneshot::channel();
-        {
-            let inner = self.lock();
-            let station = inner.stations.get(&to);
-            let Some((services, jobs)) =
-                station.and_then(|station| Some((station.services.clone()?, station.jobs.clone())))
-            else {
-                return Err(NotJoined::Unanswered);
-            };
-            let request = JoinRequest {
-                invitation: token.id,
-                hash: token.hash(),
-                key: machine.key,
-                address: Arc::clone(&machine.address),
-                newest: machine.newest,
-            };
-            let job: Job = Box::new(move || {
-                Box::pin(async move {
-                    // Member and machine prove to each other that they know the secret.
-                    let is_known = services.peers.invitation(request.invitation) == Ok(request.hash);
-                    let joined = match is_known {
-                        true => services.peers.join(request).await,
-                        false => {
-                            let reason = "this member does not know the invitation";
-                            Err(JoinRefusal::Lasting(reason.to_owned()))
-                        }
-                    };
-                    // The machine may have given up.
-                    let _ = answer.send(joined);
-                })
-            });
-            // A node that is stopping takes no more work.
-            let _ = jobs.send(job);
-        }
+        let services = self.lock().stations.get(&to).and_then(|station| station.services.clone());
+        let services = services.ok_or(NotJoined::Unanswered)?;
+        // The machine may have given up.
+        self.give(to, Box::new(move || Box::pin(decide(services).map(|joined| drop(answer.send(joined))))));
         let answered = tokio::time::timeout(PATIENCE, answered).await;
         let Ok(Ok(joined)) = answered else { return Err(NotJoined::Unanswered) };
         let Some(arrives_after) = self.passes(to, CLIENTS, Leg::Answer) else {
@@ -84,10 +93,16 @@ impl Net {
     }
 
     /// The time that a message takes, unless it is lost.
-    fn passes(&self, from: Place, to: Place, leg: Leg) -> Option<Duration> {
+    pub(super) fn passes(&self, from: Place, to: Place, leg: Leg) -> Option<Duration> {
         let inner = &mut *self.lock();
         let way = Way { from, to, leg, channel: None, bytes: HTTP_BYTES, copies_max: 1 };
         let fate = inner.post.rules.decide(&way, &mut inner.post.rng);
         (fate.copies > 0 && !fate.is_held).then_some(fate.takes)
     }
+}
+
+/// Member and machine prove to each other that they know the secret of an invitation.
+fn prove(known: Result<SecretHash, JoinRefusal>, shown: SecretHash) -> Result<(), JoinRefusal> {
+    let unknown = || JoinRefusal::Lasting("this member does not know the invitation".to_owned());
+    (known == Ok(shown)).then_some(()).ok_or_else(unknown)
 }

@@ -107,6 +107,11 @@ impl Post {
         if let Parcel::Streamed { call, part } = parcel {
             self.send_late(RESENT_AFTER, Parcel::Again { call: *call, part: part.clone() });
         }
+        if let Parcel::Segment(segment) = parcel
+            && segment.is_repeated()
+        {
+            self.send_late(RESENT_AFTER, Parcel::SegmentAgain(segment.clone()));
+        }
     }
 
     /// Delivers something after a while. No rule affects it.

@@ -31,6 +31,7 @@ use crate::{
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
+    worker_load::WorkerLoad,
     workload::Load,
 };
 
@@ -115,6 +116,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
         budget: BudgetLoad::default(),
         pipelines: PipelineLoad::default(),
         volumes: VolumeLoad::default(),
+        workers: WorkerLoad::default(),
         specs_seed: rng.random(),
         timing,
         buggify: if is_calm || rng.random_bool(0.5) { Buggify::Off } else { Buggify::Seeded(rng.random()) },
@@ -184,7 +186,7 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
         Moment::Snapshot | Moment::Drain | Moment::Clock => (1, 3_000, 500, 0.1),
         Moment::Members | Moment::Growth | Moment::Versions => (1, 4_000, 2_000, 0.3),
         Moment::Silence | Moment::Updates | Moment::Pipeline | Moment::Volumes => (0, 1_000, 500, 0.0),
-        Moment::Restarts => (1, 4_000, 3_000, 0.3),
+        Moment::Restarts | Moment::Workers => (1, 4_000, 3_000, 0.3),
         Moment::Decision | Moment::Pause => (0, 1_000, 800, 0.0),
     };
     RequestLoad {
@@ -216,7 +218,8 @@ fn control(moment: Moment) -> ControlLoad {
         | Moment::Restarts
         | Moment::Updates
         | Moment::Pipeline
-        | Moment::Volumes => return ControlLoad::default(),
+        | Moment::Volumes
+        | Moment::Workers => return ControlLoad::default(),
     };
     ControlLoad { clients, think_max: Duration::from_millis(think_ms), long_odds: 0.1, mix }
 }
@@ -228,6 +231,9 @@ fn lrps(moment: Moment) -> LrpLoad {
         }
         Moment::Restarts => {
             (2, lrps::Mix { desire: 8, scale: 4, kill: 1, remove: 2, domain: 1, task: 8, look: 1 })
+        }
+        Moment::Workers => {
+            (1, lrps::Mix { desire: 4, scale: 4, kill: 4, remove: 1, domain: 1, task: 4, look: 1 })
         }
         Moment::Updates => {
             let cells = CellLoad { zones: 2, memory_mb: 1_024, disk_mb: 1_024, containers: 6 };

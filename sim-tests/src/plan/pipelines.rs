@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
-use super::{Plan, VOLUME_SEEDS, narrow, swarm};
+use super::{Plan, WORKER_SEEDS, narrow, swarm};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -17,14 +17,14 @@ use crate::{
 
 /// All these seeds have pipelines, and no smaller ones.
 pub const PIPELINE_SEEDS: Range<u64> = 1_000_000..2_000_000;
-/// One in this many seeds above [`VOLUME_SEEDS`] has pipelines. It is a prime, so that no narrow plan loses all
+/// One in this many seeds above [`WORKER_SEEDS`] has pipelines. It is a prime, so that no narrow plan loses all
 /// its seeds.
 const EVERY: u64 = 7;
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const PIPELINES: u64 = 0x919e;
 
 pub(super) fn has_pipelines(seed: u64) -> bool {
-    PIPELINE_SEEDS.contains(&seed) || seed >= VOLUME_SEEDS.end && seed.is_multiple_of(EVERY)
+    PIPELINE_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
 }
 
 /// Half of the plans are narrow. The others add pipelines to a plan that combines everything, except the loads

@@ -26,6 +26,7 @@ use crate::{
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
     volume_load::VolumeLoad,
+    worker_load::WorkerLoad,
     workload::Load,
 };
 
@@ -117,6 +118,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         budget: BudgetLoad::default(),
         pipelines: PipelineLoad::default(),
         volumes: VolumeLoad::default(),
+        workers: WorkerLoad::default(),
         specs_seed: rng.random(),
         lrps: lrps(&mut rng, nodes),
         rollouts: RolloutLoad::draw(seed ^ ROLLOUTS),

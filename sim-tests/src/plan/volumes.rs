@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
-use super::{Plan, narrow, swarm};
+use super::{Plan, WORKER_SEEDS, narrow, swarm};
 use crate::{
     auth_load::AuthLoad, backup_load::BackupLoad, faults::Moment, rollout_load::RolloutLoad,
     specs_load::SpecLoad, versions_load::VersionsLoad, volume_load::VolumeLoad,
@@ -13,13 +13,13 @@ use crate::{
 
 /// All these seeds have volumes, and no smaller ones.
 pub const VOLUME_SEEDS: Range<u64> = 2_000_000..3_000_000;
-/// One in this many larger seeds has volumes. It is a prime, so that no other plan loses all its seeds.
+/// One in this many seeds above [`WORKER_SEEDS`] has volumes. It is a prime, so that no other plan loses all its seeds.
 const EVERY: u64 = 11;
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const VOLUMES: u64 = 0x701e;
 
 pub(super) fn has_volumes(seed: u64) -> bool {
-    VOLUME_SEEDS.contains(&seed) || seed >= VOLUME_SEEDS.end && seed.is_multiple_of(EVERY)
+    VOLUME_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
 }
 
 /// Two thirds of the plans are narrow. The others add volumes to a plan that combines everything, except the

@@ -16,9 +16,9 @@ const CONTROL: u64 = 0xbe70;
 /// each sequence, this makes at most 38 jobs.
 const NODES_MAX: [usize; 3] = [3, 4, 6];
 
-/// Panics if the specs are wrong.
-pub(crate) fn load(seed: u64) -> Arc<Specs> {
-    Arc::new(Specs::load(files(seed)).expect("the simulation's specs are right"))
+/// The specs of all runs, and perhaps one more file. Panics if they are wrong.
+pub(crate) fn load(seed: u64, more: Option<(String, String)>) -> Arc<Specs> {
+    Arc::new(Specs::load(files(seed).into_iter().chain(more)).expect("the simulation's specs are right"))
 }
 
 /// The paths and texts of the files.

@@ -60,10 +60,7 @@ pub(crate) async fn operate(world: World, load: RestartLoad, seed: u64) {
     loop {
         tokio::time::sleep(rng.random_range(Duration::ZERO..=load.think_max)).await;
         let is_for_all = rng.random_bool(0.3);
-        let nodes: Vec<Place> = match is_for_all {
-            true => world.machines.net.nodes().collect(),
-            false => vec![world.machines.net.any(&mut rng)],
-        };
+        let nodes = if is_for_all { world.machines.all() } else { vec![world.machines.any(&mut rng)] };
         for node in nodes {
             let down = Duration::from_millis(rng.random_range(100..2_000));
             let mishap = if rng.random_bool(0.7) { Mishap::None } else { Mishap::draw(&mut rng) };

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use capstan_model::{ids::Incarnation, sometimes, versions::UPDATES};
-use capstan_node::leave;
+use capstan_node::{leave, link::Link, worker::connection::WorkerLink};
 use capstan_raft_store::handle::ClusterHandle;
 use rand::{RngExt, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     disk::Loss,
@@ -23,6 +23,37 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 const AWAITED: Duration = Duration::from_secs(11);
 /// The pause before a supervisor starts a killed node again.
 const STARTED_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// A worker that stops gives up its handover after this time without a server, as a real one does.
+const RECONNECT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A node that has started.
+enum Started {
+    Server(ClusterHandle),
+    Worker(WorkerLink),
+}
+
+impl Started {
+    fn of(world: &World, node: Place) -> Option<Self> {
+        world.machines.handle(node).map(Self::Server).or_else(|| world.machines.link(node).map(Self::Worker))
+    }
+
+    async fn hand_over(self, keeps: bool) {
+        match self {
+            Self::Server(handle) if keeps => leave::for_restart(&handle).await,
+            Self::Server(handle) => leave::hand_everything_over(&handle).await,
+            Self::Worker(link) => {
+                let mut is_connected = link.is_connected();
+                let unreachable = async {
+                    while is_connected.wait_for(|it| !it).await.is_ok()
+                        && timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it)).await.is_ok()
+                    {
+                    }
+                };
+                leave::as_worker(&link, keeps, unreachable).await;
+            }
+        }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restart {
@@ -66,20 +97,24 @@ impl Mishap {
 /// begun to leave would stay up.
 pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
     let machines = &world.machines;
-    let (Some(incarnation_no), Some(handle)) = (machines.incarnation_of(node), machines.handle(node)) else {
+    let (Some(incarnation_no), Some(started)) = (machines.incarnation_of(node), Started::of(world, node))
+    else {
         return;
     };
-    let before = handle.incarnation();
-    let keeps = world.has_service(node) && handle.view().state().allows(UPDATES);
+    let (before, may_keep) = match &started {
+        Started::Server(handle) => (handle.incarnation(), handle.view().state().allows(UPDATES)),
+        Started::Worker(link) => (link.incarnation(), true),
+    };
+    let keeps = world.has_service(node) && may_keep;
     match how.mishap {
         Mishap::Killed => {}
         Mishap::KilledAway => {
             tokio::select! {
-                () = stop(world, node, handle, keeps) => {}
+                () = stop(world, node, started, keeps) => {}
                 () = until(|| machines.oracle.committed_state().lrps.is_away(before)) => {}
             }
         }
-        _ => stop(world, node, handle, keeps).await,
+        _ => stop(world, node, started, keeps).await,
     }
     if !machines.is_current(node, incarnation_no) {
         return;
@@ -108,10 +143,11 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
 /// Stops a node for good, as after SIGTERM, and starts it after a while. Its instances end.
 pub(crate) async fn leave(world: &World, node: Place, down: Duration) {
     let machines = &world.machines;
-    let (Some(incarnation_no), Some(handle)) = (machines.incarnation_of(node), machines.handle(node)) else {
+    let (Some(incarnation_no), Some(started)) = (machines.incarnation_of(node), Started::of(world, node))
+    else {
         return;
     };
-    stop(world, node, handle, false).await;
+    stop(world, node, started, false).await;
     if !machines.is_current(node, incarnation_no) {
         return;
     }
@@ -122,14 +158,11 @@ pub(crate) async fn leave(world: &World, node: Place, down: Duration) {
 
 /// Makes a node hand over its work, except for the instances that its guardian keeps. Returns when it has
 /// done so, when it has crashed, or when all faults have ended.
-async fn stop(world: &World, node: Place, handle: ClusterHandle, keeps: bool) {
+async fn stop(world: &World, node: Place, started: Started, keeps: bool) {
     let (sender, left) = oneshot::channel();
     let job: Job = Box::new(move || {
         Box::pin(async move {
-            match keeps {
-                true => leave::for_restart(&handle).await,
-                false => leave::hand_everything_over(&handle).await,
-            }
+            started.hand_over(keeps).await;
             // After healing, the receiver is gone.
             let _ = sender.send(());
         })
@@ -147,7 +180,7 @@ async fn stop(world: &World, node: Place, handle: ClusterHandle, keeps: bool) {
 async fn is_unannounced(world: &World, before: Incarnation) -> bool {
     let is_it = || {
         let state = world.machines.oracle.committed_state();
-        let record = state.nodes.get(&before.node).filter(|record| record.incarnation != before);
+        let record = state.record(before.node).filter(|record| record.incarnation != before);
         record.is_some_and(|record| state.lrps.cell_of(record.incarnation).is_none())
     };
     tokio::select! {

@@ -31,7 +31,7 @@ use crate::{
     rollout_load::Rollouts,
     specs_load::SpecClients,
     trace::Trace,
-    versions_load, volume_load,
+    versions_load, volume_load, worker_load,
     workload::{self, Load, Workload},
     world::{Machines, World},
 };
@@ -58,6 +58,8 @@ const RESTARTERS: u64 = 0x2e5a;
 const PIPELINES: u64 = 0x919f;
 /// The same for the clients of volumes.
 const VOLUMES: u64 = 0x701f;
+/// The same for workers, and for their clients.
+const WORKERS: u64 = 0x3013;
 /// Every request of a healed cluster must end within this time. The longest has three jobs in a row with
 /// eight retries, and may wait for slots behind many others.
 const SETTLED_WITHIN: Duration = Duration::from_secs(600);
@@ -139,6 +141,8 @@ impl Participants<'_> {
         if plan.pipelines.is_on() {
             clients.push(tokio::task::spawn_local(self.pipelines.clone().run(plan.seed ^ PIPELINES)));
         }
+        let joining = worker_load::join_all(world.clone(), plan.workers.machines, plan.seed ^ WORKERS);
+        let joining = tokio::task::spawn_local(joining);
         let nemesis = tokio::task::spawn_local(faults::carry_out(
             world.clone(),
             Arc::clone(trace),
@@ -170,6 +174,7 @@ impl Participants<'_> {
         if plan.budget.kib.is_some() {
             budget_load::settle(world).await;
         }
+        worker_load::settle(world, joining).await;
         browsing.browsers.stay(world.serving());
         workload.close();
         requests.close();
@@ -213,8 +218,8 @@ impl Participants<'_> {
         }
     }
 
-    /// Starts the operators that change nodes and their programs, and those that save backups or manage
-    /// volumes. Dropping the result ends them.
+    /// Starts the operators that change nodes and their programs, and those that save backups, manage
+    /// volumes or place work. Dropping the result ends them.
     fn operate(&self, seed: u64) -> JoinSet<()> {
         let Self { plan, world, backups, .. } = self;
         let mut operators = JoinSet::new();
@@ -240,6 +245,7 @@ impl Participants<'_> {
             let seed = (plan.seed ^ VOLUMES).wrapping_add(number << 32);
             operators.spawn_local(volume_load::operate(world.clone(), plan.volumes, seed));
         }
+        worker_load::operate(&mut operators, world, plan.workers, plan.seed ^ WORKERS);
         for number in 0..plan.restarts.operators {
             let seed = plan.seed ^ RESTARTERS ^ number;
             operators.spawn_local(restart_load::operate(world.clone(), plan.restarts.clone(), seed));
@@ -319,12 +325,13 @@ impl Participants<'_> {
 pub(crate) async fn settle(world: &World) {
     let start = Instant::now();
     let Machines { oracle, processes, instances, .. } = &*world.machines;
+    let mut stopping = JoinSet::new();
+    stopping.spawn_local(worker_load::stop_unmatched(world.clone()));
     loop {
-        let (state, running, serving) = (oracle.committed_state(), processes.running(), world.serving());
-        let are_back = serving
-            .iter()
-            .filter_map(|node| state.nodes.get(&NodeId(*node)))
-            .all(|record| record.is_available());
+        let serving = [world.serving(), world.machines.workers()].concat();
+        let (state, running) = (oracle.committed_state(), processes.running());
+        let are_back =
+            serving.iter().filter_map(|node| state.record(NodeId(*node))).all(|record| record.is_available());
         let units = instances.running();
         let is_settled = state.requests.is_empty()
             && state.triggers.pending().next().is_none()

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use capstan_model::{spec::Specs, spec_store::SpecFile};
 
 use super::{SpecLoad, marked};
-use crate::{net::Place, requests::specs};
+use crate::{net::Place, requests::specs, worker_load::WorkerLoad};
 
 #[derive(Clone)]
 pub struct Directories(BTreeMap<Place, Directory>);
@@ -21,9 +21,10 @@ pub(crate) struct Directory {
 impl Directories {
     /// Without seeding all nodes have the same files, and the cluster has no specs until a client pushes
     /// some. With seeding each node has its own. Panics if the specs are wrong.
-    pub(crate) fn new(nodes: u64, specs_seed: u64, load: &SpecLoad) -> Self {
+    pub(crate) fn new(nodes: u64, specs_seed: u64, load: &SpecLoad, workers: WorkerLoad) -> Self {
         if !load.is_seeded {
-            let common = Directory { specs: specs::load(specs_seed), files: Arc::default() };
+            let specs = specs::load(specs_seed, workers.specs());
+            let common = Directory { specs, files: Arc::default() };
             return Self((1..=nodes).map(|node| (node, common.clone())).collect());
         }
         let of = |node: Place| {

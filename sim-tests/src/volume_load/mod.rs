@@ -162,7 +162,7 @@ impl VolumeClient {
     }
 
     fn any_node(&mut self) -> NodeId {
-        NodeId(self.calls.any_node(&mut self.rng))
+        NodeId(self.world.machines.any(&mut self.rng))
     }
 
     /// The newest state. Clients choose their calls by it, so that most calls have an effect.

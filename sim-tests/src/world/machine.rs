@@ -1,9 +1,13 @@
 //! The machines of the world. They outlive the processes of their nodes.
 
-use std::sync::{Arc, Mutex, MutexGuard, atomic::AtomicU32};
+use std::sync::{
+    Arc, Mutex, MutexGuard,
+    atomic::{AtomicBool, AtomicU32, Ordering},
+};
 
 use capstan_model::members::KeyHash;
 use capstan_model::secrets::Key;
+use capstan_node::worker::identity::WorkerIdentity;
 use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 
@@ -18,6 +22,9 @@ pub(crate) struct Machine {
     pub(crate) scarcity: Arc<AtomicU32>,
     setup: Mutex<Setup>,
     keys: Mutex<Vec<Key>>,
+    /// The only file of a worker. A write is atomic and durable.
+    identity: Mutex<Option<WorkerIdentity>>,
+    was_copied: AtomicBool,
 }
 
 /// The parts of a setup that may change. The next start of the node uses them.
@@ -39,6 +46,8 @@ impl Machine {
             scarcity: Arc::default(),
             setup: Mutex::new(Setup { endpoint, seeds: Vec::new() }),
             keys: Mutex::default(),
+            identity: Mutex::default(),
+            was_copied: AtomicBool::new(false),
         })
     }
 
@@ -61,6 +70,36 @@ impl Machine {
     /// The file with the keys of secrets.
     pub(crate) fn keys(&self) -> MutexGuard<'_, Vec<Key>> {
         self.keys.lock().expect("nothing panics while holding it")
+    }
+
+    /// Call it before the machine gets its place.
+    pub(crate) fn make_worker(&self, identity: WorkerIdentity) {
+        *self.identity() = Some(identity);
+    }
+
+    pub(super) fn is_worker(&self) -> bool {
+        self.identity().is_some()
+    }
+
+    /// Changes the file of a worker, and returns its new content. Panics on a server.
+    pub(crate) fn change_identity(&self, change: impl FnOnce(&mut WorkerIdentity)) -> WorkerIdentity {
+        let mut identity = self.identity();
+        let identity = identity.as_mut().expect("the machine is a worker");
+        change(identity);
+        identity.clone()
+    }
+
+    /// Notes that another process has started on a copy of its data directory.
+    pub(super) fn note_copy(&self) {
+        self.was_copied.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn was_copied(&self) -> bool {
+        self.was_copied.load(Ordering::Relaxed)
+    }
+
+    fn identity(&self) -> MutexGuard<'_, Option<WorkerIdentity>> {
+        self.identity.lock().expect("nothing panics while holding it")
     }
 
     fn lock(&self) -> MutexGuard<'_, Setup> {

@@ -1,10 +1,14 @@
-//! One incarnation of a node: the real store, actors and API on a simulated machine, and the tasks that
-//! observe it.
+//! One incarnation of a server: the real store, actors, gateway and API on a simulated machine, and the tasks
+//! that observe it.
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_api::{Api, Parts as ApiParts, ports::Authorities};
+use capstan_api::{
+    Api, Parts as ApiParts,
+    ports::{Authorities, NodeHealth},
+};
+use capstan_client::cluster::Diagnosis;
 use capstan_model::{
     ids::NodeId,
     lrp::isolation::Isolation,
@@ -21,6 +25,7 @@ use capstan_node::{
     callbacks::Callbacks,
     cell::CellTools,
     executor::{Executor, lease},
+    gateway::{Gateway, GatewayParts},
     instance::monitor::check_permits,
     jobs::JobTypes,
     lost, specs_seed,
@@ -42,8 +47,9 @@ use super::{
     Ground, Machines,
     clock::{MachineClock, SimEntropy},
     machine::Setup,
+    peers::PeerServices,
 };
-use crate::secret_load::keys::{SimKeyFile, WithKeyring};
+use crate::secret_load::keys::SimKeyFile;
 use crate::{
     disk::Loss,
     guardian::{SimContainers, SimDrivers, SimExecutor},
@@ -88,11 +94,7 @@ impl NodeParts {
                 machines: Arc::clone(&self.machines),
             }),
         };
-        let mut job_types = JobTypes::built_in();
-        job_types.add(Arc::new(Repeatable));
-        if self.ground.volumes.runs_jobs_in_images(self.node) {
-            job_types.run_images(Arc::new(SimContainers));
-        }
+        let job_types = self.ground.job_types(self.node);
         let endpoint = &self.setup.endpoint;
         let facts = NodeFacts {
             peer_address: Arc::clone(&endpoint.address),
@@ -135,28 +137,24 @@ impl NodeParts {
             self.ground.timing.clone(),
         ));
         let authorities = Arc::new(RandomAuthorities(Arc::clone(&entropy)));
-        let cells = &self.ground.cells;
-        let mut rootfs = cells.rootfs(self.node);
-        if self.ground.volumes.lacks_images(self.node) {
-            rootfs.schemes.clear();
-        }
-        let cell = CellTools {
-            zone: cells.zone(self.node),
-            capacity: cells.capacity(),
-            rootfs,
-            isolation: Isolation::default(),
-            drivers: Arc::new(self.drivers),
-            checks: check_permits(),
-            shutdown: Default::default(),
-        };
+        let cell = self.ground.cell(self.node, self.drivers);
         let api_parts = api::parts(&handle, Arc::clone(&self.clock) as _, Arc::clone(&entropy) as _);
         let Watcher { node, incarnation_no, machines } = watcher.clone();
         let keys = Box::new(SimKeyFile { machines, node, incarnation_no });
-        let keyring = Keyring::open(keys, handle.clone(), self.transport, Arc::clone(&entropy) as _);
+        let keyring =
+            Keyring::open(keys, handle.clone(), Arc::clone(&self.transport), Arc::clone(&entropy) as _);
         let keyring = keyring.expect("the simulated file can be read");
         runtime::spawn(keyring.clone().follow());
         let api_parts = ApiParts { secret_keys: Arc::new(keyring.clone()), ..api_parts };
-        let peers = Arc::new(WithKeyring { store: peers, keyring });
+        let gateway = Gateway::start(GatewayParts {
+            cluster: handle.clone(),
+            transport: self.transport,
+            secret_keys: Arc::clone(&api_parts.secret_keys),
+            clock: Arc::clone(&self.clock) as _,
+            entropy: Arc::clone(&entropy) as _,
+            timing: self.ground.timing.clone(),
+        });
+        let peers = Arc::new(PeerServices { store: peers, keyring, gateway: gateway.clone() });
         let tools = Tools {
             alarm: Alarm::default(),
             cluster: handle.clone(),
@@ -175,12 +173,15 @@ impl NodeParts {
             plain_http: if self.ground.nodes == 1 { PlainHttp::Loopback } else { PlainHttp::Anywhere },
             backup_first: None,
             state_bytes_max: self.ground.budget.bytes_of(self.node),
+            workers: gateway.roster(),
+            name: format!("server-{}", self.node).into(),
         };
         let directory = self.ground.specs.of(self.node).clone();
         let api = Api::new(ApiParts {
             workflows: Arc::new(FixedSpecs(directory.specs)),
             job_types: Arc::new(job_types),
             authorities,
+            health: Arc::new(Health(gateway.clone())),
             ..api_parts
         });
         self.machines
@@ -188,7 +189,7 @@ impl NodeParts {
             .lock()
             .expect("nothing panics while holding it")
             .insert(self.node, handle.clone());
-        let services = Services { peers, api, cluster: handle.clone() };
+        let services = Services { peers, api, gateway, cluster: handle.clone() };
         self.machines.net.serve(self.node, self.incarnation_no, services);
         if !directory.files.is_empty() {
             runtime::spawn(seed(watcher.clone(), directory.files, handle.clone()));
@@ -196,7 +197,7 @@ impl NodeParts {
         runtime::spawn(watch_published(watcher.clone(), handle.clone()));
         runtime::spawn(watch_leadership(watcher.clone(), handle.clone()));
         runtime::spawn(end_as_told(watcher.clone(), handle));
-        tokio::task::spawn_local(act(watcher, tools));
+        tokio::task::spawn_local(watcher.act(actors::run(tools)));
         while let Some(job) = jobs.recv().await {
             runtime::spawn(job());
         }
@@ -228,7 +229,7 @@ impl NodeParts {
         }
     }
 
-    fn watcher(&self) -> Watcher {
+    pub(super) fn watcher(&self) -> Watcher {
         Watcher { node: self.node, incarnation_no: self.incarnation_no, machines: Arc::clone(&self.machines) }
     }
 
@@ -244,10 +245,37 @@ impl NodeParts {
     }
 }
 
+impl Ground {
+    pub(super) fn job_types(&self, node: Place) -> JobTypes {
+        let mut job_types = JobTypes::built_in();
+        job_types.add(Arc::new(Repeatable));
+        if self.volumes.runs_jobs_in_images(node) {
+            job_types.run_images(Arc::new(SimContainers));
+        }
+        job_types
+    }
+
+    pub(super) fn cell(&self, node: Place, drivers: SimDrivers) -> CellTools {
+        let mut rootfs = self.cells.rootfs(node);
+        if self.volumes.lacks_images(node) {
+            rootfs.schemes.clear();
+        }
+        CellTools {
+            zone: self.cells.zone(node),
+            capacity: self.cells.capacity(),
+            rootfs,
+            isolation: Isolation::default(),
+            drivers: Arc::new(drivers),
+            checks: check_permits(),
+            shutdown: Default::default(),
+        }
+    }
+}
+
 impl Machines {
     /// Handles a node that has stopped by itself. This is legal only if its disk has failed or is damaged, if
     /// its program is too old for the cluster, or if the cluster has removed it.
-    fn stopped(&self, node: Place, incarnation_no: u64, invariant: &str, reason: &str) {
+    pub(super) fn stopped(&self, node: Place, incarnation_no: u64, invariant: &str, reason: &str) {
         if !self.is_current(node, incarnation_no) {
             return;
         }
@@ -276,10 +304,23 @@ impl Machines {
 
 /// Observes one incarnation for the oracle.
 #[derive(Clone)]
-struct Watcher {
-    node: Place,
-    incarnation_no: u64,
-    machines: Arc<Machines>,
+pub(super) struct Watcher {
+    pub(super) node: Place,
+    pub(super) incarnation_no: u64,
+    pub(super) machines: Arc<Machines>,
+}
+
+impl Watcher {
+    /// Runs the node's actors, which never end by themselves.
+    pub(super) async fn act(self, actors: impl Future<Output = ()>) {
+        actors.await;
+        self.machines.stopped(
+            self.node,
+            self.incarnation_no,
+            "actors end with their node",
+            "the actors have ended",
+        );
+    }
 }
 
 /// Ends the incarnation once the cluster has declared it lost, or has removed its node, as a real node does.
@@ -300,17 +341,6 @@ async fn end_as_told(watcher: Watcher, handle: ClusterHandle) {
         machines.trace.event(node, "declared lost", &[incarnation_no], &[]);
         machines.begin_again(node, Loss::Process);
     }
-}
-
-/// Runs the node's actors, which never end by themselves.
-async fn act(watcher: Watcher, tools: Tools) {
-    actors::run(tools).await;
-    watcher.machines.stopped(
-        watcher.node,
-        watcher.incarnation_no,
-        "actors end with their node",
-        "the actors have ended",
-    );
 }
 
 /// Gives the files of the node's directory to a cluster without specs, as a real node does.
@@ -372,6 +402,27 @@ impl FatalSink for Fatal {
             "a node stops by itself only when its disk has failed",
             reason,
         );
+    }
+}
+
+/// A simulated machine has no problems of its own. The leader reports those of workers.
+struct Health(Gateway);
+
+impl NodeHealth for Health {
+    fn not_ready(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn alarms(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn draining(&self) -> bool {
+        false
+    }
+
+    fn machine(&self) -> Diagnosis {
+        Diagnosis { workers: self.0.summary(), ..Diagnosis::default() }
     }
 }
 

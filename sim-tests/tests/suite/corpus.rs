@@ -10,6 +10,7 @@ use capstan_sim_tests::{
     rollout_load::RolloutLoad,
     run::run,
     versions_load::VersionsLoad,
+    worker_load::WorkerLoad,
 };
 
 #[test]
@@ -36,8 +37,8 @@ fn without_faults_every_outcome_is_known_and_one_node_leads() {
             rollouts: RolloutLoad::default(),
             ..Plan::from_seed(seed)
         };
-        let report = run(&plan);
+        let report = run(&Plan { workers: WorkerLoad { removes: false, ..plan.workers }, ..plan });
         assert!(report.violations.is_empty(), "{report}");
-        assert_eq!((report.unknown, report.tally.leaders), (0, 1), "{report}");
+        assert_eq!((report.unknown, report.tally.leaders, report.tally.lost), (0, 1, 0), "{report}");
     }
 }

@@ -14,6 +14,7 @@ use capstan_sim_tests::{
     rollout_load::RolloutLoad,
     run::{Report, run},
     versions_load::VersionsLoad,
+    worker_load::WorkerLoad,
 };
 
 /// A run with only these faults, at 8 s.
@@ -31,6 +32,7 @@ fn with(seed: u64, faults: Vec<Fault>) -> Report {
         backups: BackupLoad::default(),
         restarts: RestartLoad::default(),
         rollouts: RolloutLoad::default(),
+        workers: WorkerLoad::default(),
         ..Plan::from_seed(seed)
     };
     run(&plan)

@@ -14,3 +14,4 @@ mod scenarios;
 mod streams;
 mod updates;
 mod volumes;
+mod workers;

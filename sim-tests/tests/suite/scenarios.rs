@@ -34,6 +34,7 @@ use capstan_sim_tests::{
     run::{Report, run, run_with},
     specs_load::SpecLoad,
     versions_load::VersionsLoad,
+    worker_load::WorkerLoad,
     workload::{Load, Workload},
     world::World,
 };
@@ -61,6 +62,7 @@ pub(crate) fn quiet(seed: u64) -> Plan {
         versions: VersionsLoad::default(),
         restarts: RestartLoad::default(),
         rollouts: RolloutLoad::default(),
+        workers: WorkerLoad::default(),
         backups: BackupLoad::default(),
         pages: PagesLoad::default(),
         budget: BudgetLoad::default(),

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`throughput`], [`failover`], [`requests`], [`lrps`] | benchmarks of a cluster |
 //! | [`growth`], [`backup`], [`pages`] | the same, with much content or many open pages |
+//! | [`workers`] | the same, with thousands of workers |
 //! | [`cluster`], [`calls`] | the processes of that cluster, and calls of its API |
 //! | [`restarts`], [`updates`], [`endpoints`] | benchmarks of instances that serve HTTP |
 //! | [`guarded`], [`web`] | their cluster, in which each node has a guardian service, and these instances |
@@ -44,6 +45,7 @@ mod stores;
 mod throughput;
 mod updates;
 mod web;
+mod workers;
 mod workload;
 
 use std::process::ExitCode;
@@ -73,6 +75,8 @@ enum Bench {
     Requests(requests::RequestsArgs),
     /// Time until long-running processes run, and run again after a process or node was killed
     Lrps(lrps::LrpsArgs),
+    /// CPU time and memory of servers with thousands of workers, and the time to place and replace their work
+    Workers(workers::WorkersArgs),
     /// Calls and output that are lost while nodes and their guardians restart and change their program
     Restarts(restarts::RestartsArgs),
     /// Calls that fail during updates of an LRP, and the time until it is back after a bad version
@@ -113,10 +117,10 @@ fn main() -> ExitCode {
 }
 
 fn run(bench: &Bench) -> anyhow::Result<()> {
-    // The load shares the machine with the measured nodes, so it uses one thread. Stores in this process need
-    // more.
+    // The load shares the machine with the measured nodes, so it uses one thread. Stores and workers in this
+    // process need more.
     let mut runtime = match bench {
-        Bench::Raft(_) | Bench::Instances(_) | Bench::History(_) | Bench::Backup(_) => {
+        Bench::Raft(_) | Bench::Instances(_) | Bench::History(_) | Bench::Backup(_) | Bench::Workers(_) => {
             runtime::Builder::new_multi_thread()
         }
         _ => runtime::Builder::new_current_thread(),
@@ -142,6 +146,7 @@ async fn measure(bench: &Bench) -> anyhow::Result<()> {
         Bench::Raft(args) => raft::run(args).await,
         Bench::Requests(args) => requests::run(args).await,
         Bench::Lrps(args) => lrps::run(args).await,
+        Bench::Workers(args) => workers::run(args).await,
         Bench::Restarts(args) => restarts::run(args).await,
         Bench::Updates(args) => updates::run(args).await,
         Bench::Endpoints(args) => endpoints::run(args).await,

@@ -49,6 +49,7 @@ pub const TARGETS: &[Target] = &[
     targets::event_stream::TARGET,
     targets::exec_message::TARGET,
     targets::expression::TARGET,
+    targets::from_worker::TARGET,
     targets::guardian_frame::TARGET,
     targets::http_api::TARGET,
     targets::layer::TARGET,
@@ -66,6 +67,7 @@ pub const TARGETS: &[Target] = &[
     targets::steps_yaml::TARGET,
     targets::stored_rows::TARGET,
     targets::texts::TARGET,
+    targets::to_worker::TARGET,
 ];
 
 pub fn target(name: &str) -> Option<&'static Target> {

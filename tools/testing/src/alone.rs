@@ -10,8 +10,9 @@ use std::{
 
 use capstan_model::{
     command::{Command, NodeJoined},
-    ids::{DiskId, NodeId},
+    ids::NodeId,
     members::KeyHash,
+    time::Timestamp,
     versions,
 };
 use capstan_raft_store::{
@@ -23,6 +24,7 @@ use capstan_raft_store::{
     timing::Timing,
 };
 use futures::future::{self, BoxFuture};
+use tokio::time::Instant;
 
 /// Founds a cluster on an empty disk, and waits until its only node is admitted. The cluster has the first
 /// version; [`crate::raise()`] raises it.
@@ -58,10 +60,10 @@ pub async fn start(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, job_types: &[&str
 
 /// Admits the node, as the liveness actor does once there is a leader.
 async fn join(handle: &ClusterHandle, facts: NodeFacts) {
-    handle.leadership().wait_for(Option::is_some).await.expect("the only voter leads");
+    handle.lease().wait_for(Option::is_some).await.expect("the only voter acknowledges itself");
     let joined = NodeJoined {
         incarnation: handle.incarnation(),
-        disk: handle.heartbeats().first().map_or(DiskId(1), |seen| seen.disk),
+        disk: handle.heartbeats().first().expect("it has sent a heartbeat").disk,
         peer_address: facts.peer_address,
         http_address: facts.http_address,
         slots: facts.slots,
@@ -89,7 +91,27 @@ impl Entropy for FixedEntropy {
     }
 }
 
-struct NoPeers;
+/// Adds the virtual time of the runtime to a fixed moment.
+pub struct VirtualClock(Instant);
+
+impl Default for VirtualClock {
+    fn default() -> Self {
+        Self(Instant::now())
+    }
+}
+
+impl Clock for VirtualClock {
+    fn wall(&self) -> Timestamp {
+        Timestamp(1_795_184_210_000_000_000).after(self.monotonic())
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+/// A transport that reaches no node.
+pub struct NoPeers;
 
 impl Transport for NoPeers {
     fn call(

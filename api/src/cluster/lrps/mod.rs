@@ -2,11 +2,13 @@
 //!
 //! * `manifest` reads a manifest. [`changes`] proposes its update, and promotions, reverts and restarts.
 //! * `plan` shows the effect of a manifest without changing anything.
+//! * [`rebalance`] spreads instances over the cells again.
 //! * [`versions`] shows the versions and the last update.
 
 pub(crate) mod changes;
 mod manifest;
 mod plan;
+pub(crate) mod rebalance;
 pub(crate) mod versions;
 
 use http::{HeaderValue, StatusCode};

@@ -3,10 +3,11 @@
 use capstan_model::{
     command::Command,
     ids::NodeId,
-    members::{InvitationId, Invite, JoinToken, MembersCommand},
+    members::{self, InvitationId, Invite, JoinToken, MembersCommand},
     rejection::Rejection,
     reply::CommandOutput,
     state::State,
+    workers::{InviteWorkers, WorkerTerms, WorkersCommand},
 };
 use capstan_raft_store::{
     handle::{Committed, Consistency},
@@ -35,17 +36,10 @@ const LIFETIME_SECS: u64 = 3_600;
 const ADDRESSES_MAX: usize = 3;
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
-    let InvitationCreate { uses, expires_in_seconds, learner, replaces } = json_body::read_or_default(body)?;
-    let mut token = draw(&*api.parts.entropy);
-    let invite = Invite {
-        id: token.id,
-        hash: token.hash(),
-        lifetime_secs: expires_in_seconds.unwrap_or(LIFETIME_SECS),
-        uses: uses.unwrap_or(1),
-        learner,
-        replaces: replaces.map(NodeId),
-    };
-    let (cluster, command) = (&api.parts.cluster, Command::Members(MembersCommand::Invite(invite)));
+    let create: InvitationCreate = json_body::read_or_default(body)?;
+    let cluster = &api.parts.cluster;
+    let mut token = JoinToken { is_worker: create.worker, ..draw(&*api.parts.entropy) };
+    let command = command(cluster.view().state(), create, &token)?;
     let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     let CommandOutput::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
     if id != token.id {
@@ -60,6 +54,26 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let created =
         InvitationCreated { id: id.to_string(), token: token.to_string(), expires_at: utc(expires_at) };
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
+}
+
+fn command(state: &State, create: InvitationCreate, token: &JoinToken) -> Result<Command, ApiError> {
+    let InvitationCreate { uses, expires_in_seconds, learner, replaces, worker, labels, reserved } = create;
+    let (id, hash, replaces) = (token.id, token.hash(), replaces.map(NodeId));
+    let (lifetime_secs, uses) = (expires_in_seconds.unwrap_or(LIFETIME_SECS), uses.unwrap_or(1));
+    if worker {
+        if learner || replaces.is_some() {
+            return Err(Refusal::OnlyFor { fields: "learner and replaces", kind: "servers" }.into());
+        }
+        let labels = labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let terms = WorkerTerms { labels, is_reserved: reserved };
+        let invite = InviteWorkers { id, hash, lifetime_secs, uses, terms };
+        return Ok(Command::Workers(WorkersCommand::Invite(Box::new(invite))));
+    }
+    if reserved || !labels.is_empty() {
+        return Err(Refusal::OnlyFor { fields: "labels and reserved", kind: "workers" }.into());
+    }
+    members::check_room(state, replaces)?;
+    Ok(Command::Members(MembersCommand::Invite(Invite { id, hash, lifetime_secs, uses, learner, replaces })))
 }
 
 pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
@@ -79,7 +93,7 @@ pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result
 /// A token without addresses.
 fn draw(entropy: &dyn Entropy) -> JoinToken {
     let id = InvitationId(entropy.u64().to_be_bytes());
-    JoinToken { id, secret: entropy.u128().to_be_bytes(), addresses: Vec::new() }
+    JoinToken { id, secret: entropy.u128().to_be_bytes(), addresses: Vec::new(), is_worker: false }
 }
 
 /// The addresses at which a new machine finds the cluster: that of the called node, then those of other

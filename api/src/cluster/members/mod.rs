@@ -1,10 +1,12 @@
-//! The members of the cluster, invitations for new ones, the certificate authority and the cluster version.
+//! The members of the cluster, invitations for servers and workers, their labels, the certificate authority
+//! and the cluster version.
 //!
 //! Members and the authority exist from [`capstan_model::versions::MEMBERS`] on. Handlers store what an
 //! operator wants. The leader's steward then moves votes, removes nodes and raises the version.
 
 pub(crate) mod authority;
 pub(crate) mod invitations;
+pub(crate) mod labels;
 pub(crate) mod removal;
 pub(crate) mod version;
 

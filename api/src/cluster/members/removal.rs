@@ -1,7 +1,8 @@
 //! `DELETE /cluster/v1/nodes/{id}`: removes a node for ever.
 //!
 //! A node that runs first hands over its work and its vote. The leader's steward then removes it. A lost node
-//! is removed at once.
+//! is removed at once. A worker is drained, its key may be revoked, and the steward removes it once its work
+//! is gone.
 
 use capstan_model::{
     command::Command,
@@ -10,6 +11,7 @@ use capstan_model::{
     rejection::Rejection,
     state::State,
     versions::BUDGETS,
+    workers::WorkersCommand,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::NodeRemoval;
@@ -25,18 +27,28 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::nodes::node_id,
+    ops::nodes::resolve,
 };
 
 pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<Response, ApiError> {
-    let (node, lost) = (node_id(id)?, query::flag(head.query, "lost")?);
-    let lose_volumes = query::flag(head.query, "lose_volumes")?;
+    let (node, lost) = (resolve(api, id).await?, query::flag(head.query, "lost")?);
+    let (now, lose_volumes) = (query::flag(head.query, "now")?, query::flag(head.query, "lose_volumes")?);
     let seen = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
     check_version(state)?;
+    if state.is_worker(node) || state.is_forgotten(node) {
+        if lost && !now && state.record(node).is_some_and(|record| !record.lost) {
+            return Err(Refusal::NodeActive { node }.into());
+        }
+        let command = Command::Workers(WorkersCommand::Remove { node, revoke: now || lost, lose_volumes });
+        return propose(api, head, command, NodeRemoval { id: node.0, removed: state.is_gone(node) }).await;
+    }
     let member = state.members.get(node).ok_or_else(|| InputError::NoSuchNode { id: node.to_string() })?;
+    if now {
+        return Err(Refusal::NotAWorker { node }.into());
+    }
     // Apply answers a repeated call, and one from a caller who has not seen the newest members.
     let is_repeated = match member {
         Member::Present(present) => present.role == Role::Leaving && !lost,
@@ -54,13 +66,18 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
     } else {
         MembersCommand::SetRole { node, role: Role::Leaving, seen, lose_volumes }
     };
-    let options = auth::options(head, b"")?;
-    let Committed { reply, index } = cluster.propose(Command::Members(command), options).await?;
+    propose(api, head, Command::Members(command), NodeRemoval { id: node.0, removed: lost }).await
+}
+
+async fn propose(
+    api: &Context,
+    head: &Head<'_>,
+    command: Command,
+    removal: NodeRemoval,
+) -> Result<Response, ApiError> {
+    let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     Ok(match reply {
-        Ok(_) => {
-            let removal = NodeRemoval { id: node.0, removed: lost };
-            at_index(response::json(StatusCode::ACCEPTED, &removal), index)
-        }
+        Ok(_) => at_index(response::json(StatusCode::ACCEPTED, &removal), index),
         // The node has returned since the check.
         Err(Rejection::NodeActive { node }) => refused(Refusal::NodeActive { node }, index),
         Err(rejection) => refused(rejection, index),

@@ -80,7 +80,7 @@ pub(crate) enum InputError {
         version: String,
         reason: String,
     },
-    #[error("there is no node {id}: GET /cluster/v1/status lists the nodes")]
+    #[error("there is no node {id}: GET /cluster/v1/machines lists the nodes")]
     NoSuchNode {
         /// As sent.
         id: String,

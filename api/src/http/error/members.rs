@@ -19,6 +19,12 @@ pub(crate) enum Refusal {
          again: withdraw the invitation and create another"
     )]
     TokenShown { id: InvitationId },
+    #[error(
+        "the fields {fields} are only for invitations of {kind}: leave them out, or change the field worker"
+    )]
+    OnlyFor { fields: &'static str, kind: &'static str },
+    #[error("node {node} is a server: only workers are removed with now=true; stop it, then use lost=true")]
+    NotAWorker { node: NodeId },
     #[error("node {node} is active: stop it first, or leave out lost=true so that it hands over its work")]
     NodeActive { node: NodeId },
     #[error("cannot remove node {node}: {}", too_few(*.remaining, .silent))]

@@ -167,8 +167,8 @@ impl ApiError {
     }
 }
 
-/// Why a secret cannot be used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// Why a secret cannot be used. Workers receive it, so new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 pub enum SecretError {
     #[error("there is no secret {0}: set it with capstan secret put {0}")]
     Missing(SecretName),

@@ -39,8 +39,8 @@ pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo
     let Some(place) = live.chain().place(job) else { return Stage::Never };
     let current = live.job_at(place);
     match (try_no.cmp(&current.try_no), current.phase) {
-        (Ordering::Equal, phase) if phase.runs() => match live.progress.owner {
-            Some(owner) => Stage::Running { node: owner.node, holder: live.id() },
+        (Ordering::Equal, phase) if phase.runs() => match live.runs_on(place) {
+            Some(runner) => Stage::Running { node: runner.node, holder: live.id() },
             None => Stage::ToCome,
         },
         (Ordering::Equal, Phase::Awaiting { .. } | Phase::Delegated { .. }) => Stage::ToCome,

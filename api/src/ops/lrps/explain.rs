@@ -1,9 +1,12 @@
 //! Explains the placement of instances. Plans an auction, and does not propose it.
 
+use std::ops::Range;
+
 use capstan_model::{
-    auction::{self, Auction, Constraints, Item, Reason, Work},
+    auction::{self, Auction, Constraints, Reason, Work},
     lrp::{
         actual::{Actual, ActualKey, Presence},
+        cell::parse_cell_id,
         crash,
         desired::Desired,
         endpoints,
@@ -28,13 +31,20 @@ use crate::{
     ops::{
         cells::isolation,
         lrps::shapes::{self, cell_id, placement_error},
+        machines,
     },
 };
 
+/// The most cells in an explanation. It is above the limit of servers.
+const VERDICTS_MAX: usize = 100;
+
 /// Adds what only the cells know: the resources that the instances use now, and the pulls that they wait for.
-pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation) {
+/// Asks only the first cells that run these indices.
+pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation, indices: Range<u32>) {
     let guid = &explanation.process_guid;
-    let (mut uses, mut pulls) = join(usage::uses(api, guid), pulls::awaited(api, guid)).await;
+    let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
+    let nodes = machines::called(records.filter_map(|record| parse_cell_id(record.cell_id.as_ref()?)));
+    let (mut uses, mut pulls) = join(usage::uses(api, guid, &nodes), pulls::awaited(api, guid, &nodes)).await;
     // If an index has two records, the running instance is the last one.
     for record in explanation.records.iter_mut().rev() {
         record.usage = uses.remove(&record.index);
@@ -60,7 +70,7 @@ pub(crate) fn explained(state: &State, guid: &ProcessGuid) -> Option<LrpExplanat
         process_guid: guid.to_string(),
         desired: desired.map(|desired| desire(state, desired)),
         records,
-        one_more: desired.map(|desired| one_more(state, desired)),
+        one_more: desired.filter(|desired| !desired.is_system()).map(|desired| one_more(state, desired)),
         update: desired.and_then(|desired| versions::update(state, desired)),
         only_http: desired.map(|desired| only_http(desired)).unwrap_or_default(),
     })
@@ -70,6 +80,7 @@ fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
     let definition = &desired.definition;
     let DesiredLrpCreate { rootfs, volumes: mounts, publish, network, .. } = desired.manifest();
     let pin = definition.bindings().and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
+    let selector = definition.selector();
     ExplainedDesire {
         instances: desired.instances(),
         rootfs,
@@ -79,6 +90,10 @@ fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
         volumes: mounts,
         publish,
         network,
+        selector: selector.into(),
+        unmatched: state.matching(selector).next().is_none().then(|| state.why_unmatched(selector)),
+        per_cell: definition.per_cell,
+        everywhere: desired.is_system(),
     }
 }
 
@@ -99,6 +114,7 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -
         version: actual.version,
         state: shapes::state(&actual.phase),
         cell_id: cell.map(|cell| cell_id(cell.node)),
+        cell_name: cell.and_then(|cell| machines::name(state, cell.node)),
         zone,
         since: unix_nanos(actual.since),
         crash_count: actual.crash_count,
@@ -117,19 +133,34 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -
 fn one_more(state: &State, desired: &Desired) -> OneMore {
     let definition = &desired.definition;
     let key = ActualKey::new(&desired.guid, desired.instances());
-    let work =
-        Work::of(state, Item::Instance { key, tag: ModificationTag { epoch: 0, index: 0 } }, definition);
+    let work = Work::of(state, &key, ModificationTag { epoch: 0, index: 0 }, definition);
     let mut auction = Auction::about(state, std::slice::from_ref(&work));
     // No cell takes a second instance with a volume. The verdicts still show which one could run the first.
-    let judged =
-        Work { constraints: Constraints::of(state, definition.bindings().as_deref()), ..work.clone() };
-    let cells = auction::explain(&auction, &judged).into_iter().map(|of| verdict(state, of)).collect();
+    let mut judged = work.clone();
+    judged.constraints.pin = Constraints::of(state, definition.bindings().as_deref()).pin;
+    let mut verdicts = auction::explain(&auction, &judged);
     let outcome = auction::plan(&mut auction, vec![work]).pop().expect("one piece of work, one outcome");
+    let more_cells = verdicts.len().saturating_sub(VERDICTS_MAX) as u64;
+    if more_cells > 0 {
+        verdicts.sort_by_key(|of| (outcome.result.as_ref().ok() != Some(&of.incarnation), rank(of)));
+        verdicts.truncate(VERDICTS_MAX);
+    }
+    let cells = verdicts.into_iter().map(|of| verdict(state, of)).collect();
     let (winner, error) = match outcome.result {
         Ok(cell) => (Some(cell_id(cell.node)), String::new()),
         Err(error) => (None, error.to_string()),
     };
-    OneMore { cell_id: winner, placement_error: error, cells }
+    OneMore { cell_id: winner, placement_error: error, cells, more_cells }
+}
+
+/// Orders cells as the auction prefers them, then those that only lack room, then the others.
+fn rank(of: &auction::Verdict) -> (u8, u32, u64) {
+    match of.reason {
+        Reason::Fits { score } => (0, of.in_zone, score),
+        Reason::Lacks(_) | Reason::Port(_) => (1, 0, 0),
+        Reason::Silent | Reason::Evacuating => (2, 0, 0),
+        _ => (3, 0, 0),
+    }
 }
 
 fn verdict(state: &State, of: auction::Verdict) -> CellVerdict {
@@ -138,6 +169,8 @@ fn verdict(state: &State, of: auction::Verdict) -> CellVerdict {
         Reason::Silent => (Verdict::Silent, None, Vec::new()),
         Reason::Evacuating => (Verdict::Evacuating, None, Vec::new()),
         Reason::Rootfs => (Verdict::Rootfs, None, Vec::new()),
+        Reason::Labels => (Verdict::Labels, None, Vec::new()),
+        Reason::PerCell => (Verdict::PerCell, None, Vec::new()),
         Reason::Pinned => (Verdict::Pinned, None, Vec::new()),
         Reason::Port(port) => (Verdict::Port, None, vec![format!("port {}", port.host_side())]),
         Reason::Lacks(lacks) => {
@@ -148,6 +181,7 @@ fn verdict(state: &State, of: auction::Verdict) -> CellVerdict {
     let cell = state.lrps.cell_of(of.incarnation).expect("the cells of an auction are those of its state");
     CellVerdict {
         cell_id: cell_id(of.incarnation.node),
+        cell_name: machines::name(state, of.incarnation.node),
         zone: of.zone.to_string(),
         zone_instances: of.in_zone,
         instances: of.mates,

@@ -1,4 +1,4 @@
-//! Finds the pulls that starting instances wait for. Each node lists its pulls in its status.
+//! Finds the pulls that starting instances wait for. Each server lists its pulls in its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,13 @@ use futures::future::join_all;
 
 use crate::context::Context;
 
-/// The pulls of an LRP by index. Waits for the nodes for about a second at most, and omits those that do not
-/// respond.
-pub(super) async fn awaited(api: &Context, guid: &str) -> BTreeMap<u32, ImagePull> {
+/// The pulls of an LRP on these nodes, by index. Waits for the nodes for about a second at most, and omits
+/// those that do not respond.
+pub(super) async fn awaited(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>) -> BTreeMap<u32, ImagePull> {
     let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
     let starting = starting(api.parts.cluster.view().state(), &guid);
-    let nodes: BTreeSet<NodeId> = starting.iter().map(|(_, node, _)| *node).collect();
+    let nodes: BTreeSet<NodeId> =
+        starting.iter().map(|(_, node, _)| *node).filter(|node| nodes.contains(node)).collect();
     let asked = nodes.into_iter().map(|node| async move { (node, pulls_of(api, node).await) });
     let by_node: BTreeMap<NodeId, Vec<ImagePull>> = join_all(asked).await.into_iter().collect();
     let awaited = starting.into_iter().filter_map(|(index, node, image)| {
@@ -47,6 +48,10 @@ fn starting(state: &State, guid: &ProcessGuid) -> Vec<(u32, NodeId, String)> {
 async fn pulls_of(api: &Context, node: NodeId) -> Vec<ImagePull> {
     if node == api.parts.cluster.node_id() {
         return api.parts.health.machine().pulls;
+    }
+    let is_worker = api.parts.cluster.view().state().is_worker(node);
+    if is_worker {
+        return api.parts.other_nodes.pulls_of_worker(node).await;
     }
     let status = api.parts.other_nodes.status(node).await.ok();
     status.and_then(|status| status.diagnosis).map(|facts| facts.pulls).unwrap_or_default()

@@ -1,6 +1,6 @@
 //! Measures the resources that instances use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::NodeId,
@@ -14,13 +14,14 @@ use futures::future::join_all;
 use crate::context::Context;
 
 /// The resources that the instances of an LRP use now, by index. If an index has two instances, the running
-/// one counts. The result omits instances whose cell does not respond.
-pub(crate) async fn uses(api: &Context, guid: &str) -> BTreeMap<u32, InstanceUse> {
+/// one counts. The result omits instances on other nodes, and those whose cell does not respond.
+pub(crate) async fn uses(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>) -> BTreeMap<u32, InstanceUse> {
     let Ok(guid) = guid.parse::<ProcessGuid>() else { return BTreeMap::new() };
     let view = api.parts.cluster.view();
     let groups = view.state().lrps.groups_of(&guid);
     let instances = groups.filter_map(|(key, group)| Some((key.index, group.resolved(None)?.1.instance()?)));
-    let instances: Vec<(u32, InstanceKey)> = instances.collect();
+    let instances: Vec<(u32, InstanceKey)> =
+        instances.filter(|(_, instance)| nodes.contains(&instance.cell.node)).collect();
     let asked = instances.iter().map(|(_, instance)| *instance).collect();
     let measured = measure(api, view.state(), asked).await;
     let uses = instances.into_iter().filter_map(|(index, instance)| {

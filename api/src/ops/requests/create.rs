@@ -9,6 +9,7 @@ use capstan_model::{
     rejection::Rejection,
     sometimes,
     spec::Specs,
+    state::State,
     time::Timestamp,
     versions,
     workflow::{
@@ -143,14 +144,14 @@ pub(crate) async fn build_in_time(
 ) -> Result<Built, InputError> {
     let wait_max = CREATE_WAIT_MAX;
     let Versioned { specs, version } = in_use;
-    let has_outline = parts.cluster.view().state().allows(versions::MEMBERS);
-    let built = build(&*parts.job_types, &parts.entropy, specs, (kind, args), has_outline);
+    let state = parts.cluster.view().state().clone();
+    let built = build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state);
     let built = timeout_at(started + wait_max, built).await;
     let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
     Ok(Built { specs: version, ..built })
 }
 
-/// Builds a request. `has_outline` needs [`versions::MEMBERS`].
+/// Builds a request for the version and the machines of a cluster.
 ///
 /// # Errors
 /// The args or a job type refuse it.
@@ -159,11 +160,11 @@ pub async fn build(
     entropy: &Arc<dyn Entropy>,
     specs: Arc<Specs>,
     (kind, args): (&str, &JsonMap),
-    has_outline: bool,
+    state: &State,
 ) -> Result<Built, BuildError> {
     let entropy = Arc::clone(entropy);
-    let mut builder = Builder::new(specs, kind, args, move || draw_job_id(&*entropy));
-    if has_outline {
+    let mut builder = Builder::new(specs, kind, args, move || draw_job_id(&*entropy)).with_machines(state);
+    if state.allows(versions::MEMBERS) {
         builder = builder.with_outline();
     }
     let mut created = Vec::new();

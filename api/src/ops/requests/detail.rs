@@ -3,8 +3,8 @@
 use capstan_model::{
     archive::Extras,
     ids::{JobId, TryNo},
+    state::State,
     workflow::{
-        LiveRequests,
         approval::Decision,
         chain::JobPlace,
         outline::Waits,
@@ -14,14 +14,10 @@ use capstan_model::{
 };
 use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, RequestDetail, RequestPause};
 
-use crate::http::times::utc;
+use crate::{http::times::utc, ops::machines};
 
-pub(crate) fn detail(
-    detail: &view::RequestDetail,
-    extras: &Extras,
-    requests: &LiveRequests,
-) -> RequestDetail {
-    let summary = &detail.summary;
+pub(crate) fn detail(detail: &view::RequestDetail, extras: &Extras, state: &State) -> RequestDetail {
+    let (summary, requests) = (&detail.summary, &state.requests);
     let live = requests.get(&summary.id);
     let turn = |live: &LiveRequest| {
         live.starts_at().map(Waits::Start).or_else(|| Some(Waits::Limit(live.awaited_limit()?.name.clone())))
@@ -38,6 +34,7 @@ pub(crate) fn detail(
         started_at: summary.started_at.map(utc),
         finished_at: summary.finished_at.map(utc),
         node: summary.owner.map(|owner| owner.node.0),
+        node_name: summary.owner.and_then(|owner| machines::name(state, owner.node)),
         specs: detail.created.specs.map(|version| version.to_string()),
         total_jobs: summary.total_jobs,
         finished_jobs: summary.finished_jobs,

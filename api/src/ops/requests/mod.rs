@@ -19,5 +19,5 @@ use capstan_types::cluster::RequestDetail;
 pub(crate) fn detail(view: &View, request: RequestId) -> Result<Option<RequestDetail>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
     let extras = archive::extras(view.state(), view, request)?;
-    Ok(Some(detail::detail(&detail, &extras, &view.state().requests)))
+    Ok(Some(detail::detail(&detail, &extras, view.state())))
 }

@@ -1,18 +1,21 @@
 //! The steps of a request as the author of its specs wrote them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
     archive,
     ids::{RequestId, TryNo},
     rows::LoadError,
+    state::State,
     workflow::{
         FinishedJob, LiveRequests,
         chain::{JobPlace, ValidChain},
         graph::Built,
         job::{JobState, Mark},
         outline::{Outline, Step, StepKind, Waits},
+        parts::Needs,
         request::LiveRequest,
+        terms::Terms,
     },
 };
 use capstan_raft_store::handle::View;
@@ -30,32 +33,45 @@ pub(crate) fn outline(view: &View, request: RequestId) -> Result<Option<RequestO
     if terms.frame.is_some() {
         return steps::outline(view, request, &terms).map(Some);
     }
-    of_chain(view, request)
+    of_chain(view, request, &terms)
 }
 
 /// The outline of one request, without its children.
-pub(super) fn of_chain(view: &View, request: RequestId) -> Result<Option<RequestOutline>, LoadError> {
+pub(super) fn of_chain(
+    view: &View,
+    request: RequestId,
+    terms: &Terms,
+) -> Result<Option<RequestOutline>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
-    let requests = &view.state().requests;
-    Ok(Some(shown(&detail.created.chain, &detail.jobs, requests.get(&request), requests)))
+    let (state, chain) = (view.state(), &detail.created.chain);
+    let live = state.requests.get(&request);
+    let ran_on = if terms.parts.is_empty() { BTreeMap::new() } else { archive::ran_on(view, request)? };
+    let machine = |job: JobPlace| {
+        let (part, host) = (terms.part(job)?, live.and_then(|live| live.runs_on(job)));
+        let node = host.map(|host| host.node).or_else(|| *ran_on.get(&chain.job(job).id)?);
+        part.needs.name.clone().or_else(|| node.map(|node| state.name(node)))
+    };
+    Ok(Some(shown(chain, &detail.jobs, live, state, &machine)))
 }
 
 /// The outline of a request that was not started.
 pub(crate) fn outline_of_plan(built: &Built) -> RequestOutline {
     let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0), mark: None };
-    let outline = shown(&built.chain, &vec![pending; built.chain.len()], None, &LiveRequests::default());
+    let machine = |job| built.terms.part(job)?.needs.name.clone();
+    let outline = shown(&built.chain, &vec![pending; built.chain.len()], None, &State::default(), &machine);
     match &built.terms.frame {
         Some(frame) => steps::of_plan(frame, outline),
         None => outline,
     }
 }
 
-/// `jobs` has the state of each job by its place in the chain.
+/// `jobs` has the state of each job by its place in the chain. `machine` names the machine of a placed job.
 fn shown(
     chain: &ValidChain,
     jobs: &[FinishedJob],
     live: Option<&LiveRequest>,
-    requests: &LiveRequests,
+    state: &State,
+    machine: &dyn Fn(JobPlace) -> Option<Arc<str>>,
 ) -> RequestOutline {
     let outline = Outline::of(chain);
     let mut waits = live.map_or_else(Vec::new, |live| outline.waits(live));
@@ -65,7 +81,7 @@ fn shown(
         let depth = step.group.map_or(0, |group| depths[group] + 1);
         depths.push(depth);
     }
-    let items = Items { chain, jobs, outline: &outline, requests };
+    let mut items = Items { chain, jobs, outline: &outline, state, machine, unmatched: BTreeMap::new() };
     // The steps of each group, the last one first. A group comes before its steps, so the loop runs
     // backwards.
     let mut inside = vec![RequestOutline::default(); outline.steps.len()];
@@ -96,12 +112,15 @@ struct Items<'a> {
     chain: &'a ValidChain,
     jobs: &'a [FinishedJob],
     outline: &'a Outline,
-    requests: &'a LiveRequests,
+    state: &'a State,
+    machine: &'a dyn Fn(JobPlace) -> Option<Arc<str>>,
+    /// Why no machine has these needs. Each entry costs a search of the machines.
+    unmatched: BTreeMap<Arc<Needs>, Option<String>>,
 }
 
 impl Items<'_> {
     /// `own` has the steps of a group in reverse order.
-    fn item(&self, step: &Step, own: RequestOutline, wait: Option<Waits>) -> OutlineItem {
+    fn item(&mut self, step: &Step, own: RequestOutline, wait: Option<Waits>) -> OutlineItem {
         let RequestOutline { counts, mut items } = own;
         items.reverse();
         let (kind, state, try_no) = match step.kind {
@@ -126,15 +145,24 @@ impl Items<'_> {
             after: step.after.iter().map(|at| self.id(&self.outline.steps[*at])).collect(),
             state: state.to_owned(),
             try_no,
-            waits: wait
-                .filter(|_| step.kind == StepKind::Job)
-                .map(|wait| of_wait(wait, Some(self.outline), self.requests)),
+            waits: wait.filter(|_| step.kind == StepKind::Job).map(|wait| self.wait(wait)),
+            node_name: (self.machine)(step.first).map(|name| name.to_string()),
             counts,
             parallel: step.parallel,
             skipped: self.job(step.first).mark == Some(Mark::Skipped),
             continued: self.job(step.first).mark > Some(Mark::Skipped),
             items,
         }
+    }
+
+    fn wait(&mut self, wait: Waits) -> JobWait {
+        if let Waits::Host(needs, _) = &wait
+            && let Some(reason) =
+                self.unmatched.entry(needs.clone()).or_insert_with(|| self.state.why_no_host(needs))
+        {
+            return JobWait { detail: Some(reason.clone()), ..JobWait::new(WaitReason::Machine) };
+        }
+        of_wait(wait, Some(self.outline), &self.state.requests)
     }
 
     fn job(&self, place: JobPlace) -> FinishedJob {
@@ -176,13 +204,15 @@ pub(super) fn of_wait(wait: Waits, outline: Option<&Outline>, requests: &LiveReq
             let jobs = steps.iter().filter_map(|at| Some(outline?.steps[*at].name.to_string())).collect();
             JobWait { jobs, ..JobWait::new(WaitReason::Jobs) }
         }
-        Waits::Slot => JobWait::new(WaitReason::Slot),
+        Waits::Slot | Waits::Host(_, None) => JobWait::new(WaitReason::Slot),
         Waits::Parallel => JobWait::new(WaitReason::Parallel),
         Waits::Retry { until } => JobWait { until: until.map(utc), ..JobWait::new(WaitReason::Retry) },
         Waits::Approval => JobWait::new(WaitReason::Approval),
         Waits::Owner => JobWait::new(WaitReason::Node),
         Waits::Pause => JobWait::new(WaitReason::Pause),
-        Waits::Lock(name) => held(WaitReason::Lock, &name, &mut requests.lock_holders(&name)),
+        Waits::Lock(name) | Waits::Host(_, Some(name)) => {
+            held(WaitReason::Lock, &name, &mut requests.lock_holders(&name))
+        }
         Waits::Limit(name) => held(WaitReason::Limit, &name, &mut requests.limit_holders(&name)),
         Waits::Start(at) => JobWait { until: Some(utc(at)), ..JobWait::new(WaitReason::Start) },
     }

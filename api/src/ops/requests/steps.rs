@@ -37,7 +37,7 @@ fn items(
     terms: &Terms,
     children: &Children,
 ) -> Result<Vec<OutlineItem>, LoadError> {
-    let mut items = of_chain(view, request)?.unwrap_or_default().items;
+    let mut items = of_chain(view, request, terms)?.unwrap_or_default().items;
     let Some(frame) = &terms.frame else { return Ok(items) };
     // The ids of the jobs that stand in the place of their parents.
     let mut replaced = BTreeMap::new();

@@ -4,19 +4,20 @@ use capstan_model::{
     archive::{self, Try},
     ids::RequestId,
     rows::LoadError,
+    state::State,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::JobTry;
 
-use crate::http::times::utc;
+use crate::{http::times::utc, ops::machines};
 
 /// The tries of a request by their start. `None` for an unknown request.
 pub(crate) fn tries(view: &View, request: RequestId) -> Result<Option<Vec<JobTry>>, LoadError> {
     let tries = archive::tries(view.state(), view, request)?;
-    Ok(tries.map(|tries| tries.iter().map(shown).collect()))
+    Ok(tries.map(|tries| tries.iter().map(|tried| shown(view.state(), tried)).collect()))
 }
 
-fn shown(tried: &Try) -> JobTry {
+fn shown(state: &State, tried: &Try) -> JobTry {
     JobTry {
         job: tried.job.to_string(),
         try_no: tried.try_no.0,
@@ -24,6 +25,7 @@ fn shown(tried: &Try) -> JobTry {
         exit: tried.exit,
         error: tried.error.to_string(),
         node: tried.node.map(|node| node.0),
+        node_name: tried.node.and_then(|node| machines::name(state, node)),
         started_at: utc(tried.started_at),
         finished_at: tried.finished_at.map(utc),
         outputs: super::shapes::values(&tried.outputs),

@@ -1,9 +1,10 @@
 //! The facts in a node's status from which `capstan cluster doctor` finds problems.
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::LazyCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     lrp::{cell::cell_id, guid::ProcessGuid},
+    members::SERVERS_MAX,
     nodes::Nodes,
     settings::Settings,
     state::State,
@@ -34,9 +35,10 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     // Each instance counts for one problem only.
     let unplaced = state.lrps.unplaced().take(COUNTED_MAX);
     let unplaced = unplaced.filter(|record| volumes::why_stranded(state, record.actual).is_none());
-    let has_images = state.lrps.cells().any(|(_, cell)| cell.rootfs.runs_images());
+    let has_images = LazyCell::new(|| state.lrps.cells().any(|(_, cell)| cell.rootfs.runs_images()));
     let (imageless, unplaced): (Vec<_>, Vec<_>) = unplaced
-        .partition(|record| !has_images && needs_image(state, &record.key.guid, record.actual.version));
+        .partition(|record| needs_image(state, &record.key.guid, record.actual.version) && !*has_images);
+    let unmatched: BTreeMap<_, _> = state.unmatched_parts().take(COUNTED_MAX).collect();
     Diagnosis {
         led: readiness.has_leader,
         auth_required: state.auth.policy().required,
@@ -55,6 +57,8 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
                 .map(|(name, volume)| (name, format!("it was on {}", cell_id(volume.node)))),
         ),
         missed_schedules: counted(state.triggers.missing().map(|(name, missed)| (name, &missed.reason))),
+        unmatched_requests: counted(unmatched.into_iter()),
+        servers_max: Some(SERVERS_MAX as u64),
         fsync_ms,
         state_budget: state_budget(state),
         unconfined_tokens: state.auth.unconfined_tokens().count() as u64,
@@ -91,7 +95,7 @@ fn waiting_requests(state: &State, now: Timestamp) -> Option<Waiting> {
     Some(Waiting {
         count: 1 + waiting.count() as u64,
         example: example.id().to_string(),
-        reason: why_unowned(&state.nodes, example.chain().job_types()),
+        reason: why_unowned(&state.nodes, example.owner_types()),
     })
 }
 

@@ -7,7 +7,10 @@ use capstan_model::{ids::NodeId, nodes::NodeRecord, state::State};
 use capstan_raft_store::handle::{self, RaftStatus, Readiness, SeenNode};
 use capstan_types::cluster::{ClusterStatus, NodeStatus, Role, StateChecksum};
 
-use crate::{context::Context, ops::specs};
+use crate::{
+    context::Context,
+    ops::{machines, specs},
+};
 
 pub(crate) fn not_ready(api: &Context) -> Vec<String> {
     let mut reasons = of_store(&api.parts.cluster.readiness());
@@ -59,6 +62,7 @@ pub(crate) fn seen(api: &Context) -> ClusterStatus {
         voters: raft.voters.iter().map(|id| id.0).collect(),
         learners: raft.learners.iter().map(|id| id.0).collect(),
         nodes,
+        workers: state.workers.len() as u64,
         checksum: raft.checksum.map(|(index, sum)| StateChecksum { index, value: hex(sum) }),
         ready: not_ready.is_empty(),
         not_ready,
@@ -96,6 +100,7 @@ fn node_status(
         draining: record.draining || record.leaving,
         requests: owned,
         zone: state.lrps.cell_of(record.incarnation).map(|cell| cell.zone.to_string()),
+        name: machines::name(state, id),
     }
 }
 

@@ -19,11 +19,11 @@ use capstan_raft_store::handle::View;
 use crate::{
     context::ports::{InstanceOutput, OutputFrom, OutputLine, ReadOutput},
     http::error::OutputError,
+    ops::instance_output::SEARCHES_MAX,
 };
 
-/// The most events of one search, and the most searches. Each reads at most 10,000 events of the cluster.
+/// The most events of one search.
 const EVENTS_MAX: usize = 1_000;
-const SEARCHES_MAX: u32 = 20;
 /// The clock of a cell may differ from log time by this much.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
 

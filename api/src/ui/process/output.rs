@@ -23,7 +23,7 @@ pub(super) async fn newest(reading: &Reading, key: &ActualKey, past: &Past, line
     let mut output = Output::default();
     let mut nodes = nodes(reading, key, past);
     if nodes.is_empty() {
-        match ops::instance_output::first_page(&reading.api, &reading.view, &select(key, lines_max)).await {
+        match ops::instance_output::of_servers(&reading.api, &reading.view, &select(key, lines_max)).await {
             Ok((node, _)) => nodes.push(node),
             Err(error) => output.problem = Some(error.to_string()),
         }
@@ -53,7 +53,9 @@ fn nodes(reading: &Reading, key: &ActualKey, past: &Past) -> Vec<NodeId> {
         InstanceStep::Placed { node } => Some(NodeId(node)),
         _ => None,
     });
-    let responses = |node: NodeId| state.lrps.cells().any(|(of, cell)| of == node && !cell.silent);
+    let responses = |node: NodeId| {
+        state.lrps.cell_on(node).is_some_and(|cell| !cell.silent && !state.lrps.is_away(cell.incarnation))
+    };
     let mut nodes: Vec<NodeId> = Vec::new();
     for node in
         ops::instance_output::holder(state, key).into_iter().chain(former.filter(|node| responses(*node)))

@@ -1,20 +1,28 @@
 //! `capstan cell ls`.
 
-use capstan_client::{cluster::CellStatus, spin_cycle::UtcTime};
+use capstan_client::{ReadOptions, cluster::CellStatus, spin_cycle::UtcTime};
 
 use super::{restart, shade_of, used};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    machines::{self, MachineFilter},
     options::{CallOptions, Output},
     text::table::{Cell, Table},
 };
 
-#[derive(Debug, clap::Args)]
-pub struct Ls {}
-
-pub(super) async fn run(_: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let cells = options.client()?.cell_statuses().await?;
+pub(super) async fn run(
+    filter: &MachineFilter,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (client, query) = (options.client()?, filter.query());
+    if !filter.selects_all() {
+        // This call also fails at a node of an older release, which would ignore the filter.
+        let first = client.machine_page(&query, None, 1, ReadOptions::default()).await?;
+        machines::check_matched(first.unmatched.as_deref())?;
+    }
+    let cells = client.cells_of(&query).await?;
     match options.output {
         Output::Json => console.json(&cells)?,
         Output::Table if cells.is_empty() => {
@@ -31,7 +39,8 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
         vec!["CELL", "NODE", "ZONE", "STATE", "MEMORY", "DISK", "CONTAINERS", "INSTANCES", "TASKS"];
     header.extend(has_images.then_some("IMAGES"));
     header.push("RESTART");
-    let mut table = Table::new(&header);
+    let has_names = cells.iter().any(|cell| cell.name.is_some());
+    let mut table = Table::with(&header, &machines::COLUMNS, has_names);
     for cell in cells {
         let [memory, disk, containers] = used(cell);
         let mut row = vec![
@@ -47,7 +56,8 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
         ];
         row.extend(has_images.then(|| Cell::text(if cell.runs_images() { "yes" } else { "no" })));
         row.push(Cell::text(restart(cell, now)));
-        table.row(row);
+        let added = machines::columns(cell.name.as_deref(), cell.kind, &cell.labels, cell.reserved);
+        table.row_with(row, has_names.then_some(added));
     }
     table
 }

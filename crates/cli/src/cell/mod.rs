@@ -16,6 +16,7 @@ use capstan_client::{
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    machines::MachineFilter,
     options::CallOptions,
     text::time::ago,
 };
@@ -23,7 +24,7 @@ use crate::{
 #[derive(Debug, clap::Subcommand)]
 pub enum CellCommand {
     /// List cells with the resources in use
-    Ls(ls::Ls),
+    Ls(MachineFilter),
     /// Show a cell with its instances and tasks
     Show(show::Show),
     /// Drain a cell's node: each instance keeps running until another cell runs a new one
@@ -36,7 +37,7 @@ pub(crate) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     match command {
-        CellCommand::Ls(ls) => ls::run(&ls, options, console).await,
+        CellCommand::Ls(filter) => ls::run(&filter, options, console).await,
         CellCommand::Show(show) => show::run(&show, options, console).await,
         CellCommand::Evacuate(evacuate) => evacuate::run(&evacuate, options, console).await,
     }

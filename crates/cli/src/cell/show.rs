@@ -17,13 +17,13 @@ use crate::{
         escape,
         facts::{facts, or_dash},
         table::{Cell, Table},
-        time::{ago, duration, size},
+        time::{ago, duration, labels, size},
     },
 };
 
 #[derive(Debug, clap::Args)]
 pub struct Show {
-    /// Id of the cell, such as cell-1
+    /// Id of the cell, such as cell-1, or the name of its machine
     id: String,
 }
 
@@ -49,7 +49,11 @@ fn described(cell: &CellDetail, console: &Console) -> String {
         [] => format!("{scheme}:…"),
         names => names.iter().map(|name| format!("{scheme}:{name}")).collect::<Vec<_>>().join(", "),
     });
-    facts([
+    let machine = status.name.as_deref().zip(status.kind).map(|(name, kind)| {
+        let labels = labels(&status.labels, status.reserved);
+        [("name", escape::line(name)), ("kind", kind.name().to_owned()), ("labels", or_dash(&labels))]
+    });
+    let of_cell = [
         ("cell", escape::line(&status.cell_id)),
         ("node", status.node.to_string()),
         ("zone", or_dash(&status.zone)),
@@ -62,7 +66,8 @@ fn described(cell: &CellDetail, console: &Console) -> String {
         ("rootfs", or_dash(&provided.collect::<Vec<_>>().join(", "))),
         ("instances", status.instances.to_string()),
         ("tasks", or_dash(&cell.task_guids.join(", "))),
-    ])
+    ];
+    facts(of_cell.into_iter().chain(machine.into_iter().flatten()))
 }
 
 fn network(isolation: &CellIsolation) -> &'static str {

@@ -48,7 +48,7 @@ fn drained() -> Reply {
 #[tokio::test]
 async fn cells_are_listed_with_the_resources_in_use() {
     let list = json!([cell("open", 1)]).to_string();
-    let node = node(vec![ok("GET /cluster/v1/cells ", list)]).await;
+    let node = node(vec![ok("GET /cluster/v1/cells?", list)]).await;
     let ran = run(&node, &["cell", "ls"]).await;
     let expected = "\
 CELL    NODE  ZONE  STATE  MEMORY           DISK           CONTAINERS  INSTANCES  TASKS  IMAGES  RESTART
@@ -101,7 +101,7 @@ async fn a_cell_shows_whether_its_node_has_kept_its_work_over_a_restart() {
         (cell("away", 14), "its node restarts"),
     ];
     for (mut cell, expected) in cases {
-        let list = ok("GET /cluster/v1/cells ", json!([cell]).to_string());
+        let list = ok("GET /cluster/v1/cells?", json!([cell]).to_string());
         (cell["hosted"], cell["task_guids"]) = (json!([]), json!([]));
         let node = node(vec![list, ok(CELL, cell.to_string())]).await;
         let listed = run(&node, &["cell", "ls"]).await.out;
@@ -179,4 +179,27 @@ async fn an_evacuation_names_pinned_instances_and_does_not_wait_for_them() {
     let ran = run(&node, &["cell", "evacuate", "cell-2", "--wait", "--wait-max", "5s"]).await;
     assert_eq!((&*ran.out, ran.exit), ("cell-2 has only pinned instances left\n", Exit::Done), "{}", ran.err);
     assert!(ran.err.starts_with("web stays, because it is pinned"), "{}", ran.err);
+}
+
+#[tokio::test]
+async fn cells_are_selected_by_their_labels() {
+    let mut worker = cell("open", 1);
+    for (field, value) in
+        [("name", json!("db-7")), ("kind", json!("worker")), ("labels", json!({"role": "db"}))]
+    {
+        worker[field] = value;
+    }
+    let unmatched =
+        json!({ "machines": [], "next": null, "unmatched": "no machine matches role=bd; labels: role=db" });
+    let node = node(vec![
+        ok("GET /cluster/v1/machines?limit=1&where=role%3Dbd ", unmatched.to_string()),
+        ok("GET /cluster/v1/machines?limit=1&where=role%3Ddb ", r#"{"machines":[],"next":null}"#),
+        ok("GET /cluster/v1/cells?limit=1000&where=role%3Ddb ", json!([worker]).to_string()),
+    ])
+    .await;
+    let ran = run(&node, &["cell", "ls", "--where", "role=db"]).await;
+    assert!(ran.out.contains("RESTART  NAME  KIND    LABELS\n"), "{ran:?}");
+    assert!(ran.out.ends_with("yes     -        db-7  worker  role=db\n"), "{ran:?}");
+    let ran = run(&node, &["cell", "ls", "--where", "role=bd"]).await;
+    assert!(ran.exit == Exit::NotFound && ran.err.contains("labels: role=db"), "{ran:?}");
 }

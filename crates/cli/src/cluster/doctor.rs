@@ -17,7 +17,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     let now = (console.now)();
     let mut answers = answers::statuses(options).await?;
     let first = doctor::findings(&statuses_of(&answers), now);
-    if !first.is_empty() {
+    if first.iter().any(|finding| finding.code.may_pass()) {
         sleep(doctor::LASTS_MIN).await;
         answers = answers::statuses(options).await?;
     }

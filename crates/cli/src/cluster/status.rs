@@ -1,4 +1,6 @@
-//! `capstan cluster status`: the view of every node, side by side.
+//! `capstan cluster status`: the view of every server, side by side.
+
+use std::{collections::BTreeMap, iter};
 
 use capstan_client::cluster::{ClusterStatus, NextVersion, NodeStatus, Role};
 use serde_json::{Value, json};
@@ -56,6 +58,9 @@ fn draw(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> 
     console.line(format!("voters   {}", voter_line(newest, &statuses, console)))?;
     if !newest.learners.is_empty() {
         console.line(format!("learners {}", learner_line(&newest.learners, informed)))?;
+    }
+    if informed.workers > 0 {
+        console.line(format!("workers  {}", worker_line(informed)))?;
     }
     console.line("")?;
     let table = node_table(answers, leader);
@@ -124,9 +129,21 @@ fn learner_line(learners: &[u64], informed: &ClusterStatus) -> String {
     shown.collect::<Vec<_>>().join(", ")
 }
 
-/// One line for each node. SEEN and SKEW come from the leader, which alone receives heartbeats.
+/// The number of workers, and of those that the leader does not hear.
+fn worker_line(informed: &ClusterStatus) -> String {
+    let health = informed.diagnosis.as_ref().and_then(|facts| facts.workers.as_ref());
+    match health.map(|health| health.unreachable.count) {
+        Some(unreachable @ 1..) => format!("{}; {unreachable} unreachable", informed.workers),
+        _ => informed.workers.to_string(),
+    }
+}
+
+/// One line for each server. SEEN and SKEW come from the leader, which alone receives heartbeats.
 fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table {
-    let mut table = Table::new(&[
+    let nodes = statuses_of(answers).into_iter().flat_map(|status| &status.nodes);
+    let names: BTreeMap<u64, &str> =
+        nodes.filter_map(|node| Some((node.id, node.name.as_deref()?))).collect();
+    let header = [
         "NODE",
         "HTTP",
         "STATE",
@@ -140,14 +157,15 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
         "REQUESTS",
         "SPECS",
         "READY",
-    ]);
+    ];
+    let mut table = Table::with(&header, &["NAME"], !names.is_empty());
     for answer in answers {
         let seen = leader.and_then(|leader| leader.nodes.iter().find(|node| Some(node.id) == answer.node_id));
-        let name = Cell::maybe(answer.node_id);
+        let id = Cell::maybe(answer.node_id);
         let address = Cell::text(&answer.address);
-        match &answer.result {
-            Ok(status) => table.row([
-                name,
+        let cells = match &answer.result {
+            Ok(status) => vec![
+                id,
                 address,
                 Cell::text(part_of(status, seen)).shaded(shade_of(status.state)),
                 Cell::number(status.term),
@@ -160,11 +178,11 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
                 Cell::maybe(seen.map(|node| node.requests)),
                 specs_cell(status),
                 if status.ready { Cell::text("yes") } else { Cell::text("no").shaded(Shade::Bad) },
-            ]),
-            Err(_) => {
-                table.row([name, address, Cell::text("no response").shaded(Shade::Bad)]);
-            }
-        }
+            ],
+            Err(_) => vec![id, address, Cell::text("no response").shaded(Shade::Bad)],
+        };
+        let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
+        table.row_with(cells, answer.node_id.and_then(|id| names.get(&id)).map(|name| [Cell::text(name)]));
     }
     table
 }

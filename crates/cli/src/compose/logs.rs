@@ -87,7 +87,13 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
     let mut writers = Vec::new();
     for deployed::DeployedLrp { marker, lrp } in deployed::lrps(client, project).await? {
         let (service, count) = (&marker.service, u32::try_from(lrp.instances).unwrap_or_default());
-        writers.extend((0..count).map(|index| {
+        let indexes: Vec<u32> = match lrp.everywhere {
+            Some(_) => {
+                client.instances_of(&lrp.process_guid).await?.iter().map(|instance| instance.index).collect()
+            }
+            None => (0..count).collect(),
+        };
+        writers.extend(indexes.into_iter().map(|index| {
             let label = if count == 1 { service.clone() } else { format!("{service}/{index}") };
             Writer { service: service.clone(), guid: lrp.process_guid.clone(), index: Some(index), label }
         }));

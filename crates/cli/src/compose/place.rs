@@ -45,7 +45,10 @@ impl Survey {
     }
 
     fn emptiest_cell(&self) -> Option<&String> {
-        let open = self.cells.iter().filter(|cell| cell.state == CellState::Open && cell.runs_images());
+        let open = self
+            .cells
+            .iter()
+            .filter(|cell| cell.state == CellState::Open && cell.runs_images() && !cell.reserved);
         let free_mb = |cell: &CellStatus| cell.capacity.memory_mb.saturating_sub(cell.used.memory_mb);
         open.min_by_key(|cell| (Reverse(free_mb(cell)), cell.instances)).map(|cell| &cell.cell_id)
     }
@@ -97,7 +100,7 @@ pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     for service in &mut project.services {
         let is_single =
             service.pin == Pin::Unset && !service.has_replicas() && service.volumes().next().is_none();
-        if is_single && !service.manifest.lrp.publish.is_empty() {
+        if is_single && !service.manifest.lrp.publish.is_empty() && service.manifest.lrp.selector.is_empty() {
             service.manifest.lrp.cell = chosen.or_else(|| survey.pin_of(service)).unwrap_or(&home).clone();
         }
         let Some(cell) = placement.cell_of(service) else { continue };

@@ -14,6 +14,7 @@ use crate::{
     console::{Console, Shade},
     failure::Failure,
     lrp::words::image,
+    machines::CellNames,
     options::{CallOptions, Output},
     text::table::{Cell, Table},
 };
@@ -48,10 +49,15 @@ pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Cons
     }
     let listed =
         |all: BTreeSet<String>| Cell::maybe((!all.is_empty()).then(|| Vec::from_iter(all).join(", ")));
-    let mut table = Table::new(&["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"]);
+    let cells: Vec<&str> = services.iter().flat_map(|service| &service.cells).map(String::as_str).collect();
+    let names = CellNames::read(&client, cells).await;
+    let header = ["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"];
+    let mut table = Table::with(&header, &["MACHINES"], !names.is_empty());
     for ServiceStatus { service, state, shade, cells, rootfs, ports, .. } in services {
         let state = Cell::text(state).shaded(shade);
-        table.row([Cell::text(service), state, listed(cells), Cell::maybe(image(&rootfs)), listed(ports)]);
+        let machines = cells.iter().filter_map(|cell| names.get(cell)).map(str::to_owned).collect();
+        let row = [Cell::text(service), state, listed(cells), Cell::maybe(image(&rootfs)), listed(ports)];
+        table.row_with(row, (!names.is_empty()).then(|| [listed(machines)]));
     }
     Ok(console.line(table.draw(console))?)
 }
@@ -64,7 +70,7 @@ async fn of_lrp(
     let DeployedLrp { marker, lrp } = deployed;
     let instances: Vec<_> =
         actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
-    let rollout = Rollout::of(u32::try_from(lrp.instances).unwrap_or_default(), &instances);
+    let rollout = Rollout::of_lrp(&lrp, &instances);
     let records = client.explain_lrp(&lrp.process_guid).await?.records;
     let (state, shade) = match rollout {
         Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),

@@ -15,7 +15,7 @@ use capstan_model::lrp::{
 use super::{
     desire::note_not_enforced,
     given::{Given, GivenLrp},
-    settle::{MORE_ROOM, ROOM, wait_and_show},
+    settle::{LABELS, MORE_ROOM, ROOM, is_about_labels, wait_and_show},
     wait::Wait,
     words,
 };
@@ -40,7 +40,7 @@ pub struct Plan {
     given: Given,
 }
 
-/// The most indexes in one line.
+/// The most indexes or cells in one line.
 const INDEXES_MAX: usize = 12;
 
 /// Applies the manifests in their order, each after the previous one runs.
@@ -113,7 +113,11 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let had = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
     let has_old_copy = i64::from(index) < had && rules(plan).order == Order::StartFirst;
-    let (place, next) = if has_old_copy { (" beside its old copy", MORE_ROOM) } else { ("", ROOM) };
+    let (place, next) = match has_old_copy {
+        _ if is_about_labels(&plan.placement_error) => ("", LABELS),
+        true => (" beside its old copy", MORE_ROOM),
+        false => ("", ROOM),
+    };
     let (guid, error) = (&plan.process_guid, &plan.placement_error);
     Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no cell{place}: {error}"), next))
 }
@@ -180,7 +184,11 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
 }
 
 fn room(plan: &LrpPlan) -> String {
-    let cells = if plan.cells.is_empty() { String::new() } else { format!(", on {}", plan.cells.join(", ")) };
+    let cells = match plan.cells.len() {
+        0 => String::new(),
+        1..=INDEXES_MAX => format!(", on {}", plan.cells.join(", ")),
+        count => format!(", on {count} cells"),
+    };
     match plan.more_memory_mb {
         0 => format!("every copy finds a cell{cells}"),
         more => format!("every copy finds a cell; {more} MiB more are needed during the update{cells}"),

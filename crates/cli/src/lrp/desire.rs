@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use capstan_client::input::search::quoted;
 
-use super::wait::{self, Goal, Wait};
+use super::{
+    settle::note_no_cell,
+    wait::{self, Goal, Wait},
+};
 use crate::{
     console::Console,
     failure::Failure,
@@ -38,6 +41,9 @@ pub(super) async fn run(
         if exists { failure.suggesting(next) } else { failure }
     })?;
     note_not_enforced(&not_enforced, console)?;
+    if create.everywhere.is_some() && client.desired_lrp(guid).await?.instances() == 0 {
+        note_no_cell(&client, guid, console).await?;
+    }
     wait_and_show(guid, "desired", args.wait, options, console).await
 }
 

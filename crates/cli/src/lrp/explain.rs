@@ -27,7 +27,8 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let mut explanation = options.client()?.explain_lrp(&explain.guid).await.map_err(about_lrp)?;
+    let mut explanation =
+        options.client()?.explain_index(&explain.guid, explain.index).await.map_err(about_lrp)?;
     if let Some(index) = explain.index {
         explanation.records.retain(|record| record.index == index);
     }
@@ -58,6 +59,9 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
         if !one_more.cells.is_empty() {
             console.line(table(one_more).draw(console))?;
         }
+        if one_more.more_cells > 0 {
+            console.line(format!("{} more cells fit no better.", one_more.more_cells))?;
+        }
         for line in words::isolation(&one_more.cells) {
             console.line(escape::line(&line))?;
         }
@@ -66,16 +70,18 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
 }
 
 fn table(one_more: &OneMore) -> Table {
-    let mut table = Table::new(&["CELL", "ZONE", "IN ZONE", "ON CELL", "VERDICT"]);
+    let has_names = one_more.cells.iter().any(|cell| cell.cell_name.is_some());
+    let mut table = Table::with(&["CELL", "ZONE", "IN ZONE", "ON CELL", "VERDICT"], &["MACHINE"], has_names);
     for cell in &one_more.cells {
         let chosen = one_more.cell_id.as_ref() == Some(&cell.cell_id);
-        table.row([
+        let cells = [
             Cell::text(&cell.cell_id).shaded(if chosen { Shade::Good } else { Shade::Plain }),
             Cell::text(&cell.zone),
             Cell::number(cell.zone_instances),
             Cell::number(cell.instances),
             verdict(cell),
-        ]);
+        ];
+        table.row_with(cells, has_names.then(|| [Cell::maybe(cell.cell_name.as_ref())]));
     }
     table
 }

@@ -86,6 +86,9 @@ impl GivenLrp {
             (Some(400), _) | (_, Some("no_such_cell" | "volume_elsewhere" | "one_instance_only")) => {
                 "correct the manifest"
             }
+            (_, Some("lrp_kind_changed")) => {
+                "keep everywhere as it is, or remove the LRP with capstan lrp rm"
+            }
             (_, Some("no_such_image")) => "correct the image, or give the cells a login for its registry",
             (_, Some("no_such_volume")) => {
                 "create the volume, or correct its name; capstan volume ls lists the volumes"

@@ -14,16 +14,18 @@ use crate::{
     },
 };
 
-/// Has a column for versions if `version` knows any.
+/// Has a column for versions if `version` knows any, and one for machines if `name` does.
 pub(super) fn table(
     instances: &[ActualLrp],
     version: &dyn Fn(&ActualLrp) -> Option<u32>,
+    name: &dyn Fn(&ActualLrp) -> Option<String>,
     now: UtcTime,
 ) -> Table {
     let has_versions = instances.iter().any(|instance| version(instance).is_some());
     let columns = ["STATE", "CELL", "ADDRESS", "PORTS", "CRASHES", "SINCE", "WHY"];
     let first: &[&str] = if has_versions { &["INDEX", "VERSION"] } else { &["INDEX"] };
-    let mut table = Table::new(&[first, &columns].concat());
+    let has_names = instances.iter().any(|instance| name(instance).is_some());
+    let mut table = Table::with(&[first, &columns].concat(), &["MACHINE"], has_names);
     for instance in instances {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let why = if instance.placement_error.is_empty() {
@@ -44,7 +46,7 @@ pub(super) fn table(
             Cell::maybe(moment(instance.since).map(|since| ago(since, now))),
             Cell::text(why),
         ]);
-        table.row(row);
+        table.row_with(row, has_names.then(|| [Cell::maybe(name(instance))]));
     }
     table
 }

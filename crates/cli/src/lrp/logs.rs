@@ -20,9 +20,9 @@ use crate::{
 pub struct Logs {
     /// Guid of the LRP
     guid: String,
-    /// Index of the instance, from 0
-    #[arg(short, long, default_value_t = 0)]
-    index: u32,
+    /// Index of the instance, from 0. Without it, a system LRP shows its lowest [default: 0]
+    #[arg(short, long)]
+    index: Option<u32>,
     /// Follow the output until ctrl-C, or until the index is gone or runs on another cell
     #[arg(short, long)]
     follow: bool,
@@ -60,18 +60,28 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         tail: logs.tail,
         version: logs.version,
     };
-    let opened = options.client()?.instance_logs(&logs.guid, logs.index, query).await;
+    let (client, guid, mut index) = (options.client()?, &logs.guid, logs.index.unwrap_or(0));
+    let mut opened = client.instance_logs(guid, index, query).await;
+    // The indexes of a system LRP are node ids.
+    if logs.index.is_none()
+        && opened.as_ref().is_err_and(CallError::is_not_found)
+        && let Ok(instances) = client.instances_of(guid).await
+        && let Some(lowest) =
+            instances.iter().map(|instance| instance.index).min().filter(|lowest| *lowest > 0)
+    {
+        index = lowest;
+        opened = client.instance_logs(guid, index, query).await;
+    }
     let mut lines = opened.map_err(|error| about_instance(error, logs))?;
     let mut last = None;
-    while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, last))? {
+    while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last))? {
         last = show_line(line, options.output, console)?.or(last);
         if logs.follow {
             console.flush()?;
         }
     }
     if logs.follow {
-        let Logs { guid, index, .. } = logs;
-        let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, last));
+        let next = last.map_or_else(|| format!("capstan lrp show {guid}"), |last| resume(logs, index, last));
         console.note(&format!("{guid}/{index} is gone, or runs on another cell now\nnext: {next}"))?;
     }
     Ok(())
@@ -98,14 +108,14 @@ pub(crate) fn show_line(
 }
 
 /// Suggests the command that continues after the last line.
-fn broken(error: CallError, logs: &Logs, last: Option<UtcTime>) -> Failure {
+fn broken(error: CallError, logs: &Logs, index: u32, last: Option<UtcTime>) -> Failure {
     let failure = Failure::from(error);
     let Some(last) = last else { return failure };
-    failure.suggesting(resume(logs, last))
+    failure.suggesting(resume(logs, index, last))
 }
 
-fn resume(logs: &Logs, last: UtcTime) -> String {
-    let Logs { guid, index, .. } = logs;
+fn resume(logs: &Logs, index: u32, last: UtcTime) -> String {
+    let guid = &logs.guid;
     let version = logs.version.map_or_else(String::new, |version| format!(" --version {version}"));
     format!("capstan lrp logs {guid} --index {index}{version} --follow --since {last}")
 }

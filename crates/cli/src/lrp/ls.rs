@@ -61,7 +61,7 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
     for desired in desired {
         let lrp = &desired.manifest;
         let instances = by_guid.get(&lrp.process_guid).map_or(&[][..], Vec::as_slice);
-        let rollout = Rollout::of(desired.instances(), instances);
+        let rollout = Rollout::of_lrp(&desired.manifest, instances);
         let shade = if rollout.is_done() { Shade::Good } else { Shade::Busy };
         let image = Image::from_rootfs(&lrp.rootfs).and_then(Result::ok);
         let volumes: Vec<_> =

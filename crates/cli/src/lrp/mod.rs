@@ -12,6 +12,7 @@ mod kill;
 pub(crate) mod logs;
 mod ls;
 pub(crate) mod progress;
+mod rebalance;
 mod rm;
 pub(crate) mod settle;
 mod show;
@@ -64,6 +65,8 @@ pub enum LrpCommand {
     Events(events::Events),
     /// Explain where the instances of an LRP are, or why they have no cell
     Explain(explain::Explain),
+    /// Spread instances over the cells again without downtime, and wait until they have moved
+    Rebalance(rebalance::Rebalance),
 }
 
 pub(crate) async fn run(
@@ -88,6 +91,7 @@ pub(crate) async fn run(
         LrpCommand::Rm(rm) => rm::run(&rm, options, console).await,
         LrpCommand::Logs(logs) => logs::run(&logs, options, console).await,
         LrpCommand::Events(events) => events::run(&events, options, console).await,
+        LrpCommand::Rebalance(args) => rebalance::run(&args, options, console).await,
         LrpCommand::Explain(explain) => explain::run(&explain, options, console).await,
     }
 }

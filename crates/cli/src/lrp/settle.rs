@@ -31,6 +31,8 @@ pub(super) const MORE_ROOM: &str =
     "set order: stop-first under update, which needs no extra room, or add a cell";
 /// The same for an instance without an old copy.
 pub(super) const ROOM: &str = "capstan cell ls shows the room of the cells";
+/// The same if no cell has the labels.
+pub(super) const LABELS: &str = "capstan node ls shows the labels of the machines";
 
 /// Asking for pulls involves every cell of the LRP, so a wait does it less often than it polls the update.
 const PULLS_EVERY: Duration = Duration::from_secs(3);
@@ -70,9 +72,31 @@ pub(super) async fn wait_and_show(
             console
                 .note(&format!("next: capstan lrp promote {guid}, or capstan lrp revert {guid}{later}"))?;
         }
+        Output::Table if update.instances == 0 => {
+            let version = words::version(update.version, update.label.as_deref());
+            console.line(format!("{guid}: {version}, with 0 instances"))?;
+            if !note_no_cell(&client, guid, console).await? {
+                console.note(&format!("next: capstan lrp scale {guid} 1"))?;
+            }
+        }
         Output::Table => show_complete(guid, &update, console)?,
     }
     Ok(())
+}
+
+/// Says why a system LRP has no instances. Returns `false` for any other LRP.
+pub(super) async fn note_no_cell(
+    client: &Client,
+    guid: &str,
+    console: &mut Console,
+) -> Result<bool, Failure> {
+    let Some(desired) = client.explain_lrp(guid).await?.desired.filter(|desired| desired.everywhere) else {
+        return Ok(false);
+    };
+    let reason = desired.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned());
+    console.note(&escape::line(&reason))?;
+    console.note("next: capstan node ls; an instance starts as soon as a cell matches")?;
+    Ok(true)
 }
 
 /// Suggests the next step after a refused change of an update.
@@ -194,12 +218,18 @@ fn failed(guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure
         format!("{guid} is back at {now}: {reason}")
     };
     let next = match Course::index_in(reason, guid) {
+        _ if reason.starts_with("no cell ") && is_about_labels(reason) => LABELS.to_owned(),
         _ if reason.contains(" beside its old copy") => MORE_ROOM.to_owned(),
         _ if reason.starts_with("no cell ") => ROOM.to_owned(),
         Some(index) => format!("capstan lrp logs {guid} --index {index} --version {version}"),
         None => format!("capstan lrp history {guid}"),
     };
     Failure::new(Exit::Refused, message, next)
+}
+
+/// Whether a placement error is about the selector, so that more room would not help.
+pub(super) fn is_about_labels(error: &str) -> bool {
+    error.contains("found no compatible cell: no machine")
 }
 
 /// `None` if the instance is not healthy.
@@ -214,10 +244,6 @@ fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<Str
 fn show_complete(guid: &str, update: &LrpUpdate, console: &mut Console) -> Result<(), Failure> {
     let version = words::version(update.version, update.label.as_deref());
     match update.instances {
-        0 => {
-            console.line(format!("{guid}: {version}, with 0 instances"))?;
-            console.note(&format!("next: capstan lrp scale {guid} 1"))?;
-        }
         1 => console.line(format!("{guid}: {version} runs on its only instance"))?,
         count => console.line(format!("{guid}: {version} runs on all {count} instances"))?,
     }

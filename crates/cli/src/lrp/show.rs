@@ -1,8 +1,10 @@
 //! `capstan lrp show GUID`.
 
+use std::collections::BTreeMap;
+
 use capstan_client::{
     Client, Network,
-    cluster::{Health, LrpExplanation, LrpManifest, LrpVersions, OwnMembers},
+    cluster::{Health, LrpManifest, LrpVersions, OwnMembers},
     receptor::{ActualLrp, DesiredLrp, DesiredLrpCreate, Rollout},
 };
 use clap::{
@@ -78,9 +80,16 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let explained = client.explain_lrp(&show.guid).await.ok();
     let is_explained = explained.is_some();
     let pinned_to = explained.as_ref().and_then(|explained| explained.desired.as_ref()?.pinned_to.clone());
-    let explained = explained.filter(|explained| explained.update.is_some());
-    let version = |lrp: &ActualLrp| version(explained.as_ref()?, lrp);
     let update = explained.as_ref().and_then(|explained| explained.update.as_ref());
+    // While an index has two instances, `evacuating` tells them apart.
+    let records = explained.iter().flat_map(|explained| &explained.records);
+    let records: BTreeMap<_, _> = records.map(|record| ((record.index, record.evacuating), record)).collect();
+    let record = |lrp: &ActualLrp| records.get(&(lrp.index, lrp.evacuating));
+    let version = |lrp: &ActualLrp| update.and(record(lrp)).map(|record| record.version);
+    // The instance may have moved between the two reads.
+    let name = |lrp: &ActualLrp| {
+        record(lrp).filter(|of| of.cell_id.as_ref() == Some(&lrp.cell_id))?.cell_name.clone()
+    };
     // Diego's API does not show `health`. The outer `None` means that it is unknown.
     let health = match update {
         Some(update) => client.lrp_versions(&show.guid, None).await.ok().and_then(|found| {
@@ -106,10 +115,10 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let now = (console.now)();
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
-    let described = described(&desired, Rollout::of(desired.instances(), &actual), monitored, update);
+    let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
     console.line(facts(described.into_iter().chain(attachments(&desired.manifest, pinned_to))))?;
     if !actual.is_empty() {
-        console.line(format!("\n{}", instances::table(&actual, &version, now).draw(console)))?;
+        console.line(format!("\n{}", instances::table(&actual, &version, &name, now).draw(console)))?;
     }
     Ok(())
 }
@@ -133,13 +142,6 @@ async fn target_manifest(client: &Client, guid: &str) -> Result<LrpManifest, Fai
         }
         Err(error) => Err(error.into()),
     }
-}
-
-/// The version of an instance. While an index has two instances, `evacuating` tells them apart.
-fn version(explained: &LrpExplanation, lrp: &ActualLrp) -> Option<u32> {
-    let mut records = explained.records.iter();
-    let record = records.find(|of| of.index == lrp.index && of.evacuating == lrp.evacuating);
-    record.map(|record| record.version)
 }
 
 /// `health` is `None` if the caller cannot read it.
@@ -207,6 +209,15 @@ fn attachments(
     };
     let lists = [
         ("pinned to", Vec::from_iter(pinned_to)),
+        ("where", Vec::from_iter((!lrp.selector.is_empty()).then(|| lrp.selector.to_string()))),
+        ("per cell", lrp.per_cell.iter().map(|count| format!("at most {count}")).collect()),
+        (
+            "everywhere",
+            lrp.everywhere
+                .iter()
+                .map(|selector| format!("on every {}", words::cell_with(selector)))
+                .collect(),
+        ),
         ("volumes", lrp.volumes.iter().map(words::mount).collect()),
         ("files", lrp.files.iter().map(|file| file.path.clone()).collect()),
         ("publish", lrp.publish.clone()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use capstan_client::{
     Client,
-    receptor::{ActualLrp, ActualLrpState, Rollout},
+    receptor::{ActualLrp, ActualLrpState, DesiredLrpCreate, Rollout},
 };
 
 use super::{
@@ -91,12 +91,12 @@ async fn follow(
 }
 
 async fn look(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<ActualLrp>), Failure> {
-    let wanted = match goal {
-        Goal::Running => client.desired_lrp(guid).await.map_err(about_lrp)?.instances(),
-        Goal::Gone => 0,
+    let lrp = match goal {
+        Goal::Running => client.desired_lrp(guid).await.map_err(about_lrp)?.manifest,
+        Goal::Gone => DesiredLrpCreate::default(),
     };
     let instances = client.instances_of(guid).await?;
-    Ok((Rollout::of(wanted, &instances), instances))
+    Ok((Rollout::of_lrp(&lrp, &instances), instances))
 }
 
 /// Fails if the restart of an instance waits, because it has crashed too often.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_client::{
-    Image, Mount,
+    Image, Mount, Selector,
     cluster::{
         CellVerdict, ExplainedDesire, ExplainedRecord, ImagePull, InstanceUse, LrpExplanation, LrpUpdate,
         OneMore, Unlimited, UpdateStage, Verdict,
@@ -15,7 +15,7 @@ use capstan_client::{
 use super::instances::moment;
 use crate::text::{
     escape,
-    time::{ago, duration, size},
+    time::{ago, duration, machine, size},
 };
 
 /// The score of a cell whose one resource is fully used.
@@ -44,13 +44,33 @@ pub(super) fn desire(explanation: &LrpExplanation) -> String {
     )
 }
 
-/// The pin, the volumes and the fixed ports, which limit the choice of a cell.
+/// The labels, the pin, the volumes and the fixed ports, which limit the choice of a cell.
 pub(super) fn constraints(desired: &ExplainedDesire) -> Vec<String> {
     let pin =
         desired.pinned_to.iter().map(|cell| format!("it is pinned to {cell}, and no other cell may run it"));
     let volumes = desired.volumes.iter().map(|volume| format!("it mounts {}", mount(volume)));
     let ports = desired.publish.iter().map(|port| format!("it publishes the fixed port {port}"));
-    pin.chain(volumes).chain(ports).collect()
+    let labels = match (desired.everywhere, desired.selector.is_empty()) {
+        (true, _) => {
+            Some(format!("it runs on every {}; each index is a node id", cell_with(&desired.selector)))
+        }
+        (false, false) => Some(format!("it needs a {}", cell_with(&desired.selector))),
+        (false, true) => None,
+    };
+    let per_cell = desired.per_cell.map(|count| format!("a cell may run at most {count} of its instances"));
+    labels
+        .into_iter()
+        .chain(desired.unmatched.clone())
+        .chain(per_cell)
+        .chain(pin)
+        .chain(volumes)
+        .chain(ports)
+        .collect()
+}
+
+/// As in `cell with role=db`.
+pub(super) fn cell_with(selector: &Selector) -> String {
+    if selector.is_empty() { "cell that is not reserved".to_owned() } else { format!("cell with {selector}") }
 }
 
 /// As in `version 8 (1.8.2)`.
@@ -182,7 +202,10 @@ pub(super) fn one_more(one_more: &OneMore) -> String {
     } else {
         "of the zones with the fewest instances its score is the lowest".to_owned()
     };
-    format!("One more instance would go to {}: {why}. Running instances are never moved.", winner.cell_id)
+    format!(
+        "One more instance would go to {}: {why}. Running instances move only with capstan lrp rebalance.",
+        machine(&winner.cell_id, winner.cell_name.as_deref())
+    )
 }
 
 /// Whether a cell would take one more instance.
@@ -194,6 +217,8 @@ pub(super) fn verdict(cell: &CellVerdict) -> String {
         },
         Verdict::Full => format!("has too little {}", cell.lacks.join(", ")),
         Verdict::Rootfs => "does not provide the rootfs".to_owned(),
+        Verdict::Labels => "lacks a required label, or is reserved".to_owned(),
+        Verdict::PerCell => "has as many instances as per_cell allows".to_owned(),
         Verdict::Pinned => "is not the cell that the LRP is pinned to".to_owned(),
         Verdict::Port => format!("has other work on {}", cell.lacks.join(", ")),
         Verdict::Silent => "sends no heartbeats".to_owned(),
@@ -227,7 +252,8 @@ pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
 }
 
 fn place(record: &ExplainedRecord) -> String {
-    match (&record.cell_id, &record.zone) {
+    let cell = record.cell_id.as_ref().map(|cell| machine(cell, record.cell_name.as_deref()));
+    match (cell, &record.zone) {
         (Some(cell), Some(zone)) => format!("on {cell} in zone {zone}"),
         (Some(cell), None) => format!("on {cell}, which is gone,"),
         (None, _) => "nowhere".to_owned(),

@@ -16,6 +16,8 @@ const FIRST: [&str; 10] =
 
 pub(crate) fn of_lrp(manifest: &LrpManifest) -> String {
     let mut manifest = manifest.clone();
+    // The cluster sets this number in a system LRP.
+    manifest.own.instances = manifest.own.instances.filter(|_| manifest.lrp.everywhere.is_none());
     // JSON is YAML, so routes keep their text.
     let routes = std::mem::take(&mut manifest.lrp.routes);
     let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env);
@@ -33,7 +35,7 @@ pub(crate) fn of_task(task: &TaskCreate) -> String {
 fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
-    fields.retain(|name, value| name == "instances" || !empty.contains(value));
+    fields.retain(|name, value| name == "instances" || name == "everywhere" || !empty.contains(value));
     if let Some(guid) = fields.remove(guid_field) {
         fields.insert("name".to_owned(), guid);
     }

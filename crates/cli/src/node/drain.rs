@@ -3,23 +3,24 @@
 use std::time::Duration;
 
 use capstan_client::{Client, cluster::NodeDrain};
-use tokio::time::Instant;
+use capstan_model::{ids::NodeId, lrp::cell::cell_id};
+use tokio::time::{Instant, timeout};
 
-use super::about_node;
+use super::{about_node, machine, resolve};
 use crate::{
     cell::evacuation::{Evacuation, note_pinned},
     console::Console,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Message},
     options::{CallOptions, Output},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
 pub struct Drain {
-    /// Id of the node
+    /// Id or name of the node
     #[arg(value_name = "ID")]
-    node: u64,
+    node: String,
     /// Wait until the node has no requests, tasks and instances, except pinned ones
     #[arg(short, long)]
     wait: bool,
@@ -30,9 +31,9 @@ pub struct Drain {
 
 #[derive(Debug, clap::Args)]
 pub struct Undrain {
-    /// Id of the node
+    /// Id or name of the node
     #[arg(value_name = "ID")]
-    node: u64,
+    node: String,
 }
 
 pub(super) async fn drain(
@@ -41,14 +42,15 @@ pub(super) async fn drain(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let answer = client.drain_node(drain.node, true).await.map_err(about_node)?;
+    let node = resolve(&client, &drain.node).await?;
+    let answer = client.drain_node(node, true).await.map_err(about_node)?;
     note_pinned(&answer.pinned, console)?;
     if drain.wait {
-        wait_until_empty(&client, drain, console).await?;
+        wait_until_empty(&client, node, drain.wait_max, console).await?;
     }
     print(&answer, options, console, if drain.wait { "is drained" } else { "is being drained" })?;
     if !drain.wait && options.output == Output::Table {
-        console.note(&format!("next: capstan node drain {} --wait to follow it", drain.node))?;
+        console.note(&format!("next: capstan node drain {node} --wait to follow it"))?;
     }
     Ok(())
 }
@@ -58,7 +60,9 @@ pub(super) async fn undrain(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let answer = options.client()?.drain_node(undrain.node, false).await.map_err(about_node)?;
+    let client = options.client()?;
+    let node = resolve(&client, &undrain.node).await?;
+    let answer = client.drain_node(node, false).await.map_err(about_node)?;
     print(&answer, options, console, "takes work again")
 }
 
@@ -75,47 +79,61 @@ fn print(
     Ok(())
 }
 
-/// Waits until the node has handed over its requests, and its cell, if it has one, is empty.
-async fn wait_until_empty(client: &Client, drain: &Drain, console: &mut Console) -> Result<(), Failure> {
-    let (node, started) = (drain.node, Instant::now());
-    tokio::time::timeout(drain.wait_max, until_handed_over(client, node, console)).await.unwrap_or_else(
-        |_| {
-            Err(Failure::new(
-                Exit::Unknown,
-                format!(
-                    "node {node} still has requests after {}; the drain continues",
-                    humantime::format_duration(drain.wait_max)
-                ),
-                "capstan cluster status shows whether another node can take them",
-            ))
-        },
-    )?;
-    let cells = client.cell_statuses().await?;
-    let Some(cell) = cells.iter().find(|cell| cell.node == node) else { return Ok(()) };
-    let mut evacuation = Evacuation::new(node, &cell.cell_id);
-    let empty = async {
-        while !evacuation.look(client, console).await? {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        Ok(())
+/// Waits until the node has handed over its requests and jobs, and its cell, if it has one, is empty.
+async fn wait_until_empty(
+    client: &Client,
+    node: u64,
+    wait_max: Duration,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let (started, mut left) = (Instant::now(), None);
+    let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut left, console)).await else {
+        let (what, waited) =
+            (left.map_or("requests", |(_, what)| what), humantime::format_duration(wait_max));
+        return Err(Failure::new(
+            Exit::Unknown,
+            format!("node {node} still has {what} after {waited}; the drain continues"),
+            "capstan cluster status shows whether another node can take them",
+        ));
     };
-    let ended = tokio::time::timeout(drain.wait_max.saturating_sub(started.elapsed()), empty).await;
-    ended.unwrap_or_else(|_| Err(evacuation.unfinished(drain.wait_max)))
+    handed_over?;
+    let mut evacuation = Evacuation::new(node, &cell_id(NodeId(node)));
+    let empty = async {
+        loop {
+            match evacuation.look(client, console).await {
+                Ok(false) => tokio::time::sleep(LOOK_EVERY).await,
+                // The node has no cell.
+                Err(Failure::Message(Message { exit: Exit::NotFound, .. })) => return Ok(()),
+                ended => return ended.map(drop),
+            }
+        }
+    };
+    let ended = timeout(wait_max.saturating_sub(started.elapsed()), empty).await;
+    ended.unwrap_or_else(|_| Err(evacuation.unfinished(wait_max)))
 }
 
-async fn until_handed_over(client: &Client, node: u64, console: &mut Console) -> Result<(), Failure> {
-    let mut reported = None;
+/// `reported` has the number and the kind of the work in the last note.
+async fn until_handed_over(
+    client: &Client,
+    node: u64,
+    reported: &mut Option<(u64, &'static str)>,
+    console: &mut Console,
+) -> Result<(), Failure> {
     loop {
         let status = client.cluster_status().await?;
-        let found = status.nodes.iter().find(|found| found.id == node);
-        // The node that answers may not have applied the drain yet.
-        let left = found.filter(|found| found.draining).map(|found| found.requests);
-        if left == Some(0) {
-            return Ok(());
-        }
-        if let Some(left) = left.filter(|left| reported != Some(*left)) {
-            console.note(&format!("node {node} has {left} requests to hand over"))?;
-            reported = Some(left);
+        let left = match status.nodes.iter().find(|server| server.id == node) {
+            // The node that responds may not have applied the drain yet.
+            Some(server) if !server.draining => None,
+            Some(server) if server.requests > 0 => Some((server.requests, "requests")),
+            _ => Some((machine(client, node).await?.map_or(0, |machine| machine.jobs), "jobs")),
+        };
+        match left {
+            Some((0, _)) => return Ok(()),
+            Some((count, what)) if left != *reported => {
+                console.note(&format!("node {node} has {count} {what} to hand over"))?;
+                *reported = left;
+            }
+            _ => {}
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

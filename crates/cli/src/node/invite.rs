@@ -4,7 +4,11 @@ use capstan_client::cluster::InvitationCreate;
 use capstan_model::members::JoinToken;
 use serde_json::json;
 
-use super::about_node;
+use super::{
+    about_node,
+    label::{by_key, key_value},
+    resolve,
+};
 use crate::{
     console::Console,
     failure::Failure,
@@ -23,9 +27,18 @@ pub struct Invite {
     /// Let the new nodes run work, but never vote
     #[arg(long)]
     learner: bool,
-    /// Id of a node that the new one replaces
+    /// Id or name of a node that the new one replaces
     #[arg(long, value_name = "ID")]
-    replaces: Option<u64>,
+    replaces: Option<String>,
+    /// Invite workers, which have no Raft log and see only their own work
+    #[arg(long, conflicts_with_all = ["learner", "replaces"])]
+    worker: bool,
+    /// Label of the new workers, once for each
+    #[arg(long, value_name = "KEY=VALUE", requires = "worker", value_parser = key_value)]
+    label: Vec<(String, String)>,
+    /// Let the new workers take only work whose `where` names one of their labels
+    #[arg(long, requires = "label")]
+    reserved: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -40,13 +53,21 @@ pub(super) async fn invite(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
+    let client = options.client()?;
+    let replaces = match &invite.replaces {
+        Some(node) => Some(resolve(&client, node).await?),
+        None => None,
+    };
     let create = InvitationCreate {
         uses: Some(invite.uses),
         expires_in_seconds: Some(invite.expires),
         learner: invite.learner,
-        replaces: invite.replaces,
+        replaces,
+        worker: invite.worker,
+        labels: by_key(&invite.label)?,
+        reserved: invite.reserved,
     };
-    let created = options.client()?.invite(&create).await.map_err(about_node)?;
+    let created = client.invite(&create).await.map_err(about_node)?;
     if options.output == Output::Json {
         return Ok(console.json(&created)?);
     }

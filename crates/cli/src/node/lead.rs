@@ -1,6 +1,6 @@
 //! `capstan node lead ID`.
 
-use super::about_node;
+use super::{about_node, resolve};
 use crate::{
     cluster::view,
     console::Console,
@@ -10,14 +10,15 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Lead {
-    /// Id of the node
+    /// Id or name of the node
     #[arg(value_name = "ID")]
-    node: u64,
+    node: String,
 }
 
 pub(super) async fn run(lead: &Lead, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let node = lead.node;
-    let answer = options.client()?.lead_node(node).await.map_err(about_node)?;
+    let client = options.client()?;
+    let node = resolve(&client, &lead.node).await?;
+    let answer = client.lead_node(node).await.map_err(about_node)?;
     if !view::until(options, options.timeout, |status| Ok(status.leader_id == Some(node))).await? {
         let waited = humantime::format_duration(options.timeout);
         let message = format!("node {node} does not lead after {waited}");

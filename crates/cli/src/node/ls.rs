@@ -1,44 +1,91 @@
 //! `capstan node ls`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_client::cluster::{ClusterStatus, MemberRole, MemberStatus, NodeStatus};
+use capstan_client::{
+    Consistency, ReadOptions,
+    cluster::{
+        ClusterStatus, Machine, MachineKind, MachineList, MachineState, MemberRole, MemberStatus, NodeStatus,
+    },
+};
 use serde::Serialize;
 
 use crate::{
     cluster::view,
     console::{Console, Shade},
     failure::Failure,
+    machines::{self, MachineFilter},
     options::{CallOptions, Output},
     text::table::{Cell, Table},
 };
 
-/// A node as the leader sees it.
-#[derive(Debug, Serialize)]
+/// A server as the leader sees it, or a worker. Nodes of older releases report no names, kinds and labels.
+#[derive(Debug, Default, Serialize)]
 struct Listed {
     id: u64,
-    /// For other nodes.
+    /// For other servers; empty for a worker.
     address: String,
-    /// Of the HTTP API; empty before the first start.
+    /// Of the HTTP API; empty before the first start, and for a worker.
     http: String,
     state: &'static str,
     votes: bool,
     no_vote_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replication_error: Option<String>,
+    name: Option<String>,
+    kind: Option<MachineKind>,
+    reserved: bool,
+    labels: BTreeMap<String, String>,
 }
 
-pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let nodes = listed(&view::of_leader(options).await?);
+pub(super) async fn run(
+    filter: &MachineFilter,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let servers = servers(&view::of_leader(options).await?);
+    // The list must also work without a majority.
+    let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
+    let list = match options.client()?.machines(&filter.query(), stale).await {
+        // The node is of an older release.
+        Err(error) if error.is_not_found() && filter.selects_all() => MachineList::default(),
+        list => list?,
+    };
+    machines::check_matched(list.unmatched.as_deref())?;
+    let nodes = merged(servers, list.machines, filter.selects_all());
     match options.output {
         Output::Json => console.json(&nodes)?,
+        Output::Table if nodes.is_empty() => {
+            console.note(&console.painted_for_error(Shade::Dim, "no nodes"))?;
+        }
         Output::Table => console.line(table(&nodes).draw(console))?,
     }
     Ok(())
 }
 
-/// All nodes by id. A new member has not reported yet, and a cluster of version 1 has no members.
-fn listed(status: &ClusterStatus) -> Vec<Listed> {
+/// The leader decides which servers exist, because the node that listed the machines may lag.
+fn merged(mut servers: BTreeMap<u64, Listed>, machines: Vec<Machine>, selects_all: bool) -> Vec<Listed> {
+    let known = machines.into_iter().filter_map(|machine| {
+        let server = servers.remove(&machine.id);
+        (server.is_some() || machine.kind == MachineKind::Worker).then(|| listed(server, machine))
+    });
+    let mut nodes: Vec<Listed> = known.collect();
+    nodes.extend(servers.into_values().filter(|_| selects_all));
+    nodes.sort_by_key(|node| node.id);
+    nodes
+}
+
+fn listed(server: Option<Listed>, machine: Machine) -> Listed {
+    let Machine { id, name, kind, state, reserved, labels, .. } = machine;
+    let state = match &server {
+        Some(server) if state != MachineState::Unreachable => server.state,
+        _ => state.name(),
+    };
+    Listed { id, state, name: Some(name), kind: Some(kind), reserved, labels, ..server.unwrap_or_default() }
+}
+
+/// All servers by id. A new member has not reported yet, and a cluster of version 1 has no members.
+fn servers(status: &ClusterStatus) -> BTreeMap<u64, Listed> {
     let nodes = status.nodes.iter().map(|node| node.id);
     let ids: BTreeSet<u64> = nodes.chain(status.members.iter().map(|member| member.id)).collect();
     let of = |id| {
@@ -53,9 +100,10 @@ fn listed(status: &ClusterStatus) -> Vec<Listed> {
             votes: status.voters.contains(&id),
             no_vote_reason: member.and_then(|member| member.no_vote_reason.clone()),
             replication_error: member.and_then(|member| member.replication_error.clone()),
+            ..Listed::default()
         }
     };
-    ids.into_iter().map(of).collect()
+    ids.into_iter().map(|id| (id, of(id))).collect()
 }
 
 fn state(node: Option<&NodeStatus>, member: Option<&MemberStatus>) -> &'static str {
@@ -70,15 +118,17 @@ fn state(node: Option<&NodeStatus>, member: Option<&MemberStatus>) -> &'static s
 }
 
 fn table(nodes: &[Listed]) -> Table {
-    let mut table = Table::new(&["NODE", "ADDRESS", "HTTP", "STATE", "VOTES", "WHY"]);
+    let has_names = nodes.iter().any(|node| node.name.is_some());
+    let header = ["NODE", "ADDRESS", "HTTP", "STATE", "VOTES", "WHY"];
+    let mut table = Table::with(&header, &machines::COLUMNS, has_names);
     for node in nodes {
         let shade = match node.state {
             "leads" => Shade::Good,
-            "lost" | "behind" => Shade::Bad,
+            "lost" | "behind" | "unreachable" => Shade::Bad,
             "up" => Shade::Plain,
             _ => Shade::Busy,
         };
-        table.row([
+        let cells = [
             Cell::number(node.id),
             Cell::text(&node.address),
             Cell::maybe(Some(&node.http).filter(|http| !http.is_empty())),
@@ -87,7 +137,9 @@ fn table(nodes: &[Listed]) -> Table {
             Cell::text(
                 node.replication_error.as_deref().or(node.no_vote_reason.as_deref()).unwrap_or_default(),
             ),
-        ]);
+        ];
+        let added = machines::columns(node.name.as_deref(), node.kind, &node.labels, node.reserved);
+        table.row_with(cells, has_names.then_some(added));
     }
     table
 }

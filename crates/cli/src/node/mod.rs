@@ -1,21 +1,22 @@
-//! `capstan node`: list, add, drain and remove nodes.
+//! `capstan node`: list, add, label, drain and remove nodes.
 
 mod drain;
 mod invite;
+mod label;
 mod lead;
 mod ls;
 mod remove;
 #[cfg(test)]
 mod tests;
 
-use capstan_client::CallError;
+use capstan_client::{CallError, Client, cluster::Machine};
 
-use crate::{console::Console, failure::Failure, options::CallOptions};
+use crate::{console::Console, failure::Failure, machines::MachineFilter, options::CallOptions};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum NodeCommand {
-    /// List the nodes, and why some do not vote
-    Ls,
+    /// List servers and workers with their labels, and why some servers do not vote
+    Ls(MachineFilter),
     /// Print the command with which a new machine joins the cluster
     Invite(invite::Invite),
     /// Withdraw an invitation
@@ -28,6 +29,8 @@ pub enum NodeCommand {
     Remove(remove::Remove),
     /// Make a node the leader
     Lead(lead::Lead),
+    /// Change the labels or the name of a node, or reserve a worker
+    Label(label::Label),
 }
 
 pub(crate) async fn run(
@@ -36,13 +39,35 @@ pub(crate) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     match command {
-        NodeCommand::Ls => ls::run(options, console).await,
+        NodeCommand::Ls(filter) => ls::run(&filter, options, console).await,
         NodeCommand::Invite(invite) => invite::invite(&invite, options, console).await,
         NodeCommand::Withdraw(withdraw) => invite::withdraw(&withdraw, options, console).await,
         NodeCommand::Drain(drain) => drain::drain(&drain, options, console).await,
         NodeCommand::Undrain(undrain) => drain::undrain(&undrain, options, console).await,
         NodeCommand::Remove(remove) => remove::run(&remove, options, console).await,
+        NodeCommand::Label(label) => label::run(&label, options, console).await,
         NodeCommand::Lead(lead) => lead::run(&lead, options, console).await,
+    }
+}
+
+/// The id of the node with this id or name. An id needs no call, so it works with every cluster.
+async fn resolve(client: &Client, node: &str) -> Result<u64, Failure> {
+    if let Ok(id) = node.parse() {
+        return Ok(id);
+    }
+    let machine = client.machine(node).await.map_err(|error| match error.code() {
+        Some("no_such_node") => Failure::from(error).suggesting("capstan node ls lists the nodes"),
+        _ => Failure::from(error),
+    })?;
+    Ok(machine.id)
+}
+
+/// A machine as it is now; `None` if it was removed, or if the called node is too old to show machines.
+async fn machine(client: &Client, node: u64) -> Result<Option<Machine>, Failure> {
+    match client.machine(&node.to_string()).await {
+        Ok(machine) => Ok(Some(machine)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -52,6 +77,9 @@ fn about_node(error: CallError) -> Failure {
         // The called node runs an older program.
         (Some("no_such_route"), _) => None,
         (Some("too_few_voters"), _) => Some("add a machine first: capstan node invite"),
+        (Some("too_many_servers"), _) => Some("capstan node invite --worker"),
+        (Some("not_a_worker"), _) => Some("leave out --now, or stop the node and use --lost"),
+        (Some("name_taken"), _) => Some("capstan node ls lists the names"),
         (Some("node_active"), _) => Some("stop the node, or leave out --lost so that it hands over its work"),
         (Some("members_changed" | "not_fit"), _) => Some("capstan node ls lists the nodes as they are now"),
         (_, Some(404)) => Some("capstan cluster status lists the nodes"),

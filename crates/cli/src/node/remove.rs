@@ -6,11 +6,11 @@ use std::{
 };
 
 use capstan_client::{
-    CallError,
-    cluster::{ClusterStatus, NodeRemoval},
+    CallError, Client,
+    cluster::{ClusterStatus, MachineKind, NodeRemoval},
 };
 
-use super::about_node;
+use super::{about_node, drain::LOOK_EVERY, machine, resolve};
 use crate::{
     cluster::view,
     console::Console,
@@ -20,12 +20,15 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct Remove {
-    /// Id of the node
+    /// Id or name of the node
     #[arg(value_name = "ID")]
-    node: u64,
+    node: String,
     /// Remove the node at once, because it will never return
     #[arg(long)]
     lost: bool,
+    /// Revoke the key of a worker at once, without waiting for its work to move
+    #[arg(long, conflicts_with = "lost")]
+    now: bool,
     /// Remove the node although it has volumes; their LRPs stop, and wait for `capstan volume move`
     #[arg(long)]
     lose_volumes: bool,
@@ -45,27 +48,47 @@ pub(super) async fn run(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let (node, status) = (remove.node, view::of_leader(options).await?);
-    confirm(&status, remove, console)?;
-    let client = options.client()?;
-    let removal = if remove.lose_volumes {
+    let (client, status) = (options.client()?, view::of_leader(options).await?);
+    let node = resolve(&client, &remove.node).await?;
+    let is_member = status.members.iter().any(|member| member.id == node);
+    let is_worker =
+        !is_member && machine(&client, node).await?.is_some_and(|found| found.kind == MachineKind::Worker);
+    // The cluster refuses to remove an unknown node, and to revoke a server.
+    if is_member && !remove.now {
+        note_remaining(&status, node, console)?;
+        confirm(node, remove, console)?;
+    } else if is_worker {
+        confirm(node, remove, console)?;
+    }
+    let removal = if remove.now {
+        client.revoke_worker(node, remove.lose_volumes).await
+    } else if remove.lose_volumes {
         client.remove_node_losing_volumes(node, remove.lost, status.members_revision).await
     } else {
         client.remove_node(node, remove.lost, status.members_revision).await
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
     if remove.wait && !removed {
-        wait_until_removed(remove, options, console).await?;
+        if is_worker {
+            wait_until_forgotten(&client, node, remove.wait_max).await?;
+        } else {
+            wait_until_removed(node, remove, options, console).await?;
+        }
         removed = true;
     }
     match options.output {
         Output::Json => console.json(&NodeRemoval { id: node, removed })?,
         Output::Table if removed => {
             console.line(format!("removed node {node}"))?;
-            console.note("next: capstan cluster ca rotate, if others may read the disk of the node")?;
+            if is_member {
+                console.note("next: capstan cluster ca rotate, if others may read the disk of the node")?;
+            }
         }
         Output::Table => {
             console.line(format!("node {node} is being removed"))?;
+            if remove.now {
+                console.note("its key is revoked; its jobs move once it is declared lost")?;
+            }
             console.note(&format!("next: capstan node remove {node} --wait to follow it"))?;
         }
     }
@@ -90,19 +113,18 @@ fn refused(error: CallError, status: &ClusterStatus, node: u64) -> Failure {
     failure.suggesting(format!("bring {silent} back, or add a machine first: capstan node invite"))
 }
 
-/// Shows the members that will remain. On a terminal, asks whether to continue.
-fn confirm(status: &ClusterStatus, remove: &Remove, console: &mut Console) -> Result<(), Failure> {
-    let node = remove.node;
+/// Shows the members that will remain.
+fn note_remaining(status: &ClusterStatus, node: u64, console: &mut Console) -> Result<(), Failure> {
     let others = status.members.iter().filter(|member| member.id != node);
     let remaining: Vec<String> = others
         .map(|member| if member.votes { member.id.to_string() } else { format!("{} (no vote)", member.id) })
         .collect();
-    // The cluster refuses to remove an unknown node.
-    if remaining.len() == status.members.len() {
-        return Ok(());
-    }
     let remaining = if remaining.is_empty() { "none".to_owned() } else { remaining.join(", ") };
-    console.note(&format!("remaining members: {remaining}"))?;
+    Ok(console.note(&format!("remaining members: {remaining}"))?)
+}
+
+/// On a terminal, asks whether to continue.
+fn confirm(node: u64, remove: &Remove, console: &mut Console) -> Result<(), Failure> {
     if remove.yes || !(console.terminal.input && console.terminal.err) {
         return Ok(());
     }
@@ -125,12 +147,23 @@ fn line(input: &mut dyn Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
+async fn wait_until_forgotten(client: &Client, node: u64, wait_max: Duration) -> Result<(), Failure> {
+    let forgotten = async {
+        while machine(client, node).await?.is_some() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    };
+    let ended = tokio::time::timeout(wait_max, forgotten).await;
+    ended.unwrap_or_else(|_| Err(unfinished(node, "its work", wait_max)))
+}
+
 async fn wait_until_removed(
+    node: u64,
     remove: &Remove,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let node = remove.node;
     let mut reported: Option<String> = None;
     let is_removed = view::until(options, remove.wait_max, |status| {
         let Some(left) = left(status, node) else { return Ok(true) };
@@ -143,13 +176,16 @@ async fn wait_until_removed(
     if is_removed.await? {
         return Ok(());
     }
-    let left = reported.unwrap_or_else(|| "its work".to_owned());
-    let waited = humantime::format_duration(remove.wait_max);
-    Err(Failure::new(
+    Err(unfinished(node, reported.as_deref().unwrap_or("its work"), remove.wait_max))
+}
+
+fn unfinished(node: u64, left: &str, waited: Duration) -> Failure {
+    let waited = humantime::format_duration(waited);
+    Failure::new(
         Exit::Unknown,
         format!("node {node} still has to hand over {left} after {waited}; the removal continues"),
         format!("capstan node ls shows its state, and capstan cell show cell-{node} its instances"),
-    ))
+    )
 }
 
 /// The next thing that the node hands over; `None` once it is removed.

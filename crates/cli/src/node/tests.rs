@@ -10,7 +10,6 @@ use crate::{
 
 const DRAIN: &str = "POST /cluster/v1/nodes/2/drain ";
 const STATUS: &str = "GET /cluster/v1/status ";
-const CELLS: &str = "GET /cluster/v1/cells ";
 const CELL: &str = "GET /cluster/v1/cells/cell-2 ";
 
 fn accepted(call: &'static str, draining: bool) -> Reply {
@@ -69,7 +68,6 @@ async fn drain_waits_until_the_node_has_no_work() {
     let statuses = [status(false, 0), status(true, 2), status(true, 0)];
     let replies = statuses.into_iter().map(|body| ok(STATUS, body)).chain([
         accepted(DRAIN, true),
-        ok(CELLS, json!([cell(1)]).to_string()),
         ok(CELL, cell(1).to_string()),
         ok(CELL, cell(0).to_string()),
     ]);
@@ -81,12 +79,7 @@ async fn drain_waits_until_the_node_has_no_work() {
 
 #[tokio::test]
 async fn a_drain_continues_after_the_time_limit_for_its_cell() {
-    let replies = vec![
-        accepted(DRAIN, true),
-        ok(STATUS, status(true, 0)),
-        ok(CELLS, json!([cell(1)]).to_string()),
-        ok(CELL, cell(1).to_string()),
-    ];
+    let replies = vec![accepted(DRAIN, true), ok(STATUS, status(true, 0)), ok(CELL, cell(1).to_string())];
     let ran = run(&node(replies).await, &["node", "drain", "2", "--wait", "--wait-max", "300ms"]).await;
     assert!(ran.err.contains("cell-2 still has 1 instance after 300ms"), "{}", ran.err);
     assert_eq!(ran.exit, Exit::Unknown);
@@ -129,6 +122,33 @@ async fn nodes_are_listed_with_the_reason_why_they_do_not_vote() {
     let ran = run(&node(vec![ok(STATUS, status(true, 0))]).await, &["node", "ls", "-o", "json"]).await;
     let listed: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!((&listed[0]["id"], &listed[0]["state"]), (&json!(2), &json!("draining")), "{listed}");
+}
+
+#[tokio::test]
+async fn workers_are_listed_from_all_pages() {
+    let machine = |id: u64, name: &str, kind: &str, state: &str, labels: Value| {
+        json!({
+            "id": id, "name": name, "kind": kind, "state": state, "reserved": id == 5, "labels": labels,
+            "requests": 0, "jobs": 0, "instances": 0, "tasks": 0,
+        })
+    };
+    let first = json!({ "machines": [machine(2, "s2", "server", "up", json!({}))], "next": 2 });
+    let gpu = machine(5, "gpu-1", "worker", "unreachable", json!({ "gpu": "a100", "rack": "r7" }));
+    let second = json!({ "machines": [gpu], "next": null });
+    let pages = [first, second].map(|page| ok("GET /cluster/v1/machines?", page.to_string()));
+    let shown = with_members(&[member(2, true)]);
+    let ran = run(&node([&[shown.clone()][..], &pages].concat()).await, &["node", "ls"]).await;
+    let lines: Vec<String> =
+        ran.out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    let expected = [
+        "NODE ADDRESS HTTP STATE VOTES WHY NAME KIND LABELS",
+        "2 10.0.0.12:8741 - up yes - s2 server",
+        "5 - - unreachable no - gpu-1 worker gpu=a100,rack=r7 (reserved)",
+    ];
+    assert_eq!(lines, expected, "{ran:?}");
+    // An older node cannot filter, and must not seem to.
+    let ran = run(&node(vec![shown]).await, &["node", "ls", "--where", "role=db"]).await;
+    assert!(ran.exit != Exit::Done && ran.out.is_empty(), "{ran:?}");
 }
 
 #[tokio::test]
@@ -260,4 +280,71 @@ async fn a_node_with_volumes_is_removed_only_if_they_may_be_lost() {
     assert!(ran.exit == Exit::Refused && ran.err.ends_with("or add --lose-volumes\n"), "{}", ran.err);
     let ran = run(&node, &["node", "remove", "2", "--lose-volumes"]).await;
     assert_eq!((&*ran.out, ran.exit), ("removed node 2\n", Exit::Done), "{}", ran.err);
+}
+
+/// Worker 2, named `db-7`, with running jobs.
+fn worker(call: &'static str, jobs: u64) -> Reply {
+    let machine = json!({
+        "id": 2, "name": "db-7", "kind": "worker", "state": "up", "reserved": true, "labels": {"role": "db"},
+        "requests": 0, "jobs": jobs, "instances": 0, "tasks": 0,
+    });
+    ok(call, machine.to_string())
+}
+
+/// The status of a cluster whose only server is node 1.
+fn one_server() -> Reply {
+    let status = with_members(&[member(1, true)]);
+    Reply { body: status.body.replace(r#""id":2"#, r#""id":1"#), ..status }
+}
+
+const BY_NAME: &str = "GET /cluster/v1/machines/db-7 ";
+const BY_ID: &str = "GET /cluster/v1/machines/2 ";
+
+#[tokio::test]
+async fn workers_are_invited_with_their_labels() {
+    let body = json!({ "id": "01", "token": "cap1-w01@a:1", "expires_at": "2026-11-20T15:17:00Z" });
+    let call = r#""learner":false,"worker":true,"labels":{"gpu":"a100","role":"db"},"reserved":true}"#;
+    let node = node(vec![Reply { call, status: "201 Created", body: body.to_string() }]).await;
+    let invite =
+        |second| ["node", "invite", "--worker", "--label", "role=db", "--label", second, "--reserved"];
+    let ran = run(&node, &invite("gpu=a100")).await;
+    assert!(ran.exit == Exit::Done && ran.out.starts_with("capstan server --join cap1-w01@a:1 "), "{ran:?}");
+    let ran = run(&node, &invite("role=web")).await;
+    assert!(ran.exit == Exit::Usage && ran.err.contains("the label role is given twice"), "{ran:?}");
+}
+
+#[tokio::test]
+async fn a_node_is_labelled_by_its_name() {
+    let change = r#"{"labels":{"old":null,"role":"db"},"reserved":true}"#;
+    let unknown = refused("GET /cluster/v1/machines/db-8 ", "404 Not Found", "no_such_node");
+    let node = node(vec![worker(BY_NAME, 0), worker(change, 0), unknown]).await;
+    let ran = run(&node, &["node", "label", "db-7", "role=db", "old-", "--reserved"]).await;
+    assert_eq!(
+        (&*ran.out, ran.exit),
+        ("node 2 (db-7) has role=db, and is reserved\n", Exit::Done),
+        "{ran:?}"
+    );
+    let ran = run(&node, &["node", "label", "db-8", "role=db"]).await;
+    assert!(ran.exit == Exit::NotFound && ran.err.ends_with("capstan node ls lists the nodes\n"), "{ran:?}");
+}
+
+#[tokio::test]
+async fn the_drain_of_a_worker_waits_for_its_jobs() {
+    let replies =
+        vec![worker(BY_NAME, 3), accepted(DRAIN, true), one_server(), worker(BY_ID, 3), worker(BY_ID, 0)];
+    let ran = run(&node(replies).await, &["node", "drain", "db-7", "--wait"]).await;
+    assert_eq!((&*ran.out, &*ran.err), ("node 2 is drained\n", "node 2 has 3 jobs to hand over\n"));
+}
+
+#[tokio::test]
+async fn a_revoked_worker_is_removed_once_the_cluster_has_forgotten_it() {
+    let body = json!({ "id": 2, "removed": false }).to_string();
+    let revoked = Reply { call: "DELETE /cluster/v1/nodes/2?now=true ", status: "202 Accepted", body };
+    let stays = vec![one_server(), revoked, worker(BY_ID, 1)];
+    let line = ["node", "remove", "2", "--now", "--wait", "--wait-max"];
+    let ran = run(&node(stays.clone()).await, &[&line[..], &["300ms"]].concat()).await;
+    assert!(ran.exit == Exit::Unknown && ran.err.contains("its work after 300ms"), "{ran:?}");
+    let goes = [stays, vec![refused(BY_ID, "404 Not Found", "no_such_node")]].concat();
+    let ran = run(&node(goes).await, &[&line[..], &["1m"]].concat()).await;
+    assert_eq!((&*ran.out, &*ran.err, ran.exit), ("removed node 2\n", "", Exit::Done));
 }

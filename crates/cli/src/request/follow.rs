@@ -157,7 +157,10 @@ impl Follower<'_> {
         }
         for job in &status.jobs {
             let runs = !WAITING.contains(&&*job.status);
-            if runs && self.log.has_job(&job.job_id, &job.name) {
+            // Without the outline, its lines would lack their item.
+            let is_named =
+                !self.log.is_run || self.steps.knows(&job.job_id) || self.tries.len() < ORDERED_TRIES;
+            if runs && is_named && self.log.has_job(&job.job_id, &job.name) {
                 self.follow(job).await?;
             } else if self.log.is_run && job.status == "(waiting for approval)" {
                 self.note_wait(
@@ -263,6 +266,9 @@ impl Follower<'_> {
         if self.log.is_run {
             let outline = self.client.request_outline(&self.log.id, ReadOptions::default()).await?;
             self.steps.learn(&outline.items, "");
+            for reason in steps::unmatched(&outline.items, (console.now)()) {
+                self.note_wait(reason, console)?;
+            }
         }
         self.is_log_old = false;
         self.log_at = Instant::now() + LOG_PAUSE * begun.elapsed();

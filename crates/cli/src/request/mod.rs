@@ -103,6 +103,11 @@ pub(crate) async fn follow_to_end(
     let mut request = client.request(id, ReadOptions::default()).await?;
     if options.output == Output::Table {
         outline::recount(client, &mut request).await?;
+        if request.kind.strip_prefix("run:") == Some(crate::run::COMMAND)
+            && let Some(machines) = outline::machines(client, id).await?
+        {
+            console.note(&crate::text::escape::line(&machines))?;
+        }
         console.note(&wait::summary(&request, console))?;
         if request.state != State::Complete && temporary.is_none() {
             console.note(&format!("next: capstan request show {id}"))?;

@@ -14,6 +14,7 @@ use futures::future::try_join_all;
 use crate::{
     console::{Shade, shade_of},
     failure::Failure,
+    run::COMMAND,
     text::{
         table::{Cell, Table},
         time::{ago, between, duration},
@@ -42,6 +43,9 @@ struct Rows<'a> {
     /// The number of jobs that the table leaves out.
     hidden: u32,
     is_small: bool,
+    elements_max: usize,
+    /// Whether the table has a column for the machines of placed jobs.
+    has_nodes: bool,
     failed: &'a BTreeMap<String, JobTry>,
     running: BTreeMap<&'a str, &'a JobStatus>,
     chain: &'a JobChain,
@@ -106,12 +110,27 @@ impl Outline {
         (of_state(&self.steps.counts, State::Complete), total(&self.steps.counts))
     }
 
-    /// Draws the steps. Also returns the number of jobs that the table leaves out.
-    pub(super) fn table(&self, chain: &JobChain, running: &[JobStatus], now: UtcTime) -> (Table, u32) {
+    /// Whether the machine of any placed job is known.
+    pub(super) fn has_nodes(&self) -> bool {
+        has_nodes(&self.steps.items)
+    }
+
+    /// Draws the steps. Also returns the number of jobs that the table leaves out, unless it shows `all`.
+    pub(super) fn table(
+        &self,
+        chain: &JobChain,
+        running: &[JobStatus],
+        now: UtcTime,
+        all: bool,
+    ) -> (Table, u32) {
+        let (head, has_nodes) =
+            (["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS", "NODE"], self.has_nodes());
         let mut rows = Rows {
-            table: Table::new(&["JOB", "STEP", "TYPE", "STATE", "TRY", "FOR", "STATUS"]),
+            table: Table::new(&head[..head.len() - usize::from(!has_nodes)]),
+            has_nodes,
             hidden: 0,
-            is_small: total(&self.steps.counts) <= OPEN_JOBS_MAX,
+            is_small: all || total(&self.steps.counts) <= OPEN_JOBS_MAX,
+            elements_max: if all { usize::MAX } else { ELEMENTS_MAX },
             failed: &self.failed,
             running: running.iter().map(|job| (job.job_id.as_str(), job)).collect(),
             chain,
@@ -156,22 +175,29 @@ impl Rows<'_> {
         };
         let status = match (live, failed, &item.waits) {
             _ if item.skipped => String::new(),
-            (_, _, Some(wait)) if wait.lock.is_some() => self.reason(wait),
+            (_, _, Some(wait)) if wait.lock.is_some() || wait.detail.is_some() => self.reason(wait),
             (Some(live), ..) if !live.status.is_empty() => live.status.clone(),
             (_, Some(failed), _) if item.continued => format!("continued after {}", failure(failed)),
             (_, Some(failed), _) => failure(failed),
             (_, _, Some(wait)) => self.reason(wait),
             _ => String::new(),
         };
-        self.table.row([
-            Cell::text(&item.id),
-            Cell::text(name),
-            Cell::text(&item.called),
-            Cell::text(state).shaded(shade(state)),
-            Cell::maybe(try_no.map(|try_no| format!("{try_no}{tries_max}"))),
-            Cell::maybe(since.and_then(|since| between(since, self.now)).map(duration)),
-            Cell::text(status),
-        ]);
+        self.row(
+            item.node_name.as_deref(),
+            [
+                Cell::text(&item.id),
+                Cell::text(name),
+                Cell::text(&item.called),
+                Cell::text(state).shaded(shade(state)),
+                Cell::maybe(try_no.map(|try_no| format!("{try_no}{tries_max}"))),
+                Cell::maybe(since.and_then(|since| between(since, self.now)).map(duration)),
+                Cell::text(status),
+            ],
+        );
+    }
+
+    fn row(&mut self, node: Option<&str>, cells: [Cell; 7]) {
+        self.table.row(cells.into_iter().chain(self.has_nodes.then(|| Cell::maybe(node))));
     }
 
     /// A row for several jobs.
@@ -183,15 +209,18 @@ impl Rows<'_> {
             let count = of_state(counts, state);
             parts.extend((count > 0).then(|| format!("{count} {word}")));
         }
-        self.table.row([
-            Cell::text("-"),
-            Cell::text(name),
-            Cell::text(called),
-            Cell::maybe(state).shaded(state.map_or(Shade::Plain, shade)),
-            Cell::text("-"),
-            Cell::text("-"),
-            Cell::text(parts.join(", ")),
-        ]);
+        self.row(
+            None,
+            [
+                Cell::text("-"),
+                Cell::text(name),
+                Cell::text(called),
+                Cell::maybe(state).shaded(state.map_or(Shade::Plain, shade)),
+                Cell::text("-"),
+                Cell::text("-"),
+                Cell::text(parts.join(", ")),
+            ],
+        );
     }
 
     /// Adds the elements of a list in their order. If there are too many, the ones that need the least
@@ -199,7 +228,7 @@ impl Rows<'_> {
     fn elements(&mut self, items: &[OutlineItem], depth: usize) {
         let mut shown: Vec<(usize, &OutlineItem)> = (1..).zip(items).collect();
         shown.sort_by_key(|(_, item)| calmness(&item.state));
-        let rest = shown.split_off(shown.len().min(ELEMENTS_MAX));
+        let rest = shown.split_off(shown.len().min(self.elements_max));
         shown.sort_by_key(|(number, _)| *number);
         for (number, item) in shown {
             self.step(item, &element_name(item, number), depth);
@@ -230,11 +259,49 @@ impl Rows<'_> {
             WaitReason::Approval => "waits for approval".to_owned(),
             WaitReason::Node => "waits for a node".to_owned(),
             WaitReason::Pause => "the request is paused".to_owned(),
-            WaitReason::Lock | WaitReason::Limit | WaitReason::Start | WaitReason::Unknown => {
-                wait.turn(self.now).unwrap_or_else(|| "waits".to_owned())
-            }
+            WaitReason::Lock
+            | WaitReason::Limit
+            | WaitReason::Start
+            | WaitReason::Machine
+            | WaitReason::Unknown => wait.turn(self.now).unwrap_or_else(|| "waits".to_owned()),
         }
     }
+}
+
+fn has_nodes(items: &[OutlineItem]) -> bool {
+    items.iter().any(|item| item.node_name.is_some() || has_nodes(&item.items))
+}
+
+/// Counts the machines of `capstan run --everywhere` by their results, and names those that did not complete.
+/// `None` if the request has no such step.
+pub(super) async fn machines(client: &Client, id: &str) -> Result<Option<String>, Failure> {
+    let step = steps(client, id).await?.and_then(|outline| outline.items.into_iter().next());
+    let Some(step) = step.filter(|step| step.name == COMMAND && step.kind == OutlineKind::Repeat) else {
+        return Ok(None);
+    };
+    let mut results = BTreeMap::<&str, Vec<String>>::new();
+    for (number, item) in (1..).zip(&step.items) {
+        let result = match item.state.parse() {
+            _ if item.skipped => "skipped",
+            Ok(State::Complete) => "complete",
+            Ok(State::Fail) => "failed",
+            Ok(State::Stopped) => "stopped",
+            _ => "not started",
+        };
+        results.entry(result).or_default().push(element_name(item, number));
+    }
+    let counted = results.iter().map(|(result, names)| {
+        let more = if names.len() > ELEMENTS_MAX { ", …" } else { "" };
+        match *result {
+            "complete" => format!("{} complete", names.len()),
+            _ => format!(
+                "{} {result} ({}{more})",
+                names.len(),
+                names[..names.len().min(ELEMENTS_MAX)].join(", ")
+            ),
+        }
+    });
+    Ok(Some(format!("machines: {}", counted.collect::<Vec<_>>().join(", "))))
 }
 
 /// The args in which an element differs from the others of its list. Without such args, its name and number.

@@ -50,7 +50,8 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     } else {
         client.running(Some(&show.id), ReadOptions::default()).await?.jobs
     };
-    let outline = if show.all { None } else { outline::read(&client, &show.id).await? };
+    // Only the outline has the machines of placed jobs.
+    let outline = outline::read(&client, &show.id).await?.filter(|outline| !show.all || outline.has_nodes());
     let now = (console.now)();
     let progress = match &outline {
         Some(outline) => outline.progress(),
@@ -66,7 +67,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     }
     let Some(chain) = &request.job_chain else { return Ok(()) };
     let (table, hidden) = match &outline {
-        Some(outline) => outline.table(chain, &running, now),
+        Some(outline) => outline.table(chain, &running, now, show.all),
         None => (job_table(&chain.in_order(), &running, now), 0),
     };
     console.line(format!("\n{}", table.draw(console)))?;

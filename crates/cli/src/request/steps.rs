@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use capstan_client::{
-    cluster::OutlineItem,
-    spin_cycle::{JobLogEntry, State},
+    cluster::{OutlineItem, WaitReason},
+    spin_cycle::{JobLogEntry, State, UtcTime},
 };
 use capstan_model::workflow::job::is_child;
 
 use crate::{
     console::{Console, Shade, shade_of},
     failure::Failure,
+    run::COMMAND,
     text::escape,
 };
 
@@ -34,6 +35,11 @@ impl Steps {
             self.learn(&step.items, &items);
             self.0.insert(step.id.clone(), Step { items, is_skipped: step.skipped });
         }
+    }
+
+    /// Whether a job was in an outline.
+    pub(super) fn knows(&self, job_id: &str) -> bool {
+        self.0.contains_key(job_id)
     }
 
     /// Shows an ended try: its output unless a stream has shown it, and its result unless it is complete.
@@ -70,9 +76,13 @@ impl Steps {
         Ok(console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::lines(&entry.error)))?)
     }
 
-    /// The escaped name of a job, with its items.
+    /// The escaped name of a job, with its items. The machine of `--everywhere` stands alone.
     pub(super) fn name(&self, job_id: &str, name: &str) -> String {
-        escape::line(&format!("{name}{}", self.0.get(job_id).map_or("", |step| &step.items)))
+        let items = self.0.get(job_id).map_or("", |step| &step.items);
+        match items.strip_prefix('[').and_then(|items| items.strip_suffix(']')) {
+            Some(machine) if name == COMMAND => escape::line(machine),
+            _ => escape::line(&format!("{name}{items}")),
+        }
     }
 }
 
@@ -81,4 +91,16 @@ pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result
     let line = if console.terminal.out { escape::lines(line) } else { line.to_owned() };
     let name = console.painted(Shade::Dim, &format!("{name} |"));
     Ok(console.line(format!("{name} {line}"))?)
+}
+
+/// Why no machine can run a step, for the first item of each step that waits for one.
+pub(super) fn unmatched(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
+    let mut reasons = BTreeMap::new();
+    let mut left = Vec::from_iter(outline);
+    while let Some(step) = left.pop() {
+        left.extend(&step.items);
+        let wait = step.waits.as_ref().filter(|wait| wait.reason == WaitReason::Machine);
+        reasons.extend(wait.and_then(|wait| wait.turn(now)).map(|reason| (&step.name, reason)));
+    }
+    reasons.into_iter().map(|(name, reason)| escape::line(&format!("{name} {reason}"))).collect()
 }

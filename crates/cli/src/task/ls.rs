@@ -6,6 +6,7 @@ use super::state_of;
 use crate::{
     console::{Console, Shade},
     failure::Failure,
+    machines::CellNames,
     options::{CallOptions, Output},
     text::{
         table::{Cell, Table},
@@ -21,30 +22,36 @@ pub struct Ls {
 }
 
 pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let tasks = options.client()?.tasks(ls.domain.as_deref()).await?;
+    let client = options.client()?;
+    let tasks = client.tasks(ls.domain.as_deref()).await?;
     match options.output {
         Output::Json => console.json(&tasks)?,
         Output::Table if tasks.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no tasks"))?;
         }
-        Output::Table => console.line(table(&tasks, (console.now)()).draw(console))?,
+        Output::Table => {
+            let names = CellNames::read(&client, tasks.iter().map(|task| task.cell_id.as_str())).await;
+            console.line(table(&tasks, &names, (console.now)()).draw(console))?;
+        }
     }
     Ok(())
 }
 
-fn table(tasks: &[Task], now: UtcTime) -> Table {
-    let mut table = Table::new(&["GUID", "DOMAIN", "STATE", "CELL", "CREATED", "WHY"]);
+fn table(tasks: &[Task], names: &CellNames, now: UtcTime) -> Table {
+    let header = ["GUID", "DOMAIN", "STATE", "CELL", "CREATED", "WHY"];
+    let mut table = Table::with(&header, &["MACHINE"], !names.is_empty());
     for task in tasks {
         let (state, shade) = state_of(task);
         let created = u64::try_from(task.created_at).ok().map(UtcTime::from_unix_nanos);
-        table.row([
+        let cells = [
             Cell::text(&task.manifest.task_guid),
             Cell::text(&task.manifest.domain),
             Cell::text(state).shaded(shade),
             Cell::maybe((!task.cell_id.is_empty()).then_some(&task.cell_id)),
             Cell::maybe(created.map(|created| ago(created, now))),
             Cell::text(&task.failure_reason),
-        ]);
+        ];
+        table.row_with(cells, (!names.is_empty()).then(|| [Cell::maybe(names.get(&task.cell_id))]));
     }
     table
 }

@@ -26,8 +26,26 @@ impl Table {
         Self(table)
     }
 
+    /// A table with `added` columns at its end, if `is_added`.
+    pub(crate) fn with(header: &[&str], added: &[&str], is_added: bool) -> Self {
+        Self::new(&[header, if is_added { added } else { &[] }].concat())
+    }
+
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
         self.0.add_row(cells.into_iter().map(Cell::into_drawn));
+    }
+
+    /// A row with `added` columns at its end, if there are any. Empty cells before them are drawn as `-`, so
+    /// that scripts can count the columns.
+    pub(crate) fn row_with(
+        &mut self,
+        cells: impl IntoIterator<Item = Cell>,
+        added: Option<impl IntoIterator<Item = Cell>>,
+    ) {
+        match added {
+            Some(added) => self.row(cells.into_iter().map(Cell::or_dash).chain(added)),
+            None => self.row(cells),
+        }
     }
 
     /// Draws the table as the console can show it, without a line break at the end.
@@ -55,6 +73,10 @@ impl Cell {
     /// `None` is drawn as `-`.
     pub(crate) fn maybe(text: Option<impl Display>) -> Self {
         text.map_or_else(|| Self::text("-"), Self::text)
+    }
+
+    fn or_dash(self) -> Self {
+        if self.text.is_empty() { Self { text: "-".to_owned(), ..self } } else { self }
     }
 
     pub(crate) fn shaded(self, shade: Shade) -> Self {

@@ -9,9 +9,7 @@ use super::{
     requests::next_header,
     segment,
 };
-use crate::cluster::{
-    CellDetail, CellStatus, ClusterStatus, LrpExplanation, LrpSummary, NodeBundle, NodeDrain,
-};
+use crate::cluster::{CellDetail, ClusterStatus, LrpExplanation, LrpSummary, NodeBundle, NodeDrain};
 
 /// Whether a node is ready for calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,11 +43,6 @@ impl Client {
         self.call(&HttpRequest::new(Method::POST, path, Repeat::Harmless)).await?.json()
     }
 
-    /// Lists all cells by node, with their capacity and use.
-    pub async fn cell_statuses(&self) -> Result<Vec<CellStatus>, CallError> {
-        self.read_json("/cluster/v1/cells".to_owned(), Vec::new(), ReadOptions::default()).await
-    }
-
     /// Reads a cell with its instances and tasks. The status is 404 if there is none.
     pub async fn cell(&self, id: &str) -> Result<CellDetail, CallError> {
         let path = format!("/cluster/v1/cells/{}", segment(id)?);
@@ -74,8 +67,14 @@ impl Client {
 
     /// Explains the placement of an LRP's instances. The status is 404 if there is no such LRP.
     pub async fn explain_lrp(&self, guid: &str) -> Result<LrpExplanation, CallError> {
+        self.explain_index(guid, None).await
+    }
+
+    /// As [`Self::explain_lrp`], with the records of only one index. Nodes of older releases send all records.
+    pub async fn explain_index(&self, guid: &str, index: Option<u32>) -> Result<LrpExplanation, CallError> {
         let path = format!("/cluster/v1/lrps/{}/explain", segment(guid)?);
-        self.read_json(path, Vec::new(), ReadOptions::default()).await
+        let query = index.map(|index| ("index", index.to_string())).into_iter().collect();
+        self.read_json(path, query, ReadOptions::default()).await
     }
 
     /// Succeeds if any node answers.

@@ -9,7 +9,8 @@ use super::{
     segment,
 };
 use crate::cluster::{
-    InvitationCreate, InvitationCreated, NodeLead, NodeRemoval, VersionChange, VersionChanged,
+    InvitationCreate, InvitationCreated, LabelsChange, Machine, NodeLead, NodeRemoval, VersionChange,
+    VersionChanged,
 };
 
 const INVITATIONS: &str = "/cluster/v1/invitations";
@@ -55,6 +56,20 @@ impl Client {
         let mut call = self.removal(node, lost, seen);
         call.query.push(("lose_volumes", "true".to_owned()));
         self.call(&call).await?.json()
+    }
+
+    /// Removes a worker, and refuses its key at once. Its jobs move when their leases have ended.
+    pub async fn revoke_worker(&self, node: u64, lose_volumes: bool) -> Result<NodeRemoval, CallError> {
+        let mut call = self.removal(node, false, None);
+        call.query.push(("now", "true".to_owned()));
+        call.query.extend(lose_volumes.then(|| ("lose_volumes", "true".to_owned())));
+        self.call(&call).await?.json()
+    }
+
+    /// Changes the name and the labels of a server or a worker. The status is 409 if the name is taken.
+    pub async fn label_node(&self, node: u64, change: &LabelsChange) -> Result<Machine, CallError> {
+        let call = self.keyed(Method::PATCH, format!("/cluster/v1/nodes/{node}/labels"));
+        self.call(&call.with_json(change)).await?.json()
     }
 
     fn removal(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {

@@ -13,6 +13,7 @@ mod exec;
 mod export;
 mod job_output;
 mod lines;
+mod machines;
 mod members;
 mod opened;
 mod overview;
@@ -40,6 +41,7 @@ pub use error::{CallError, Tried};
 pub use export::ExportStream;
 use http::HeaderValue;
 pub use job_output::{JobOutputQuery, JobOutputStream};
+pub use machines::MachineQuery;
 pub use overview::EventQuery;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 #[cfg(feature = "fuzzing")]

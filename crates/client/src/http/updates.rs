@@ -4,7 +4,9 @@ use capstan_types::Image;
 use http::Method;
 
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, receptor::not_enforced, segment};
-use crate::cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, RESOLVE_TIME_MAX};
+use crate::cluster::{
+    LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, RESOLVE_TIME_MAX, Rebalance, Rebalanced,
+};
 
 /// Calls that change the version return before the cluster replaces any instance. With `if_version`, the
 /// status is 412 if the LRP leads to another version.
@@ -65,6 +67,14 @@ impl Client {
     pub async fn restart_lrp(&self, guid: &str, if_version: Option<u32>) -> Result<LrpApplied, CallError> {
         let call = self.keyed(Method::POST, path(guid, "/restart")?);
         self.call(&call.only_if(if_version)).await?.json()
+    }
+
+    /// Begins to move instances of one LRP, or of all, to the cells that an auction would choose now.
+    pub async fn rebalance(&self, guid: Option<&str>) -> Result<Rebalanced, CallError> {
+        let body = Rebalance { process_guid: guid.map(str::to_owned) };
+        self.call(&self.keyed(Method::POST, "/cluster/v1/rebalance".to_owned()).with_json(&body))
+            .await?
+            .json()
     }
 
     /// Reads the last update of an LRP, and at most `limit` of its versions, newest first. The status is 404

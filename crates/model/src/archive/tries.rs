@@ -1,6 +1,6 @@
 //! The tries of a request without their output.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -65,6 +65,11 @@ pub fn tries(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Optio
     Ok(Some(tries))
 }
 
+/// The node of the newest ended try of each job of one request, without its children.
+pub fn ran_on(rows: &dyn RowReader, id: RequestId) -> Result<BTreeMap<JobId, Option<NodeId>>, LoadError> {
+    Ok(results(rows, id)?.into_iter().map(|(job, _, row)| (job, row.node)).collect())
+}
+
 /// The rows of ended tries, by job and then by try.
 pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId, TryNo, TryRow)>, LoadError> {
     let prefix = finished_key(Table::Try, id);
@@ -100,15 +105,15 @@ fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
 }
 
 fn running(live: &LiveRequest) -> impl Iterator<Item = Try> {
-    let owner = live.progress.owner.map(|owner| owner.node);
-    live.jobs().filter_map(move |(spec, job)| {
+    live.chain().places().zip(live.jobs()).filter_map(move |(place, (spec, job))| {
+        let runner = live.runs_on(place).map(|runner| runner.node);
         Some(Try {
             job: spec.id,
             try_no: job.try_no,
             state: JobState::Running,
             exit: 0,
             error: Arc::default(),
-            node: owner.filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
+            node: runner.filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
             started_at: job.phase.since()?,
             finished_at: None,
             outputs: JsonMap::new(),

@@ -1,16 +1,12 @@
-//! Cells as an auction sees them, including the work that it has already given them.
+//! A cell as an auction sees it, including the work that the auction has already given it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use super::work::Work;
 use crate::{
-    ids::{Incarnation, NodeId},
+    ids::Incarnation,
     lrp::{
-        Lrps,
-        actual::{Actual, ActualKey, Needs},
+        actual::Needs,
         cell::{Capacity, Cell, RootfsProviders, Used},
-        crash::node_without_key,
-        guid::ProcessGuid,
         publish::Publish,
     },
     state::State,
@@ -52,103 +48,12 @@ pub enum Resource {
     Memory,
 }
 
-/// All cells, and where the instances of the auction's LRPs are.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Auction {
-    /// In the order of their incarnations, which breaks ties.
-    pub(super) cells: Vec<Bidder>,
-    /// In order.
-    pub(super) zones: Vec<Arc<str>>,
-    /// By LRP; only instances on open cells.
-    pub(super) instances: BTreeMap<ProcessGuid, Spread>,
-    /// The indices whose last node lacked a key of their secrets, with that node.
-    pub(super) avoided: BTreeMap<ActualKey, NodeId>,
-}
-
-/// How the instances of an LRP are spread.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Spread {
-    /// By position of the cell; absent is none.
-    by_cell: BTreeMap<usize, u32>,
-    /// By position of the zone; absent is none.
-    by_zone: BTreeMap<usize, u32>,
-}
-
-impl Auction {
-    /// An auction among these cells, without instances of any LRP.
-    pub fn new(cells: impl IntoIterator<Item = Bidder>) -> Self {
-        let mut cells: Vec<Bidder> = cells.into_iter().collect();
-        cells.sort_by_key(|cell| cell.incarnation);
-        let mut zones: Vec<Arc<str>> = cells.iter().map(|cell| cell.zone.clone()).collect();
-        zones.sort();
-        zones.dedup();
-        Self { cells, zones, instances: BTreeMap::new(), avoided: BTreeMap::new() }
-    }
-
-    /// An auction among the cells of State.
-    pub fn of(state: &State) -> Self {
-        Self::new(state.lrps.cells().map(|(_, cell)| Bidder::of(state, cell)))
-    }
-
-    /// Counts the instances of an LRP on open cells, including evacuating ones, but not the old copies that
-    /// an update replaces. A second call changes nothing.
-    pub fn count(&mut self, lrps: &Lrps, guid: &ProcessGuid) {
-        if self.instances.contains_key(guid) {
-            return;
-        }
-        self.instances.insert(guid.clone(), Spread::default());
-        for (key, group) in lrps.groups_of(guid) {
-            let avoided = group.instance.as_ref().and_then(|actual| node_without_key(&actual.crash_reason));
-            self.avoided.extend(avoided.map(|node| (key.clone(), node)));
-            let version = group.instance.as_ref().map(|actual| actual.version);
-            let stays = |actual: &Actual| version.is_none_or(|version| actual.version == version);
-            for (_, actual) in group.records().filter(|(_, actual)| stays(actual)) {
-                if let Some(instance) = actual.instance() {
-                    self.count_one(guid, instance.cell);
-                }
-            }
-        }
-    }
-
-    pub fn count_one(&mut self, guid: &ProcessGuid, incarnation: Incarnation) {
-        let found = self.cells.binary_search_by_key(&incarnation, |cell| cell.incarnation);
-        if let Some(cell) = found.ok().filter(|cell| self.cells[*cell].standing == Standing::Open) {
-            let zone = self.zone_of(cell);
-            self.instances.entry(guid.clone()).or_default().add(cell, zone);
-        }
-    }
-
-    /// The cells, including the work that this auction has given them.
-    pub fn cells(&self) -> &[Bidder] {
-        &self.cells
-    }
-
-    /// The position of a cell's zone.
-    pub(super) fn zone_of(&self, cell: usize) -> usize {
-        let zone = &self.cells[cell].zone;
-        self.zones.binary_search(zone).expect("the zone of every cell is listed")
-    }
-}
-
-impl Spread {
-    pub(super) fn add(&mut self, cell: usize, zone: usize) {
-        *self.by_cell.entry(cell).or_insert(0) += 1;
-        *self.by_zone.entry(zone).or_insert(0) += 1;
-    }
-
-    pub(super) fn on_cell(&self, cell: usize) -> u32 {
-        self.by_cell.get(&cell).copied().unwrap_or(0)
-    }
-
-    pub(super) fn in_zone(&self, zone: usize) -> u32 {
-        self.by_zone.get(&zone).copied().unwrap_or(0)
-    }
-}
-
 impl Bidder {
-    fn of(state: &State, cell: &Cell) -> Self {
+    /// While the brake holds, no worker counts as reachable.
+    pub(super) fn of(state: &State, cell: &Cell, is_braked: bool) -> Self {
         let standing = match cell {
             Cell { silent: true, .. } => Standing::Silent,
+            _ if is_braked && state.is_worker(cell.incarnation.node) => Standing::Silent,
             Cell { evacuating: true, .. } => Standing::Evacuating,
             _ => Standing::Open,
         };
@@ -162,18 +67,6 @@ impl Bidder {
             standing,
             ports: state.lrps.fixed_ports(cell.incarnation.node).copied().collect(),
         }
-    }
-
-    /// Whether it could take this work.
-    pub(super) fn has_room(&self, work: &Work) -> bool {
-        self.standing == Standing::Open && self.rootfs.provide(&work.rootfs) && self.fits(work)
-    }
-
-    /// As [`Self::has_room`], for an open cell with the rootfs.
-    pub(super) fn fits(&self, work: &Work) -> bool {
-        work.constraints.allow(self.incarnation.node)
-            && self.lacks(work.needs).next().is_none()
-            && work.constraints.taken_port(&self.ports).is_none()
     }
 
     /// The resources it lacks for one more container with these needs, in order; none if it has room.

@@ -1,20 +1,36 @@
-//! The cells that pins and fixed ports leave to a piece of work. The auction and apply both use these rules.
+//! The cells that labels, pins and fixed ports leave to a piece of work. The auction and apply both use these
+//! rules.
 
 use std::sync::Arc;
 
 use crate::{
     ids::NodeId,
-    lrp::{actual::ActualKey, bindings::Bindings, publish::Publish},
+    labels::Selector,
+    lrp::{
+        actual::ActualKey, bindings::Bindings, definition::Definition, guid::ProcessGuid, publish::Publish,
+    },
     rejection::Rejection,
     state::State,
+    task::definition::TaskDefinition,
     volumes,
 };
 
-/// [`Bindings`] with the present places of their volumes.
+/// [`Bindings`] with the present places of their volumes, and the fields `where` and `per_cell`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Constraints {
     pub pin: Pin,
     pub ports: Vec<Publish>,
+    pub selector: Selector,
+    pub per_cell: Option<PerCell>,
+}
+
+/// The limit of an LRP's indexes on one cell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PerCell {
+    pub(super) guid: ProcessGuid,
+    pub(crate) indexes_max: u32,
+    /// The node that runs a copy of the index already. That copy does not count.
+    pub(super) own: Option<NodeId>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,22 +49,50 @@ impl Constraints {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
             Err(rejection) => Pin::Nowhere(rejection.to_string().into()),
         };
-        Self { pin, ports: bindings.ports.clone() }
+        Self { pin, ports: bindings.ports.clone(), ..Self::default() }
     }
 
-    /// Only index 0 may mount volumes. Commands refuse more instances, but an update that has added some may
-    /// fail, and return to a version with volumes.
-    pub fn of_instance(state: &State, key: &ActualKey, bindings: Option<&Bindings>) -> Self {
-        let mut constraints = Self::of(state, bindings);
-        if key.index > 0 && bindings.is_some_and(|bindings| !bindings.volumes.is_empty()) {
+    pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
+        Self {
+            selector: definition.sandbox.selector.clone(),
+            ..Self::of(state, definition.bindings().as_deref())
+        }
+    }
+
+    /// `definition` is that of the index's version.
+    pub fn of_instance(state: &State, key: &ActualKey, definition: &Definition) -> Self {
+        let mut constraints = Self::of(state, definition.bindings().as_deref());
+        // Commands refuse more instances, but an update that has added some may fail, and return to a version with
+        // volumes.
+        if key.index > 0 && definition.sandbox.has_volumes() {
             let reason = Rejection::OneInstanceOnly { guid: key.guid.clone() };
             constraints.pin = Pin::Nowhere(reason.to_string().into());
         }
+        constraints.selector = definition.selector().clone();
+        if let Some(target) =
+            definition.everywhere.as_ref().and_then(|_| state.lrps.desired(key.guid.as_str()))
+        {
+            constraints.pin = Pin::To(NodeId(key.index.into()));
+            constraints.selector = target.definition.selector().clone();
+        }
+        constraints.per_cell =
+            definition.per_cell.filter(|_| !mutant!("per-cell-ignored")).map(|indexes_max| {
+                let own = state
+                    .lrps
+                    .group(key)
+                    .and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
+                PerCell { guid: key.guid.clone(), indexes_max, own: own.map(|instance| instance.cell.node) }
+            });
         constraints
     }
 
+    /// Whether the pin and the selector allow a node that an auction has chosen.
+    pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
+        self.allow(node) && (state.matches(node, &self.selector) || mutant!("labels-not-rechecked"))
+    }
+
     /// Whether the pin allows this node.
-    pub(crate) fn allow(&self, node: NodeId) -> bool {
+    pub(super) fn allow(&self, node: NodeId) -> bool {
         match self.pin {
             Pin::Anywhere => true,
             Pin::To(pinned) => pinned == node,

@@ -1,7 +1,8 @@
 //! Plans where the instances of a cell would go if its node were drained.
 
 use super::{
-    bid::{Auction, Standing},
+    bid::Standing,
+    cells::Auction,
     plan::{Outcome, plan},
     work::Work,
 };
@@ -13,10 +14,8 @@ pub fn after_drain(state: &State, cell: Incarnation) -> Vec<Outcome> {
     let to_move = convergence::to_move(&state.lrps, cell);
     let work: Vec<Work> = to_move.filter_map(|record| Work::of_index(state, record.key)).collect();
     let mut auction = Auction::of(state);
-    if let Ok(place) = auction.cells.binary_search_by_key(&cell, |bidder| bidder.incarnation) {
-        auction.cells[place].standing = Standing::Evacuating;
+    if let Some(drained) = auction.cells.get_mut(&cell.node).filter(|bidder| bidder.incarnation == cell) {
+        drained.standing = Standing::Evacuating;
     }
-    // The auction counts after the change of standing, because instances on drained cells do not count.
-    auction.count_all(&state.lrps, &work);
     plan(&mut auction, work)
 }

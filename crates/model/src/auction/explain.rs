@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::{
-    bid::{Auction, Resource, Spread, Standing},
+    bid::{Bidder, Resource, Standing},
+    cells::Auction,
     score::score,
-    work::{Item, Work},
+    work::Work,
 };
 use crate::{ids::Incarnation, lrp::publish::Publish};
 
@@ -41,34 +42,37 @@ pub enum Reason {
     Pinned,
     /// Another instance on the cell has this fixed port of the work.
     Port(Publish),
+    /// The cell lacks a label of the selector, or is reserved for other work.
+    Labels,
+    /// The cell has as many indexes of the LRP as `per_cell` allows.
+    PerCell,
 }
 
 /// The verdicts of all cells, in their order.
 pub fn explain(auction: &Auction, work: &Work) -> Vec<Verdict> {
-    let none = Spread::default();
-    let spread = match &work.item {
-        Item::Instance { key, .. } => auction.instances.get(&key.guid).unwrap_or(&none),
-        Item::Task { .. } => &none,
-    };
-    let cells = auction.cells.iter().enumerate();
-    let verdicts = cells.map(|(place, cell)| {
-        let mates = match &work.item {
-            Item::Instance { .. } => spread.on_cell(place),
-            Item::Task { .. } => cell.tasks,
-        };
-        let lacks: Vec<Resource> = cell.lacks(work.needs).collect();
-        let taken_port = work.constraints.taken_port(&cell.ports);
-        let reason = match cell.standing {
-            _ if !work.constraints.allow(cell.incarnation.node) => Reason::Pinned,
-            Standing::Silent => Reason::Silent,
-            Standing::Evacuating => Reason::Evacuating,
-            Standing::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
-            Standing::Open if !lacks.is_empty() => Reason::Lacks(lacks),
-            Standing::Open => taken_port
-                .map_or_else(|| Reason::Fits { score: score(cell, work.needs, mates) }, Reason::Port),
-        };
-        let in_zone = spread.in_zone(auction.zone_of(place));
-        Verdict { incarnation: cell.incarnation, zone: cell.zone.clone(), in_zone, mates, reason }
+    let spread = auction.spread(work);
+    let verdicts = auction.cells().map(|cell| Verdict {
+        incarnation: cell.incarnation,
+        zone: cell.zone.clone(),
+        in_zone: spread.map_or(0, |spread| spread.in_zone(&cell.zone)),
+        mates: Auction::mates(cell, work, spread),
+        reason: auction.reason(cell, work),
     });
     verdicts.collect()
+}
+
+impl Auction {
+    pub(super) fn reason(&self, cell: &Bidder, work: &Work) -> Reason {
+        let node = cell.incarnation.node;
+        match cell.standing {
+            _ if !work.constraints.allow(node) => Reason::Pinned,
+            Standing::Silent => Reason::Silent,
+            Standing::Evacuating => Reason::Evacuating,
+            Standing::Open if !self.state.matches(node, &work.constraints.selector) => Reason::Labels,
+            Standing::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
+            Standing::Open => self.obstacle(cell, work).unwrap_or_else(|| Reason::Fits {
+                score: score(cell, work.needs, Self::mates(cell, work, self.spread(work))),
+            }),
+        }
+    }
 }

@@ -3,23 +3,30 @@
 //! The leader takes an [`Auction`] of State and a batch of [`mod@work`], and proposes the result of
 //! [`plan()`]; apply checks it again. The same state and batch give the same plan. The goals, in this order:
 //! the same number of instances of an LRP in each zone, few of them on one cell, an even use of the cells.
-//! Pins and fixed ports are [`Constraints`] before all goals. Running work is never moved to make room.
+//! Labels, pins and fixed ports are [`Constraints`] before all goals. Running work is never moved to make room,
+//! only by a [`rebalance()`].
 
 mod bid;
+mod cells;
 mod constraints;
 mod drain;
 pub mod explain;
+pub mod parts;
 pub mod plan;
+mod pool;
 mod propose;
+mod rebalance;
 mod score;
 pub mod work;
 
 pub use self::{
-    bid::{Auction, Bidder, Resource, Standing},
-    constraints::{Constraints, Pin},
+    bid::{Bidder, Resource, Standing},
+    cells::{Auction, Openings},
+    constraints::{Constraints, PerCell, Pin},
     drain::after_drain,
     explain::{Reason, Verdict, explain},
     plan::{Outcome, plan},
     propose::commands,
+    rebalance::{Move, rebalance},
     work::{Item, Work},
 };

@@ -1,22 +1,26 @@
 //! The plan: the cell for each piece of work, or the reason why there is none.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 use super::{
-    bid::{Auction, Bidder, Resource, Spread, Standing},
+    bid::{Bidder, Resource, Standing},
+    cells::{Auction, Spread},
     constraints::Pin,
+    explain::Reason,
+    pool::ByLoad,
     score::score,
     work::{Item, Work},
 };
 use crate::{
     ids::{Incarnation, NodeId},
-    lrp::{actual::Needs, cell::cell_id},
+    labels::Selector,
+    lrp::cell::cell_id,
 };
+
+/// The longest reason why work has no cell, in bytes. Only lists of labels come near it.
+pub(crate) const ERROR_BYTES_MAX: usize = 1_024;
+/// The number of cells with room that compete for a piece of work. In a larger cluster, the emptiest ones do.
+const CANDIDATES: usize = 64;
 
 /// No cell takes new work.
 const NO_CELL: &str = "found no compatible cell";
@@ -33,25 +37,15 @@ pub struct Outcome {
     pub result: Result<Incarnation, Arc<str>>,
 }
 
-/// The cells that provide a rootfs, by the position of their zone.
-type Compatible = Rc<BTreeMap<usize, Vec<usize>>>;
-
 /// Gives each piece of work to the cell that suits it best, one after the other: index 0 of every LRP, then
 /// tasks, then index 1 and so on; within the same index, the work with the largest memory first. Duplicates
 /// count once.
 pub fn plan(auction: &mut Auction, work: Vec<Work>) -> Vec<Outcome> {
-    let mut rootfs: BTreeMap<Arc<str>, Compatible> = BTreeMap::new();
-    let work = in_order(work).into_iter();
-    let outcomes = work.map(|work| {
-        let compatible = rootfs.entry(work.rootfs.clone());
-        let compatible = compatible.or_insert_with(|| auction.compatible(&work.rootfs)).clone();
-        let result = match auction.best(&work, &compatible) {
-            Some(cell) => {
-                auction.give(cell, &work);
-                Ok(auction.cells[cell].incarnation)
-            }
-            None => Err(auction.why_not(&work, &compatible)),
-        };
+    let outcomes = in_order(work).into_iter().map(|work| {
+        let result = auction.choose(&work).map(|node| {
+            auction.give(node, &work);
+            auction.cells[&node].incarnation
+        });
         Outcome { item: work.item, result }
     });
     outcomes.collect()
@@ -79,116 +73,151 @@ fn rank(item: &Item) -> u64 {
 }
 
 impl Auction {
-    fn compatible(&self, rootfs: &str) -> Compatible {
-        let mut by_zone: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        for (place, cell) in self.cells.iter().enumerate() {
-            if cell.standing == Standing::Open && cell.rootfs.provide(rootfs) {
-                by_zone.entry(self.zone_of(place)).or_default().push(place);
+    /// The cell that suits the work best, or the reason why none takes it.
+    pub(super) fn choose(&mut self, work: &Work) -> Result<NodeId, Arc<str>> {
+        self.count(work);
+        match &work.constraints.pin {
+            Pin::Nowhere(reason) => return Err(reason.clone()),
+            Pin::To(node) => {
+                let pinned = |obstacle| Err(format!("pinned to {}, which {obstacle}", cell_id(*node)).into());
+                return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);
             }
+            Pin::Anywhere => {}
         }
-        Rc::new(by_zone)
+        let is_alike = |other: &Work| {
+            other.needs == work.needs && other.rootfs == work.rootfs && other.constraints == work.constraints
+        };
+        if let Some((_, reason)) = self.refused.iter().find(|(other, _)| is_alike(other)) {
+            return Err(reason.clone());
+        }
+        self.pools.select(&self.state, &self.cells, work);
+        self.best(work).ok_or_else(|| {
+            let reason: Arc<str> = self.why_not(work).into();
+            self.refused.push((work.clone(), reason.clone()));
+            reason
+        })
     }
 
-    /// The cell that suits best. An instance goes to the zone with the fewest of its LRP that has room at
-    /// all; among several such zones, and for a task, all their cells compete.
-    fn best(&self, work: &Work, compatible: &Compatible) -> Option<usize> {
-        let Item::Instance { key, .. } = &work.item else {
-            return self.best_of(compatible.values().flatten(), work, |cell| self.cells[cell].tasks);
-        };
-        let none = Spread::default();
-        let mut spread = self.instances.get(&key.guid).unwrap_or(&none);
-        if mutant!("instances-not-spread") {
-            spread = &none;
-        }
-        let mut zones: Vec<(u32, &Vec<usize>)> =
-            compatible.iter().map(|(zone, cells)| (spread.in_zone(*zone), cells)).collect();
+    /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
+    /// and for a task, all their cells compete.
+    fn best(&self, work: &Work) -> Option<NodeId> {
+        let spread = self.spread(work).filter(|_| !mutant!("instances-not-spread"));
+        let in_zone = |zone: &str| spread.map_or(0, |spread| spread.in_zone(zone));
+        let mut zones: Vec<(u32, &ByLoad)> =
+            self.pools.zones().map(|(zone, nodes)| (in_zone(zone), nodes)).collect();
         zones.sort_by_key(|(count, _)| *count);
-        let best_without = |node: Option<&NodeId>| {
+        let best_without = |avoided: Option<NodeId>| {
             zones.chunk_by(|left, right| left.0 == right.0).find_map(|tied| {
-                let cells = tied.iter().flat_map(|(_, cells)| *cells);
-                let cells =
-                    cells.filter(|cell| node.is_none_or(|node| self.cells[**cell].incarnation.node != *node));
-                self.best_of(cells, work, |cell| spread.on_cell(cell))
+                let enough = if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
+                tied.iter().filter_map(|zone| self.best_in(*zone, work, spread, avoided, enough)).min()
             })
         };
-        self.avoided.get(key).and_then(|node| best_without(Some(node))).or_else(|| best_without(None))
+        let avoided = match &work.item {
+            Item::Instance { key, .. } => self.avoided.get(key),
+            Item::Task { .. } => None,
+        };
+        avoided
+            .and_then(|node| best_without(Some(*node)))
+            .or_else(|| best_without(None))
+            .map(|(_, node)| node)
     }
 
-    /// The cell with the lowest score of those that have room, the first of equals.
-    fn best_of<'a>(
+    /// The lowest score in a zone, and the first cell with it. Compares `enough` cells with room, and more until one
+    /// has no more instances of the LRP than the zone's average.
+    fn best_in(
         &self,
-        cells: impl Iterator<Item = &'a usize>,
+        (in_zone, nodes): (u32, &ByLoad),
         work: &Work,
-        mates: impl Fn(usize) -> u32,
-    ) -> Option<usize> {
-        let with_room = cells.copied().filter(|cell| self.cells[*cell].fits(work));
-        with_room.min_by_key(|cell| (score(&self.cells[*cell], work.needs, mates(*cell)), *cell))
-    }
-
-    fn give(&mut self, place: usize, work: &Work) {
-        let zone = self.zone_of(place);
-        let cell = &mut self.cells[place];
-        cell.used.take(work.needs);
-        cell.ports.extend_from_slice(&work.constraints.ports);
-        match &work.item {
-            Item::Instance { key, .. } => {
-                self.instances.entry(key.guid.clone()).or_default().add(place, zone);
-            }
-            Item::Task { .. } => cell.tasks += 1,
-        }
-    }
-
-    /// The reason why no cell takes the work.
-    fn why_not(&self, work: &Work, compatible: &Compatible) -> Arc<str> {
-        let cells = || compatible.values().flatten().map(|cell| &self.cells[*cell]);
-        match &work.constraints.pin {
-            Pin::Nowhere(reason) => reason.clone(),
-            Pin::To(node) => {
-                format!("pinned to {}, which {}", cell_id(*node), self.obstacle_on(*node, work)).into()
-            }
-            Pin::Anywhere => {
-                let mut with_room = cells().filter(|cell| cell.lacks(work.needs).next().is_none());
-                match with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
-                    Some(port) => format!("no cell with room has port {} free", port.host_side()).into(),
-                    None => self.shortage(work.needs, cells()).into(),
-                }
+        spread: Option<&Spread>,
+        avoided: Option<NodeId>,
+        enough: usize,
+    ) -> Option<(u64, NodeId)> {
+        let cells =
+            nodes.iter().filter(|(_, node)| avoided != Some(*node)).map(|(_, node)| &self.cells[node]);
+        let with_room = cells.filter(|cell| self.obstacle(cell, work).is_none());
+        let (mut best, mut is_fair) = (None, spread.is_none());
+        for (compared, cell) in (1..).zip(with_room) {
+            let mates = Self::mates(cell, work, spread);
+            let bid = (score(cell, work.needs, mates), cell.incarnation.node);
+            best = Some(bid.min(best.unwrap_or(bid)));
+            is_fair |= mates as usize * nodes.len() <= in_zone as usize;
+            if is_fair && compared >= enough {
+                break;
             }
         }
+        best
     }
 
-    /// Why the cell of a node does not take the work, as the rest of a sentence.
-    fn obstacle_on(&self, node: NodeId, work: &Work) -> String {
-        let Some(cell) = self.cells.iter().find(|cell| cell.incarnation.node == node) else {
-            return "is down".to_owned();
+    /// Why no cell of the current pool takes the work.
+    fn why_not(&self, work: &Work) -> String {
+        let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
+        if cells().next().is_none() {
+            return self.why_no_pool(&work.constraints.selector);
+        }
+        let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
+        if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
+            return format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max);
+        }
+        let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());
+        if let Some(port) = with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
+            return format!("no cell with room has port {} free", port.host_side());
+        }
+        // Diego's reason has the resources that all cells lack.
+        let mut lacked = vec![Resource::Containers, Resource::Disk, Resource::Memory];
+        lacked.retain(|resource| {
+            below_limit().all(|cell| cell.lacks(work.needs).any(|lacks| lacks == *resource))
+        });
+        shortage(&lacked)
+    }
+
+    fn why_no_pool(&self, selector: &Selector) -> String {
+        let open = || self.cells().filter(|cell| cell.standing == Standing::Open);
+        let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
+        let mut reason = match selector.is_empty() {
+            _ if open().any(matches) => NO_ROOTFS.to_owned(),
+            true if open().next().is_none() => NO_CELL.to_owned(),
+            true => format!("{NO_CELL}: all open cells are reserved"),
+            false if self.state.matching(selector).next().is_none() => {
+                format!("{NO_CELL}: {}", self.state.why_unmatched(selector))
+            }
+            false => format!("{NO_CELL}: no machine that matches {selector} has an open cell"),
         };
-        match (cell.standing, work.constraints.taken_port(&cell.ports)) {
-            (Standing::Silent, _) => "is unreachable".to_owned(),
-            (Standing::Evacuating, _) => "is drained".to_owned(),
-            _ if !cell.rootfs.provide(&work.rootfs) => "does not provide the rootfs".to_owned(),
-            (_, Some(port)) => format!("has given port {} to another instance", port.host_side()),
-            (_, None) => {
-                let names: Vec<&str> = cell.lacks(work.needs).map(Resource::name).collect();
-                format!("has {NO_ROOM}: {}", names.join(", "))
-            }
+        while reason.len() > ERROR_BYTES_MAX {
+            reason.pop();
         }
+        reason
     }
 
-    /// Diego's reason, with the resources that all `cells` with the rootfs lack.
-    fn shortage<'a>(&self, needs: Needs, cells: impl Iterator<Item = &'a Bidder>) -> String {
-        let mut lacking = cells.map(|cell| cell.lacks(needs));
-        let Some(first) = lacking.next() else {
-            let none_open = self.cells.iter().all(|cell| cell.standing != Standing::Open);
-            return if none_open { NO_CELL } else { NO_ROOTFS }.to_owned();
-        };
-        let mut lacked_by_all: BTreeSet<Resource> = first.collect();
-        for lacks in lacking {
-            let lacks: BTreeSet<Resource> = lacks.collect();
-            lacked_by_all.retain(|resource| lacks.contains(resource));
-        }
-        if lacked_by_all.is_empty() {
-            return NO_ROOM.to_owned();
-        }
-        let names: Vec<&str> = lacked_by_all.into_iter().map(Resource::name).collect();
-        format!("{NO_ROOM}: {}", names.join(", "))
+    /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.
+    fn obstacle_on(&self, node: NodeId, work: &Work) -> Option<String> {
+        let Some(cell) = self.cells.get(&node) else { return Some("is down".to_owned()) };
+        Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
+            (Reason::Fits { .. } | Reason::Pinned, _) => return None,
+            (Reason::Silent, _) => "is unreachable".to_owned(),
+            (Reason::Evacuating, _) => "is drained".to_owned(),
+            (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
+            (Reason::Rootfs, _) => "does not provide the rootfs".to_owned(),
+            (Reason::PerCell, _) => "has the limit of per_cell".to_owned(),
+            (Reason::Port(port), _) | (_, Some(port)) => {
+                format!("has given port {} to another instance", port.host_side())
+            }
+            (Reason::Lacks(lacked), None) => format!("has {}", shortage(&lacked)),
+        })
     }
+
+    /// Why an open cell with the rootfs and the labels has no place for the work.
+    pub(super) fn obstacle(&self, cell: &Bidder, work: &Work) -> Option<Reason> {
+        if self.is_at_limit(cell.incarnation.node, work) {
+            return Some(Reason::PerCell);
+        }
+        if cell.lacks(work.needs).next().is_some() {
+            return Some(Reason::Lacks(cell.lacks(work.needs).collect()));
+        }
+        work.constraints.taken_port(&cell.ports).map(Reason::Port)
+    }
+}
+
+fn shortage(lacked: &[Resource]) -> String {
+    let names: Vec<&str> = lacked.iter().map(|resource| resource.name()).collect();
+    if names.is_empty() { NO_ROOM.to_owned() } else { format!("{NO_ROOM}: {}", names.join(", ")) }
 }

@@ -20,3 +20,8 @@ pub(super) fn score(cell: &Bidder, needs: Needs, mates: u32) -> u64 {
         + part(cell.used.containers + 1, cell.capacity.containers)
         + 3 * FULL * u64::from(mates)
 }
+
+/// Orders cells independently of the work.
+pub(super) fn load(cell: &Bidder) -> u64 {
+    score(cell, Needs::default(), 0)
+}

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use super::{Auction, Constraints};
 use crate::{
     lrp::{
-        Lrps,
         actual::{ActualKey, Needs},
         definition::Definition,
         guid::Guid,
@@ -54,19 +53,15 @@ pub fn work(state: &State, failed_before: Timestamp, work_max: usize) -> Vec<Wor
     let instances = unclaimed.filter_map(|record| Work::of_index(state, record.key));
     let tasks = state.tasks.pending().take(work_max).map(|task| {
         let item = Item::Task { guid: task.guid.clone(), updated_at: task.updated_at };
-        let constraints = Constraints::of(state, task.definition.bindings().as_deref());
+        let constraints = Constraints::of_task(state, &task.definition);
         Work { item, needs: task.definition.needs(), rootfs: task.definition.rootfs.clone(), constraints }
     });
     instances.chain(tasks).collect()
 }
 
-/// Work that found no cell and would find one now: at most `work_max` of the `COMPARED_MAX` indices that have
-/// waited longest.
+/// As [`Auction::work_that_fits`].
 pub fn work_that_fits(state: &State, work_max: usize) -> Vec<Work> {
-    let auction = Auction::of(state);
-    let unplaced = state.lrps.unplaced().take(COMPARED_MAX);
-    let work = unplaced.filter_map(|record| Work::of_index(state, record.key));
-    work.filter(|work| auction.cells().iter().any(|cell| cell.has_room(work))).take(work_max).collect()
+    Auction::of(state).work_that_fits(work_max)
 }
 
 /// When work that found no cell is tried again, if nothing else happens.
@@ -83,21 +78,17 @@ impl Work {
     pub fn of_index(state: &State, key: &ActualKey) -> Option<Self> {
         let desired = state.lrps.desired(key.guid.as_str())?;
         let actual = state.lrps.group(key)?.instance.as_ref()?;
-        let item = Item::Instance { key: key.clone(), tag: actual.tag };
-        let definition = state.lrps.definition_of(desired, actual.version);
-        let constraints = Constraints::of_instance(state, key, actual.bindings.as_deref());
-        Some(Self { item, needs: actual.needs, rootfs: definition.rootfs.clone(), constraints })
+        Some(Self::of(state, key, actual.tag, &state.lrps.definition_of(desired, actual.version)))
     }
 
-    /// The work of placing an instance or a task with this definition, which need not have a record.
-    pub fn of(state: &State, item: Item, definition: &Definition) -> Self {
-        let bindings = definition.bindings();
-        let constraints = match &item {
-            Item::Instance { key, .. } => Constraints::of_instance(state, key, bindings.as_deref()),
-            Item::Task { .. } => Constraints::of(state, bindings.as_deref()),
-        };
-        let needs = Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb };
-        Self { item, needs, rootfs: definition.rootfs.clone(), constraints }
+    /// The work of placing an index with this definition, which need not have a record.
+    pub fn of(state: &State, key: &ActualKey, tag: ModificationTag, definition: &Definition) -> Self {
+        Self {
+            item: Item::Instance { key: key.clone(), tag },
+            needs: Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
+            rootfs: definition.rootfs.clone(),
+            constraints: Constraints::of_instance(state, key, definition),
+        }
     }
 }
 
@@ -105,16 +96,16 @@ impl Auction {
     /// An auction of State that has counted the instances of the LRPs in this work.
     pub fn about(state: &State, work: &[Work]) -> Self {
         let mut auction = Self::of(state);
-        auction.count_all(&state.lrps, work);
+        work.iter().for_each(|work| auction.count(work));
         auction
     }
 
-    /// Counts the instances of the LRPs in this work.
-    pub(super) fn count_all(&mut self, lrps: &Lrps, work: &[Work]) {
-        for work in work {
-            if let Item::Instance { key, .. } = &work.item {
-                self.count(lrps, &key.guid);
-            }
-        }
+    /// Work that found no cell and would find one now: at most `work_max` of the `COMPARED_MAX` indices that have
+    /// waited longest.
+    pub fn work_that_fits(&mut self, work_max: usize) -> Vec<Work> {
+        let state = self.state.clone();
+        let unplaced = state.lrps.unplaced().take(COMPARED_MAX);
+        let work = unplaced.filter_map(|record| Work::of_index(&state, record.key));
+        work.filter(|work| self.choose(work).is_ok()).take(work_max).collect()
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{AuthCommand, acl::AclOperation};
 use crate::{
     command::Command, lrp::command::LrpCommand, members::MembersCommand, task::command::TaskCommand,
-    triggers::TriggerCommand, volumes::VolumeCommand,
+    triggers::TriggerCommand, volumes::VolumeCommand, workers::WorkersCommand,
 };
 
 /// An operation that takes a permission. Stored in the audit: new variants go at the end.
@@ -125,6 +125,7 @@ impl Operation {
             Command::Task(command) => return of_tasks(command),
             Command::Auth(command) => return of_auth(command),
             Command::Members(command) => return of_members(command),
+            Command::Workers(command) => return of_workers(command),
             Command::Release => Self::Administer,
             Command::Secrets(_) => Self::WriteSecrets,
             Command::Trigger(
@@ -145,6 +146,8 @@ impl Operation {
             | Command::ReportBudget { .. }
             | Command::NodeLeaving { .. }
             | Command::EndSuspended { .. }
+            | Command::PlaceParts(_)
+            | Command::FailUnmatched(_)
             | Command::Expire(_)
             | Command::TrimEvents { .. }
             | Command::TrimRequests(_) => return None,
@@ -162,6 +165,7 @@ fn of_lrps(command: &LrpCommand) -> Option<Operation> {
         | LrpCommand::Apply(_)
         | LrpCommand::RestartAll(_)
         | LrpCommand::Promote(_)
+        | LrpCommand::Rebalance { .. }
         | LrpCommand::Revert { .. } => Some(Operation::WriteLrps),
         LrpCommand::AnnounceCell(_)
         | LrpCommand::CellSilent { .. }
@@ -207,6 +211,19 @@ fn of_members(command: &MembersCommand) -> Option<Operation> {
         | MembersCommand::Remove { .. }
         | MembersCommand::ReplaceAuthority(_) => Some(Operation::Administer),
         MembersCommand::Admit(_) => None,
+    }
+}
+
+/// Labels decide which machine gets the secrets of a piece of work, so they need an administrator too.
+fn of_workers(command: &WorkersCommand) -> Option<Operation> {
+    match command {
+        WorkersCommand::Invite(_) | WorkersCommand::Remove { .. } | WorkersCommand::SetLabels(_) => {
+            Some(Operation::Administer)
+        }
+        WorkersCommand::Admit(_)
+        | WorkersCommand::Joined { .. }
+        | WorkersCommand::Forget
+        | WorkersCommand::NameServer { .. } => None,
     }
 }
 

@@ -11,6 +11,7 @@ use crate::{
     task::command::TaskCommand,
     triggers::TriggerCommand,
     volumes::VolumeCommand,
+    workers::WorkersCommand,
     workflow::command::CreateWithTerms,
 };
 
@@ -44,6 +45,7 @@ pub(crate) fn subject(command: &Command) -> String {
         Command::Task(command) => of_tasks(command),
         Command::Auth(command) => of_auth(command),
         Command::Members(command) => of_members(command),
+        Command::Workers(command) => of_workers(command),
         Command::Release => "released the cluster".to_owned(),
         Command::Secrets(SecretsCommand::Put { name, .. }) => format!("set secret {name}"),
         Command::Secrets(SecretsCommand::Delete { name }) => format!("removed secret {name}"),
@@ -75,6 +77,8 @@ pub(crate) fn subject(command: &Command) -> String {
         | Command::ReportBudget { .. }
         | Command::NodeLeaving { .. }
         | Command::EndSuspended { .. }
+        | Command::PlaceParts(_)
+        | Command::FailUnmatched(_)
         | Command::Expire(_)
         | Command::TrimEvents { .. }
         | Command::TrimRequests(_) => String::new(),
@@ -95,6 +99,7 @@ fn of_lrps(command: &LrpCommand) -> String {
             format!("reverted LRP {} to version {version}", of.guid)
         }
         LrpCommand::Revert { of, to: None } => format!("reverted LRP {}", of.guid),
+        LrpCommand::Rebalance { moves, .. } => format!("rebalanced {} instances", moves.len()),
         LrpCommand::AnnounceCell(_)
         | LrpCommand::CellSilent { .. }
         | LrpCommand::CellHeard { .. }
@@ -163,5 +168,31 @@ fn of_members(command: &MembersCommand) -> String {
             format!("replaced the certificate authority by {}", authority.hash)
         }
         MembersCommand::Admit(_) => String::new(),
+    }
+}
+
+fn of_workers(command: &WorkersCommand) -> String {
+    let reserved = |is_reserved| if is_reserved { " reserved" } else { " unreserved" };
+    match command {
+        WorkersCommand::Invite(invite) => {
+            let labels: String =
+                invite.terms.labels.iter().map(|(key, value)| format!(" {key}={value}")).collect();
+            format!("made join token {} for{} workers{labels}", invite.id, reserved(invite.terms.is_reserved))
+        }
+        WorkersCommand::Remove { node, revoke: false, .. } => format!("asked node {node} to leave"),
+        WorkersCommand::Remove { node, revoke: true, .. } => format!("revoked the key of node {node}"),
+        WorkersCommand::SetLabels(set) => {
+            let name = set.name.iter().map(|name| format!(" name={name}"));
+            let labels = set.values.iter().map(|(key, value)| match value {
+                Some(value) => format!(" {key}={value}"),
+                None => format!(" {key}-"),
+            });
+            let changes: String = name.chain(labels).collect();
+            format!("labelled node {}:{}{changes}", set.node, set.is_reserved.map_or("", reserved))
+        }
+        WorkersCommand::Admit(_)
+        | WorkersCommand::Joined { .. }
+        | WorkersCommand::Forget
+        | WorkersCommand::NameServer { .. } => String::new(),
     }
 }

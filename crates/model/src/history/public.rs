@@ -185,13 +185,13 @@ impl PublicEvent {
             Event::Workflow(event) => return of_workflow(event, state),
             Event::NodeJoined(joined) => Self::node(joined.incarnation, NodeStep::Joined),
             Event::NodeLost { incarnation } => {
-                let is_leaving = state.nodes.get(&incarnation.node).is_some_and(|record| record.leaving);
+                let is_leaving = state.record(incarnation.node).is_some_and(|record| record.leaving);
                 Self::node(*incarnation, if is_leaving { NodeStep::Left } else { NodeStep::Lost })
             }
             Event::NodeLeaving { incarnation } => Self::node(*incarnation, NodeStep::Leaving),
             Event::NodeDrained { node, draining } => {
                 let step = if *draining { NodeStep::Drained } else { NodeStep::Undrained };
-                let record = state.nodes.get(node).expect("only a known node is drained");
+                let record = state.record(*node).expect("only a known node is drained");
                 Self::node(record.incarnation, step)
             }
             Event::VariablePut { name, revision, value: _ } => {
@@ -225,6 +225,8 @@ impl PublicEvent {
             | Event::Released { .. }
             // Tokens, permissions and members concern administrators only.
             | Event::Auth(_)
+            | Event::WorkerChanged { .. }
+            | Event::LabelsChanged { .. }
             | Event::Members(_) => return None,
         })
     }
@@ -313,6 +315,7 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         | WorkflowEvent::TryDelegated { .. }
         | WorkflowEvent::FamilyGrew { .. }
         | WorkflowEvent::ChildRejected { .. }
+        | WorkflowEvent::HostChanged { .. }
         | WorkflowEvent::TryOverdue { .. }
         | WorkflowEvent::ExpansionsAdmitted { .. }
         | WorkflowEvent::ParallelClosed { .. }

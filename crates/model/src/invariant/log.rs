@@ -15,8 +15,10 @@ mod epochs_fence;
 mod expansions_are_bounded;
 mod instances_are_spread;
 mod kept_work_continues;
+mod labels_are_kept;
 mod members_are_unique;
 mod parents_first;
+mod parts_stay_on_hosts;
 mod paused_start_nothing;
 mod pinned_stay;
 mod records_are_unique;
@@ -26,6 +28,7 @@ mod resumed_after_drain;
 mod retries_are_used;
 mod sequences_retry;
 mod silent_cells;
+mod system_lrps_follow_cells;
 mod timeouts_are_kept;
 mod trimmed_leave_nothing;
 mod unavailable_get_nothing;
@@ -64,6 +67,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<sequences_retry::SequencesRetry>::default(),
         Box::<expansions_are_bounded::ExpansionsAreBounded>::default(),
         Box::<unavailable_get_nothing::UnavailableGetNothing>::default(),
+        Box::<parts_stay_on_hosts::PartsStayOnHosts>::default(),
         Box::<retries_are_used::RetriesAreUsed>::default(),
         Box::<resumed_after_drain::ResumedAfterDrain>::default(),
         Box::<ends_follow_jobs::EndsFollowJobs>::default(),
@@ -81,6 +85,8 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<trimmed_leave_nothing::TrimmedLeaveNothing>::default(),
         Box::<members_are_unique::MembersAreUnique>::default(),
         Box::<restarts_are_awaited::RestartsAreAwaited>::default(),
+        Box::<labels_are_kept::LabelsAreKept>::default(),
+        Box::<system_lrps_follow_cells::SystemLrpsFollowCells>::default(),
         Box::<pinned_stay::PinnedStay>::default(),
         Box::<kept_work_continues::KeptWorkContinues>::default(),
     ]
@@ -156,10 +162,15 @@ pub fn used(state: &State, cell: &Cell) -> Used {
     used
 }
 
-/// Whether the pins and fixed ports of a waiting record allow a cell. Reads every record.
+/// Whether the labels, pins and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) -> bool {
-    let Some(bindings) = &actual.bindings else { return true };
     let node = cell.incarnation.node;
+    if !labels_are_kept::may_run(state, key, actual, node)
+        || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
+    {
+        return false;
+    }
+    let Some(bindings) = &actual.bindings else { return true };
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
     let has_volumes =
         volumes.all(|volume| key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing));

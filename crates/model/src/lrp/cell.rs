@@ -203,7 +203,7 @@ fn changed(lrps: &Lrps, incarnation: Incarnation, change: impl FnOnce(&mut Cell)
 }
 
 fn current_node(state: &State, incarnation: Incarnation) -> Result<&NodeRecord, Rejection> {
-    let known = state.nodes.get(&incarnation.node).ok_or(Rejection::NoSuchNode { node: incarnation.node })?;
+    let known = state.record(incarnation.node).ok_or(Rejection::NoSuchNode { node: incarnation.node })?;
     let is_current = known.incarnation == incarnation && !known.lost;
     if is_current { Ok(known) } else { Err(Rejection::OldIncarnation { incarnation }) }
 }

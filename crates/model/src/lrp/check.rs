@@ -11,7 +11,7 @@ use crate::{ids::NodeId, members::Member, state::State};
 
 /// Returns the first invariant that does not hold.
 pub(crate) fn check(state: &State) -> Result<(), String> {
-    let State { lrps, nodes, .. } = state;
+    let lrps = &state.lrps;
     if lrps.indexes != lrps.rebuild_indexes() {
         return Err("the indexes do not follow from the records".into());
     }
@@ -19,7 +19,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         return Err("the index of domains by time does not follow from the domains".into());
     }
     for desired in lrps.all_desired() {
-        let recorded = lrps.groups_of(&desired.guid).filter(|(key, _)| key.index < desired.instances());
+        let recorded = lrps.desired_groups(desired);
         let instances = recorded.filter(|(_, group)| group.instance.is_some()).count();
         if instances != desired.instances() as usize {
             return Err(format!("{}: {instances} of {} indices", desired.guid, desired.instances()));
@@ -30,7 +30,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         check_group(lrps, key, group).map_err(|reason| format!("{key}: {reason}"))?;
     }
     for (id, cell) in lrps.cells() {
-        let node = nodes.get(&id).ok_or_else(|| format!("cell {id} has no node"))?;
+        let node = state.record(id).ok_or_else(|| format!("cell {id} has no node"))?;
         if node.incarnation != cell.incarnation || node.lost {
             return Err(format!("cell {id} belongs to an incarnation that has ended"));
         }
@@ -54,7 +54,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
 }
 
 fn check_restart(state: &State, node: NodeId, restart: &Restart) -> Result<(), &'static str> {
-    let record = state.nodes.get(&node).ok_or("there is no such node")?;
+    let record = state.record(node).ok_or("there is no such node")?;
     if matches!(state.members.get(node), Some(Member::Removed(_))) {
         return Err("the node was removed");
     }

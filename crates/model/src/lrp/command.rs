@@ -91,6 +91,13 @@ pub enum LrpCommand {
         /// The guids of the instances, and [`crate::task::Task::instance_guid`] of the tasks.
         kept: Vec<u128>,
     },
+    /// Moves running instances to other cells, as a drain would. Leaves out those that have changed since the
+    /// plan, and those that no longer fit.
+    Rebalance {
+        /// At most [`PLACED_MAX`].
+        moves: Vec<Placement>,
+        draw: u128,
+    },
 }
 
 /// The manifest of an LRP with versions.
@@ -188,13 +195,15 @@ impl LrpCommand {
             | Self::Apply(_)
             | Self::RestartAll(_)
             | Self::Promote(_)
-            | Self::Revert { .. } => false,
+            | Self::Revert { .. }
+            | Self::Rebalance { .. } => false,
         }
     }
 
     /// See [`crate::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Rebalance { .. } => versions::BUDGETS,
             Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
             Self::Apply(apply)
                 if apply.definition.action.is_image_command()

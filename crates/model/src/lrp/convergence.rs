@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     Lrps,
     actual::{ActualKey, InstanceKey, Presence, StopCause},
+    consequences,
     desired::Desired,
     draft::Draft,
     event::LrpEvent,
@@ -34,7 +35,8 @@ pub enum ConvergenceStep {
     /// gets a new one.
     Replace { key: ActualKey, presence: Presence },
     /// The cell of an instance is drained. The index is placed elsewhere, and a running instance stays until
-    /// the new one runs. A pinned instance has this step only if its node leaves the cluster, and stops.
+    /// the new one runs. A pinned instance has this step only if its node leaves the cluster, and stops. A
+    /// system instance stops too.
     Evacuate { key: ActualKey },
     /// The wait after a crash is over.
     Restart { key: ActualKey },
@@ -65,7 +67,7 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
 }
 
 fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
-    let gone = lrps.indexes.used.keys().filter(move |cell| is_gone(lrps, **cell));
+    let gone = lrps.indexes.closed.iter().filter(move |cell| is_gone(lrps, **cell));
     let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
     records.map(|Record { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
 }
@@ -79,9 +81,15 @@ fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
 
 fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let lrps = &state.lrps;
-    let drained = lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
-    let records = drained.flat_map(|(_, cell)| lrps.on_cell(cell.incarnation));
-    records.filter_map(move |record| leave(state, &record))
+    let closed = lrps.indexes.closed.iter().filter_map(|cell| lrps.cell_of(*cell));
+    let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
+    drained.flat_map(move |cell| {
+        // System instances stop last, because they may collect the logs and metrics of the others.
+        let is_other = |record: Record<'_>| !record.actual.is_pinned() && !lrps.is_system(&record.key.guid);
+        let is_busy = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(is_other);
+        let records = lrps.on_cell(cell).filter(move |record| !is_busy || !lrps.is_system(&record.key.guid));
+        records.filter_map(move |record| leave(state, &record))
+    })
 }
 
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
@@ -92,7 +100,7 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
     if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
         return None;
     }
-    let is_leaving = |instance: InstanceKey| state.members.is_leaving(instance.cell.node);
+    let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
     let stays = record.actual.is_pinned() && !record.actual.instance().is_some_and(is_leaving);
     if is_active(record) && !stays {
         return Some(ConvergenceStep::Evacuate { key: key.clone() });
@@ -105,7 +113,11 @@ fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
 
 /// The instances of a cell that get another place when the cell is drained.
 pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
-    lrps.on_cell(cell).filter(|record| is_active(record) && !record.actual.is_pinned())
+    lrps.on_cell(cell).filter(|record| is_movable(lrps, record))
+}
+
+pub(super) fn is_movable(lrps: &Lrps, record: &Record<'_>) -> bool {
+    is_active(record) && !record.actual.is_pinned() && !lrps.is_system(&record.key.guid)
 }
 
 fn is_active(record: &Record<'_>) -> bool {
@@ -145,9 +157,9 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
 /// ends it when the new one cannot be placed. An instance that does not run yet is not kept. During an
 /// update, an index may have an old copy too. If the cell of that copy stays, or if its version is wanted
 /// again, the old copy continues instead.
-fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
+pub(super) fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
     let actual = draft.actual(key, Presence::Ordinary).expect("an instance on a cell has a record");
-    if actual.is_pinned() {
+    if actual.is_pinned() || draft.lrps.is_system(&key.guid) {
         return draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
     }
     sometimes!("an instance is evacuated while it runs", actual.is_running());
@@ -178,7 +190,7 @@ pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEve
     for (key, group) in state.lrps.groups() {
         group.records().for_each(|(presence, _)| draft.replace(key, presence, draw));
     }
-    draft.into_events()
+    consequences::after(state, at, draft.into_events())
 }
 
 /// Its name in 0.2.0.

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     encoding::added,
+    labels::Selector,
     secrets::{SecretName, SecretRefs},
 };
 
@@ -65,6 +66,12 @@ pub struct Definition {
     pub publish: Vec<Publish>,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub restart: RestartPolicy,
+    /// The most indexes on one cell. The two copies of one index count once.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub per_cell: Option<u32>,
+    /// Set in a [system LRP](super::system).
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub everywhere: Option<Selector>,
 }
 
 /// What follows when an instance exits with 0. Any other exit is a crash.
@@ -80,7 +87,7 @@ pub enum RestartPolicy {
 /// The part that the owner may change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changeable {
-    /// Indices below this number have to run.
+    /// Indices below this number have to run. In a system LRP, it counts the desired indices.
     pub instances: u32,
     /// By name, each a JSON value as compact text. Capstan reads only `names`: see [`super::endpoints`].
     pub routes: BTreeMap<Arc<str>, Arc<str>>,
@@ -101,6 +108,11 @@ impl Definition {
         Bindings::of(&self.sandbox, &self.publish)
     }
 
+    /// The labels that the cells of its instances must have.
+    pub fn selector(&self) -> &Selector {
+        self.everywhere.as_ref().unwrap_or(&self.sandbox.selector)
+    }
+
     pub fn secret_refs(&self) -> SecretRefs {
         SecretRefs { env: self.secrets.clone(), files: self.secret_files.clone() }
     }
@@ -108,8 +120,8 @@ impl Definition {
 
 impl Changeable {
     /// The part of a new LRP before its first manifest changes it.
-    pub(super) fn of_new() -> Self {
-        Self { instances: 1, ..Self::default() }
+    pub(super) fn of_new(definition: &Definition) -> Self {
+        Self { instances: definition.everywhere.is_none().into(), ..Self::default() }
     }
 
     /// The part after a change.
@@ -126,7 +138,8 @@ impl Changeable {
 both_ways! {
     Definition = DesiredLrpCreate {
         domain, rootfs, env, setup, action, monitor, start_timeout_secs, disk_mb, memory_mb, cpu_weight, privileged,
-        ports, log_guid, log_source, metrics_guid, egress_rules, secrets, secret_files, publish, restart;
+        ports, log_guid, log_source, metrics_guid, egress_rules, secrets, secret_files, publish, restart,
+        per_cell, everywhere;
         + sandbox
     }
 }

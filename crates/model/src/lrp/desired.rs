@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
+    actual::{Group, StopCause},
     convert::Convert,
     definition::{Changeable, Definition, Update},
     guid::ProcessGuid,
@@ -17,8 +18,8 @@ use super::{
 pub const DESIRED_MAX: usize = 400_000;
 /// The most instances of one LRP. One command creates or retires all of them, which takes apply some 10 ms.
 pub const INSTANCES_MAX: u32 = 5_000;
-/// The most records of all LRPs together: four times the 250,000 of Diego's own measurements.
-pub const RECORDS_MAX: usize = 1_000_000;
+/// The most records of all LRPs together: ten times the 250,000 of Diego's own measurements.
+pub const RECORDS_MAX: usize = 2_500_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Desired {
@@ -40,6 +41,20 @@ pub(crate) struct ChangeableRow {
 impl Desired {
     pub fn instances(&self) -> u32 {
         self.changeable.instances
+    }
+
+    /// See [`super::system`].
+    pub fn is_system(&self) -> bool {
+        self.definition.everywhere.is_some()
+    }
+
+    /// Whether an index with these records is desired.
+    pub(super) fn wants(&self, index: u32, group: Option<&Group>) -> bool {
+        if !self.is_system() {
+            return index < self.instances();
+        }
+        let ordinary = group.and_then(|group| group.instance.as_ref());
+        ordinary.is_some_and(|actual| actual.stopping() != Some(StopCause::Retired))
     }
 
     /// The manifest that would create this LRP as it is now.

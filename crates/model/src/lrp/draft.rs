@@ -56,8 +56,19 @@ impl Draft {
 
     /// `before` is the last ordinary record of the index.
     fn create_if_desired(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
-        let desired = self.lrps.desired(key.guid.as_str()).filter(|desired| key.index < desired.instances());
-        let Some(desired) = desired else { return };
+        let is_desired = if self.lrps.is_system(&key.guid) {
+            before.is_some_and(|before| before.stopping() != Some(StopCause::Retired))
+        } else {
+            key.index < self.lrps.instances(&key.guid)
+        };
+        if is_desired {
+            self.create(key, before, draw);
+        }
+    }
+
+    /// Creates the ordinary record of an index, which waits for a cell.
+    pub(super) fn create(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
+        let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
         let version = rollout::next_version(&self.lrps, desired, before);
         let definition = self.lrps.definition_of(desired, version);
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };

@@ -10,6 +10,7 @@ mod tests;
 use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::{OrdMap, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Lrps,
@@ -32,7 +33,7 @@ pub struct Endpoints {
 }
 
 /// All lists at one moment. A clone shares everything with its original.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Table {
     index: u64,
     /// By name in lower case, because DNS ignores case.
@@ -45,7 +46,7 @@ pub struct Table {
 }
 
 /// The list of healthy instances under a name. [`Table::endpoints`] has its content.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     name: Arc<str>,
     index: u64,
@@ -53,7 +54,7 @@ pub struct List {
     lrps: u32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Instance {
     net: Arc<NetInfo>,
     node: NodeId,
@@ -179,7 +180,8 @@ impl Changes<'_> {
         has.difference(&had).for_each(|name| self.join(name, guid));
         let count = |desired: Option<&Arc<Desired>>| desired.map_or(0, |desired| desired.instances());
         let (had, has) = (count(before), count(now));
-        if had != has {
+        // The records of a system LRP change whenever its number does.
+        if had != has && !self.lrps.is_system(guid) {
             let (lrps, from) = (self.lrps, ActualKey::new(guid, had.min(has)));
             lrps.groups_from(from).for_each(|(key, _)| self.instance(key));
         }
@@ -252,6 +254,43 @@ impl Table {
     /// All lists, ordered by name.
     pub fn lists(&self) -> impl Iterator<Item = (&str, &List)> {
         self.lists.iter().map(|(name, list)| (&**name, list))
+    }
+
+    /// A table for a worker, with only one name and at most `count_max` of its instances. Equal `seed`s get the
+    /// same ones, and all seeds together spread over all. The cost does not follow the length of the list.
+    pub fn window(&self, name: &str, seed: u64, count_max: usize) -> Self {
+        let mut window = Self { index: self.index, ..Self::default() };
+        let Some(list) = self.list(name) else { return window };
+        window.lists.insert(list.name.clone(), list.clone());
+        let is_own = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
+        let from = |key: &ActualKey| self.instances.range(place(list, key)..).take_while(is_own);
+        let lowest = ActualKey::new(&ProcessGuid::lowest(), 0);
+        // The range of indexes of each LRP with this name.
+        let mut spans = Vec::new();
+        let mut next = from(&lowest).next();
+        while let Some(((_, first), _)) = next {
+            let end = ActualKey::new(&first.guid, u32::MAX);
+            let last =
+                self.instances.get_prev(&place(list, &end)).map_or(first.index, |((_, key), _)| key.index);
+            spans.push((first, u64::from(last - first.index) + 1));
+            next = from(&end).find(|((_, key), _)| key.guid != first.guid);
+        }
+        let mut offset = seed % spans.iter().map(|(_, len)| len).sum::<u64>().max(1);
+        let start = spans.into_iter().find_map(|(first, len)| match offset.checked_sub(len) {
+            Some(rest) => {
+                offset = rest;
+                None
+            }
+            None => Some(ActualKey::new(&first.guid, first.index + offset as u32)),
+        });
+        let Some(start) = start else { return window };
+        let before = from(&lowest).take_while(|((_, key), _)| *key < start);
+        for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
+            // The ticket of a door is only for the members of its network.
+            let net = Arc::new(NetInfo { door: None, ..NetInfo::clone(net) });
+            window.instances.insert(place.clone(), Instance { net, node: *node });
+        }
+        window
     }
 
     /// The endpoints of a list, ordered by guid, index, and place in the definition.

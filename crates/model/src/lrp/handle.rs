@@ -7,7 +7,7 @@ use super::{
     actual::{ActualKey, Presence, StopCause},
     cell,
     command::{Desire, LrpCommand, UpdateDesired},
-    convergence,
+    consequences, convergence,
     definition::Definition,
     desired::{DESIRED_MAX, Desired, INSTANCES_MAX, RECORDS_MAX},
     domain,
@@ -15,6 +15,7 @@ use super::{
     event::LrpEvent,
     guid::ProcessGuid,
     network, placement, report, restart, rollout,
+    system::SYSTEM_LRPS_MAX,
     tag::{ModificationTag, Purpose},
 };
 use crate::{event::Event, rejection::Rejection, state::State, time::Timestamp, volumes};
@@ -22,6 +23,10 @@ use crate::{event::Event, rejection::Rejection, state::State, time::Timestamp, v
 pub(super) type Decision = Result<Vec<LrpEvent>, Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
+    decide(state, at, command).map(|events| consequences::after(state, at, events))
+}
+
+fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
     match command {
         LrpCommand::Desire(desire) => self::desire(state, at, desire),
         LrpCommand::Update(update) => self::update(state, at, update),
@@ -50,23 +55,26 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> Deci
         LrpCommand::AnnounceKept { announcement, kept } => {
             restart::announce_kept(state, at, announcement, kept)
         }
+        LrpCommand::Rebalance { moves, draw } => placement::rebalance(state, at, moves, *draw),
     }
 }
 
 /// The changes of cells that follow from events of their nodes.
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<LrpEvent> {
-    match event {
+    let events = match event {
+        Event::LabelsChanged { node, .. } => return consequences::of_labels(state, *node),
         Event::NodeJoined(joined) => restart::joined(state, joined.node()),
         Event::NodeLost { incarnation } => cell::ended(&state.lrps, incarnation.node),
         Event::NodeLeaving { incarnation: crate::ids::Incarnation { node, .. } }
         | Event::NodeDrained { node, .. } => {
-            state.nodes.get(node).map(|node| cell::follow_node(&state.lrps, node)).unwrap_or_default()
+            state.record(*node).map(|node| cell::follow_node(&state.lrps, node)).unwrap_or_default()
         }
         Event::Members(crate::members::MembersEvent::Changed { node, member }) => {
             restart::member_changed(&state.lrps, *node, member)
         }
-        _ => vec![],
-    }
+        _ => return vec![],
+    };
+    consequences::after(state, state.log_time(), events)
 }
 
 /// The domains that expire with an entry.
@@ -97,7 +105,10 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft
     if state.lrps.desired.len() >= DESIRED_MAX {
         return Err(too_many("desired LRPs", DESIRED_MAX as u64));
     }
-    check_instances(state, 0, changeable.instances)?;
+    if definition.everywhere.is_some() && state.lrps.indexes.system.len() >= SYSTEM_LRPS_MAX {
+        return Err(too_many("LRPs with everywhere", SYSTEM_LRPS_MAX as u64));
+    }
+    check_instances(state, guid, definition, 0, changeable.instances)?;
     check_definition(state, guid, definition, changeable.instances)?;
     let mut draft = Draft::new(state, at);
     draft.record(LrpEvent::DesiredCreated(Arc::new(Desired {
@@ -114,7 +125,7 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
     let before = find(state, guid, *if_tag)?;
     let after = Arc::new(before.updated(update));
     let (had, has) = (before.instances(), after.instances());
-    check_instances(state, had, has)?;
+    check_instances(state, guid, &after.definition, had, has)?;
     if has > had {
         check_single(guid, &after.definition, has)?;
     }
@@ -126,6 +137,9 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
 
 /// Creates or retires indices after the number of instances has changed.
 pub(super) fn scale(draft: &mut Draft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
+    if draft.lrps.is_system(guid) {
+        return;
+    }
     let first = if mutant!("first-missing-not-created") { had + 1 } else { had };
     draft.create_missing(guid, first..has, draw);
     if had != has {
@@ -187,7 +201,16 @@ fn find<'a>(
     Ok(desired)
 }
 
-pub(super) fn check_instances(state: &State, had: u32, has: u32) -> Result<(), Rejection> {
+pub(super) fn check_instances(
+    state: &State,
+    guid: &ProcessGuid,
+    definition: &Definition,
+    had: u32,
+    has: u32,
+) -> Result<(), Rejection> {
+    if definition.everywhere.is_some() {
+        return if had == has { Ok(()) } else { Err(Rejection::SystemLrpScaled { guid: guid.clone() }) };
+    }
     if has > INSTANCES_MAX {
         return Err(too_many("instances of an LRP", u64::from(INSTANCES_MAX)));
     }

@@ -8,11 +8,12 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     actual::{Actual, ActualKey, Phase, Presence},
-    cell::Used,
+    cell::{Cell, Used},
     counts::Counts,
     crash,
     desired::Desired,
     guid::{Guid, ProcessGuid},
+    restart::Restart,
     rollout::Progress,
 };
 use crate::{
@@ -43,12 +44,23 @@ pub(super) struct Indexes {
     pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
     /// Desired LRPs by their volumes.
     pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
+    /// The desired system LRPs.
+    pub(super) system: OrdSet<ProcessGuid>,
+    /// The incarnations with records that take no work: drained, unreachable, restarting or ended ones.
+    pub(super) closed: OrdSet<Incarnation>,
+    /// The nodes whose cells are unreachable or drained.
+    pub(super) unavailable: OrdSet<NodeId>,
+    /// The nodes that restart, and the ends of the waits for them.
+    pub(super) awaited: OrdMap<NodeId, Timestamp>,
 }
 
 impl Indexes {
     pub(super) fn add_desired(&mut self, desired: &Desired) {
         let Desired { guid, definition, .. } = desired;
         self.counts.desired_instances += u64::from(desired.instances());
+        if desired.is_system() {
+            self.system.insert(guid.clone());
+        }
         if let Some(network) = &definition.sandbox.network {
             self.networks.insert((network.name.clone(), guid.clone()));
         }
@@ -58,6 +70,9 @@ impl Indexes {
     pub(super) fn remove_desired(&mut self, desired: &Desired) {
         let Desired { guid, definition, .. } = desired;
         self.counts.desired_instances -= u64::from(desired.instances());
+        if desired.is_system() {
+            self.system.remove(guid);
+        }
         if let Some(network) = &definition.sandbox.network {
             self.networks.remove(&(network.name.clone(), guid.clone()));
         }
@@ -106,6 +121,23 @@ impl Indexes {
                 self.down.remove(&key.guid);
             }
         }
+    }
+
+    /// Follows a change of an incarnation's records, or of `cell`, the present cell of its node.
+    pub(super) fn note_cell(&mut self, incarnation: Incarnation, cell: Option<&Arc<Cell>>) {
+        let is_open = cell.is_some_and(|cell| cell.incarnation == incarnation && cell.is_available());
+        if !is_open && self.used.contains_key(&incarnation) {
+            self.closed.insert(incarnation);
+        } else {
+            self.closed.remove(&incarnation);
+        }
+    }
+
+    pub(super) fn note_restart(&mut self, node: NodeId, restart: Option<&Restart>) {
+        match restart {
+            Some(Restart::Away { until, .. }) => self.awaited.insert(node, *until),
+            Some(Restart::Over { .. }) | None => self.awaited.remove(&node),
+        };
     }
 
     pub(super) fn on_cell(

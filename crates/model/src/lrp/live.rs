@@ -1,6 +1,10 @@
 //! All LRPs in State. Events change them, their rows and their indexes together.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use imbl::OrdMap;
 
@@ -252,7 +256,37 @@ impl Lrps {
     }
 
     pub fn is_desired(&self, key: &ActualKey) -> bool {
-        key.index < self.instances(&key.guid)
+        self.desired(key.guid.as_str()).is_some_and(|desired| desired.wants(key.index, self.group(key)))
+    }
+
+    /// The records of the desired indexes of an LRP, in order.
+    pub fn desired_groups(&self, desired: &Desired) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        self.groups_of(&desired.guid).filter(move |(key, group)| desired.wants(key.index, Some(*group)))
+    }
+
+    /// Whether a guid is that of a desired [system LRP](super::system).
+    pub fn is_system(&self, guid: &ProcessGuid) -> bool {
+        self.indexes.system.contains(guid)
+    }
+
+    /// The incarnations that have records and take no work: drained, unreachable, restarting or ended ones.
+    pub fn closed_cells(&self) -> impl Iterator<Item = Incarnation> {
+        self.indexes.closed.iter().copied()
+    }
+
+    /// The number of cells that take work.
+    pub fn open_cells(&self) -> usize {
+        self.cells.len() - self.indexes.unavailable.len()
+    }
+
+    /// The number of other indexes of the same LRP that have an instance on a cell.
+    pub(super) fn mates_on(&self, cell: Incarnation, key: &ActualKey) -> usize {
+        let first = (cell, ActualKey::new(&key.guid, 0), Presence::Ordinary);
+        let records =
+            self.indexes.by_cell.range(first..).take_while(|(on, of, _)| *on == cell && of.guid == key.guid);
+        let indexes: BTreeSet<u32> =
+            records.map(|(_, of, _)| of.index).filter(|index| *index != key.index).collect();
+        indexes.len()
     }
 
     pub(super) fn record<'a>(&'a self, key: &'a ActualKey, presence: Presence) -> Option<Record<'a>> {
@@ -324,6 +358,7 @@ impl Lrps {
             }
             LrpEvent::Restarted { node, now } => {
                 let before = set(&mut self.restarts, *node, now.clone());
+                self.indexes.note_restart(*node, now.as_ref());
                 if let Some(sink) = sink {
                     sink.replace(&restart_key(*node), before.as_ref(), now.as_ref());
                 }
@@ -379,6 +414,10 @@ impl Lrps {
         if let Some(now) = now {
             self.indexes.add(key, presence, now);
         }
+        let [left, entered] = [before.as_ref(), now].map(|actual| Some(actual?.instance()?.cell));
+        for cell in left.into_iter().chain(entered).filter(|_| left != entered) {
+            self.indexes.note_cell(cell, self.cells.get(&cell.node));
+        }
         if let Some(sink) = sink {
             let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
             sink.replace_form(&actual_key(key, presence), old.as_ref(), new.as_ref());
@@ -390,6 +429,14 @@ impl Lrps {
             Some(cell) => self.cells.insert(node, cell.clone()),
             None => self.cells.remove(&node),
         };
+        if now.is_some_and(|cell| !cell.is_available()) {
+            self.indexes.unavailable.insert(node);
+        } else {
+            self.indexes.unavailable.remove(&node);
+        }
+        for cell in before.iter().chain(now) {
+            self.indexes.note_cell(cell.incarnation, now);
+        }
         if let Some(sink) = sink {
             sink.replace(&cell_key(node), before.as_deref(), now.map(|now| &**now));
         }
@@ -424,6 +471,12 @@ impl Lrps {
             let progress = Progress::of(rollout.wanted, self.groups_of(guid));
             indexes.updates.insert(guid.clone(), progress);
         }
+        for cell in indexes.used.clone().keys() {
+            indexes.note_cell(*cell, self.cells.get(&cell.node));
+        }
+        indexes.unavailable =
+            self.cells().filter(|(_, cell)| !cell.is_available()).map(|(node, _)| node).collect();
+        self.restarts.iter().for_each(|(node, restart)| indexes.note_restart(*node, Some(restart)));
         indexes
     }
 }

@@ -13,6 +13,8 @@
 //! * A manifest gives an LRP a [`version`], and [`rollout`] replaces the instances of the previous one.
 //! * A [`Summary`] has the numbers of an LRP, and its worst problem.
 //! * [`convergence`] lists the steps that are due without a command.
+//! * A [`system`] LRP has one instance on each matching cell. `consequences` lets instances follow cells and
+//!   labels.
 //! * [`restart`] has the rules for nodes that restart while their instances run.
 //! * [`endpoints`] has the healthy instances by name, for readers of the state.
 //!
@@ -20,7 +22,9 @@
 //! every other index was asked to stop it. So no record is ever missing or left over, and nothing has to
 //! search for such records.
 
+mod changed;
 mod check;
+mod consequences;
 pub(crate) mod convert;
 mod counts;
 mod draft;
@@ -52,6 +56,7 @@ pub mod publish;
 pub mod restart;
 pub mod rollout;
 pub mod sandbox;
+pub mod system;
 pub mod tag;
 pub mod validate;
 pub mod version;
@@ -61,4 +66,9 @@ pub(crate) use self::{
     handle::{expire_domains, follow, handle},
     rollout::answer,
 };
-pub use self::{counts::Counts, live::Lrps, report::REASON_BYTES_MAX, summary::Summary};
+pub use self::{
+    counts::Counts,
+    live::{Lrps, Record},
+    report::REASON_BYTES_MAX,
+    summary::Summary,
+};

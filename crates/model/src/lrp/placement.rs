@@ -3,30 +3,27 @@
 use std::sync::Arc;
 
 use super::{
+    Lrps,
     actual::{Actual, ActualKey, Phase, Presence},
-    command::{AuctionResults, PLACED_MAX},
+    command::{AuctionResults, PLACED_MAX, Placement},
+    convergence,
     draft::Draft,
     handle::Decision,
+    live::Record,
     tag::ModificationTag,
 };
 use crate::{
-    auction::Constraints,
-    ids::{Incarnation, NodeId},
+    auction::{Constraints, plan::ERROR_BYTES_MAX},
+    ids::Incarnation,
     rejection::{Rejection, check_size},
     state::State,
     time::Timestamp,
 };
 
-/// In bytes. An auction writes about fifty.
-const ERROR_BYTES_MAX: usize = 1_024;
-
 /// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
 /// takes them.
 pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Decision {
-    if place.placements.len() + place.failures.len() > PLACED_MAX {
-        let what = "placements and failures in one command".to_owned();
-        return Err(Rejection::TooMany { what, count_max: PLACED_MAX as u64 });
-    }
+    check_count(place.placements.len() + place.failures.len())?;
     for failure in &place.failures {
         check_size("the error of a placement", &failure.error, ERROR_BYTES_MAX)?;
     }
@@ -37,7 +34,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
             continue;
         };
         let fits = fits(state, &draft, placement.instance.cell, &actual)
-            && is_allowed(state, &draft, &placement.key, placement.instance.cell.node, &actual);
+            && is_allowed(state, &draft, &placement.key, placement.instance.cell, &actual);
         sometimes!("a placement finds its cell full or gone", !fits);
         if fits {
             draft.claim(&placement.key, placement.instance);
@@ -53,6 +50,47 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
         }
     }
     Ok(draft.into_events())
+}
+
+/// Evacuates running instances to the cells that a [rebalance](crate::auction::rebalance()) has chosen.
+pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw: u128) -> Decision {
+    check_count(moves.len())?;
+    let mut draft = Draft::new(state, at);
+    for Placement { key, tag, instance } in moves {
+        let Some(actual) = draft.actual(key, Presence::Ordinary).filter(|actual| actual.tag == *tag) else {
+            continue;
+        };
+        let has_room = fits(state, &draft, instance.cell, &actual)
+            && is_allowed(state, &draft, key, instance.cell, &actual);
+        if has_room && draft.lrps.may_rebalance(key) {
+            sometimes!("a rebalance moves an instance");
+            convergence::evacuate(&mut draft, key, draw);
+            draft.claim(key, *instance);
+        }
+    }
+    Ok(draft.into_events())
+}
+
+impl Lrps {
+    /// Whether an index has one healthy instance that another cell could run, and no update is replacing it.
+    pub(crate) fn may_rebalance(&self, key: &ActualKey) -> bool {
+        let is_steady = |record: Record<'_>| {
+            record.actual.is_running() && !record.actual.is_idle() && convergence::is_movable(self, &record)
+        };
+        self.record(key, Presence::Ordinary).is_some_and(is_steady)
+            && self.record(key, Presence::Evacuating).is_none()
+            && !self.indexes.updates.contains_key(&key.guid)
+    }
+}
+
+fn check_count(count: usize) -> Result<(), Rejection> {
+    if count <= PLACED_MAX {
+        return Ok(());
+    }
+    Err(Rejection::TooMany {
+        what: "placements and failures in one command".to_owned(),
+        count_max: PLACED_MAX as u64,
+    })
 }
 
 /// The record of a waiting index, unless it has changed since the auction.
@@ -76,8 +114,14 @@ fn fits(state: &State, draft: &Draft, cell: Incarnation, actual: &Actual) -> boo
     used.is_within(host.capacity)
 }
 
-/// Whether the pins and fixed ports of an instance allow a node. A volume may have moved since the auction.
-fn is_allowed(state: &State, draft: &Draft, key: &ActualKey, node: NodeId, actual: &Actual) -> bool {
-    let constraints = Constraints::of_instance(state, key, actual.bindings.as_deref());
-    constraints.allow(node) && constraints.taken_port(draft.lrps.fixed_ports(node)).is_none()
+/// Whether the constraints of an instance allow a cell. Labels and volumes may have changed since the auction.
+fn is_allowed(state: &State, draft: &Draft, key: &ActualKey, cell: Incarnation, actual: &Actual) -> bool {
+    let Some(desired) = draft.lrps.desired(key.guid.as_str()) else { return false };
+    let definition = draft.lrps.definition_of(desired, actual.version);
+    let constraints = Constraints::of_instance(state, key, &definition);
+    constraints.still_allow(state, cell.node)
+        && constraints.taken_port(draft.lrps.fixed_ports(cell.node)).is_none()
+        && constraints
+            .per_cell
+            .is_none_or(|limit| draft.lrps.mates_on(cell, key) < limit.indexes_max as usize)
 }

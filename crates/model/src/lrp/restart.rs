@@ -74,10 +74,7 @@ impl Lrps {
 
 /// The nodes for which the cluster waits, and the end of each wait.
 fn awaited(lrps: &Lrps) -> impl Iterator<Item = (NodeId, Timestamp)> {
-    lrps.restarts.iter().filter_map(|(node, restart)| match restart {
-        Restart::Away { until, .. } if !mutant!("away-for-ever") => Some((*node, *until)),
-        Restart::Away { .. } | Restart::Over { .. } => None,
-    })
+    lrps.indexes.awaited.iter().filter(|_| !mutant!("away-for-ever")).map(|(node, until)| (*node, *until))
 }
 
 /// The nodes that did not return in time.

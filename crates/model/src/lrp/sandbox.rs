@@ -13,7 +13,7 @@ use super::{
     cell::{cell_id, parse_cell_id},
     convert::{Convert, both_ways},
 };
-use crate::{ids::NodeId, volumes::VolumeName};
+use crate::{encoding::added, ids::NodeId, labels::Selector, volumes::VolumeName};
 
 /// The mode of a file whose manifest has none.
 const FILE_MODE: u32 = 0o644;
@@ -28,6 +28,9 @@ pub struct Sandbox {
     pub files: Vec<File>,
     /// The only cell that may run it. Volumes pin it too: see [`crate::volumes::pin`].
     pub cell: Option<NodeId>,
+    /// The field `where`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub selector: Selector,
 }
 
 /// Membership in a [network](super::network).
@@ -99,8 +102,8 @@ pub(super) fn mode_of(file: &wire::File) -> Option<u32> {
 }
 
 both_ways! {
-    Sandbox = DesiredLrpCreate { container, network, volumes, files, cell; ..Default::default() }
-    Sandbox = TaskCreate { container, network, volumes, files, cell; ..Default::default() }
+    Sandbox = DesiredLrpCreate { container, network, volumes, files, cell, selector; ..Default::default() }
+    Sandbox = TaskCreate { container, network, volumes, files, cell, selector; ..Default::default() }
     Network = Network { name, names }
 }
 
@@ -163,5 +166,17 @@ impl Convert<Option<NodeId>> for String {
 impl Convert<String> for Option<NodeId> {
     fn convert(&self) -> String {
         self.map(cell_id).unwrap_or_default()
+    }
+}
+
+impl Convert<Selector> for wire::Selector {
+    fn convert(&self) -> Selector {
+        Selector::try_from(self).unwrap_or_default()
+    }
+}
+
+impl Convert<wire::Selector> for Selector {
+    fn convert(&self) -> wire::Selector {
+        self.into()
     }
 }

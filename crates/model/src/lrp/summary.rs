@@ -39,7 +39,7 @@ impl Lrps {
         let starts_within = STARTS_WITHIN.max(start_timeout);
         let (mut summary, mut late) = (Summary::default(), None);
         let (mut crashed, mut unplaced) = (None, None);
-        for (key, group) in self.groups_of(&desired.guid).take_while(|(key, _)| key.index < wanted) {
+        for (key, group) in self.desired_groups(desired) {
             let Some((presence, actual)) = group.resolved(None) else { continue };
             let record = Record { key, presence, actual };
             match &actual.phase {

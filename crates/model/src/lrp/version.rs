@@ -59,7 +59,7 @@ impl Health {
 }
 
 /// The parts of a version that a cell needs to run an instance.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
     pub definition: Arc<Definition>,
     pub health: Option<Health>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Member,
-    handle::{INVITATIONS_MAX, USES_MAX},
+    handle::{INVITATIONS_MAX, uses_max},
 };
 use crate::state::State;
 
@@ -28,7 +28,8 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
     if invitations.len() > INVITATIONS_MAX {
         return Err(format!("{} invitations", invitations.len()));
     }
-    let odd =
-        invitations.iter().find(|(id, invitation)| **id != invitation.id || invitation.uses_left > USES_MAX);
+    let odd = invitations.iter().find(|(id, invitation)| {
+        **id != invitation.id || invitation.uses_left > uses_max(invitation.worker.as_ref())
+    });
     odd.map_or(Ok(()), |(id, invitation)| Err(format!("invitation {id}: {invitation:?}")))
 }

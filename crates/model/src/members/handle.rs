@@ -11,17 +11,22 @@ use crate::{
     command::NewCluster,
     event::Event,
     ids::NodeId,
-    nodes,
+    labels, nodes,
     rejection::{Rejection, check_size},
     reply::CommandOutput,
     state::State,
     time::Timestamp,
-    volumes,
+    versions, volumes,
+    workers::WorkerTerms,
 };
 
 pub(super) const INVITATIONS_MAX: usize = 1_000;
-/// Nodes that may join with one invitation.
-pub(super) const USES_MAX: u32 = 1_000;
+/// The most servers. Each keeps two connections to the leader, which accepts 128.
+pub const SERVERS_MAX: usize = 65;
+/// Servers that may join with one invitation.
+const USES_MAX: u32 = 1_000;
+/// Workers that may join with one invitation. Machines of an autoscaling group come and go.
+const WORKER_USES_MAX: u32 = 100_000;
 /// From a minute to a year.
 const LIFETIME_SECS: RangeInclusive<u64> = 60..=365 * 24 * 3_600;
 /// Longer than any name of a host with its port.
@@ -31,7 +36,7 @@ type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> Decision {
     match command {
-        MembersCommand::Invite(invite) => self::invite(state, at, invite),
+        MembersCommand::Invite(invite) => self::invite(state, at, invite, None),
         MembersCommand::Withdraw { id } => withdraw(&state.members, *id),
         MembersCommand::Admit(admit) => self::admit(state, at, admit),
         MembersCommand::SetRole { node, role, seen, lose_volumes } => {
@@ -79,16 +84,18 @@ pub(crate) fn may_belong_to(state: &State, node: NodeId, key: KeyHash) -> bool {
     match state.members.get(node) {
         Some(Member::Present(present)) => present.key == key,
         Some(Member::Removed(_)) => false,
+        None if state.is_worker(node) || state.workers.by_key(key).is_some() => false,
         None => !state.is_gone(node) && state.members.with_key(key).is_none(),
     }
 }
 
-/// The members of a new cluster: one node. All others are removed, and no join token stays valid.
+/// The members of a new cluster: one node. All others are removed, and no join token stays valid. Workers
+/// stay, with their labels and volumes.
 pub(crate) fn replace_all(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let others = state.members.present().filter(|(node, _)| *node != new.node);
-    let removed = others.map(|(node, present)| {
+    let removed = others.flat_map(|(node, present)| {
         let removed = Removed { key: present.key, at, by: "".into(), changed: state.index() };
-        changed(node, Member::Removed(removed))
+        [changed(node, Member::Removed(removed))].into_iter().chain(labels::remove(state, node))
     });
     let member = Present {
         key: new.key,
@@ -102,14 +109,15 @@ pub(crate) fn replace_all(state: &State, at: Timestamp, new: &NewCluster) -> Vec
     removed.chain([changed(new.node, Member::Present(member))]).chain(ended.map(Event::Members)).collect()
 }
 
-/// Expired invitations make room for the new one.
-fn invite(state: &State, at: Timestamp, invite: &Invite) -> Decision {
+/// Invites servers, or workers on these terms. Expired invitations make room for the new one.
+pub(crate) fn invite(state: &State, at: Timestamp, invite: &Invite, worker: Option<WorkerTerms>) -> Decision {
     let Invite { id, hash, lifetime_secs, uses, learner, replaces } = *invite;
     if !LIFETIME_SECS.contains(&lifetime_secs) {
         return Err(invalid("the lifetime of a join token", "it must be between a minute and 365 days"));
     }
-    if !(1..=USES_MAX).contains(&uses) {
-        return Err(invalid("the uses of a join token", &format!("they must be between 1 and {USES_MAX}")));
+    let uses_max = uses_max(worker.as_ref());
+    if !(1..=uses_max).contains(&uses) {
+        return Err(invalid("the uses of a join token", &format!("they must be between 1 and {uses_max}")));
     }
     if let Some(replaced) = replaces {
         find(&state.members, replaced)?;
@@ -124,10 +132,25 @@ fn invite(state: &State, at: Timestamp, invite: &Invite) -> Decision {
         return Err(Rejection::TooMany { what, count_max: INVITATIONS_MAX as u64 });
     }
     let expires_at = at.after(Duration::from_secs(lifetime_secs));
-    let invitation = Invitation { id, hash, expires_at, uses_left: uses, learner, replaces };
+    let invitation = Invitation { id, hash, expires_at, uses_left: uses, learner, replaces, worker };
     let ended = expired.into_iter().map(|id| MembersEvent::InvitationEnded { id });
     let events = ended.chain([MembersEvent::InvitationChanged(Arc::new(invitation))]);
     Ok((CommandOutput::Invited { id }, events.map(Event::Members).collect()))
+}
+
+pub(super) fn uses_max(worker: Option<&WorkerTerms>) -> u32 {
+    if worker.is_some() { WORKER_USES_MAX } else { USES_MAX }
+}
+
+/// Refuses another server if the cluster has [`SERVERS_MAX`]. A lost server that the new one `replaces` does
+/// not count.
+///
+/// # Errors
+/// [`Rejection::TooManyServers`].
+pub fn check_room(state: &State, replaces: Option<NodeId>) -> Result<(), Rejection> {
+    let replaced = replaces.filter(|node| state.record(*node).is_none_or(|record| record.lost));
+    let servers = state.members.present().filter(|(node, _)| Some(*node) != replaced).count();
+    if servers < SERVERS_MAX { Ok(()) } else { Err(Rejection::TooManyServers) }
 }
 
 fn withdraw(members: &Members, id: InvitationId) -> Decision {
@@ -151,8 +174,15 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         }
         _ => {}
     }
-    let invitation = state.members.invitation(admit.invitation);
-    let invitation = invitation.filter(|known| known.admits(admit.hash, at)).ok_or(Rejection::NotInvited)?;
+    let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
+    let is_for_workers = invitation.worker.is_some() && !mutant!("worker-token-admits-member");
+    if is_for_workers || state.workers.by_key(admit.key).is_some() {
+        return Err(Rejection::OtherKind);
+    }
+    // Earlier binaries do not know this rule.
+    if state.allows(versions::BUDGETS) {
+        check_room(state, invitation.replaces)?;
+    }
     check_size("the address of a node", &admit.address, ADDRESS_BYTES_MAX)?;
     let node = free_id(state)?;
     let member = Present {
@@ -175,7 +205,7 @@ pub fn free_id(state: &State) -> Result<NodeId, Rejection> {
     }
     let of_members = state.members.members.get_max().map(|(node, _)| node.0);
     let of_nodes = state.nodes.get_max().map(|(node, _)| node.0);
-    let free = of_members.max(of_nodes).unwrap_or(0).checked_add(1);
+    let free = of_members.max(of_nodes).unwrap_or(0).max(state.workers.highest().0).checked_add(1);
     free.map(NodeId).ok_or_else(|| Rejection::TooMany { what: "node ids".to_owned(), count_max: u64::MAX })
 }
 
@@ -210,6 +240,7 @@ fn remove(state: &State, at: Timestamp, node: NodeId, by: &Arc<str>) -> Decision
     let removed = Removed { key: present.key, at, by: Arc::clone(by), changed: state.index() };
     let mut events = vec![changed(node, Member::Removed(removed))];
     events.extend(record.into_iter().flat_map(|record| nodes::end(state, record)));
+    events.extend(labels::remove(state, node));
     Ok((CommandOutput::Done, events))
 }
 

@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auth::token::SecretHash,
+    encoding::added,
     ids::{InvalidId, NodeId, from_hex, invalid},
     time::Timestamp,
+    workers::WorkerTerms,
 };
 
 /// A used-up invitation expires after this time at the latest. Until then, the machine that used it last can
@@ -30,6 +32,9 @@ pub struct Invitation {
     pub learner: bool,
     /// The node that the new one replaces.
     pub replaces: Option<NodeId>,
+    /// Set if it admits workers, and no servers.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub worker: Option<WorkerTerms>,
 }
 
 impl Invitation {
@@ -43,7 +48,7 @@ impl Invitation {
     }
 
     /// The invitation after one more node has joined with it.
-    pub(super) fn used(&self, now: Timestamp) -> Self {
+    pub(crate) fn used(&self, now: Timestamp) -> Self {
         if mutant!("token-used-twice") {
             return self.clone();
         }

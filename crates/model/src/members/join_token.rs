@@ -1,5 +1,5 @@
 //! The text with which a new machine joins: `cap1-` and 48 hexadecimal digits, `@`, and the addresses of
-//! members.
+//! members. A worker's token has a `w` before the digits.
 
 use std::{fmt, str::FromStr};
 
@@ -9,6 +9,7 @@ use super::InvitationId;
 use crate::{auth::token::SecretHash, ids::from_hex};
 
 const START: &str = "cap1-";
+const WORKER: &str = "w";
 /// More addresses than any token has.
 const ADDRESSES_MAX: usize = 16;
 
@@ -18,6 +19,9 @@ pub struct JoinToken {
     pub secret: [u8; 16],
     /// `host:port` of members, for peers; at least one.
     pub addresses: Vec<String>,
+    /// Whether the invitation is for workers. A machine needs to know that before it opens any port. The
+    /// cluster does not rely on it.
+    pub is_worker: bool,
 }
 
 /// Says what is wrong with a token, without repeating its secret.
@@ -39,7 +43,7 @@ impl JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(START)?;
+        write!(f, "{START}{}", if self.is_worker { WORKER } else { "" })?;
         self.id.0.iter().chain(&self.secret).try_for_each(|byte| write!(f, "{byte:02x}"))?;
         write!(f, "@{}", self.addresses.join(","))
     }
@@ -56,6 +60,7 @@ impl FromStr for JoinToken {
         let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(unmarked))?;
         let (digits, addresses) =
             rest.split_once('@').ok_or(InvalidJoinToken("@HOST:PORT is missing at its end"))?;
+        let (digits, is_worker) = digits.strip_prefix(WORKER).map_or((digits, false), |rest| (rest, true));
         let bytes: [u8; 24] = from_hex(digits)
             .ok_or(InvalidJoinToken("it must have 48 hexadecimal digits before the @; copy it again"))?;
         let (id, secret) = bytes.split_at(8);
@@ -72,6 +77,7 @@ impl FromStr for JoinToken {
             id: InvitationId(id.try_into().expect("eight bytes")),
             secret: secret.try_into().expect("sixteen bytes"),
             addresses,
+            is_worker,
         })
     }
 }
@@ -93,7 +99,11 @@ mod tests {
             id: InvitationId([1; 8]),
             secret: [0xab; 16],
             addresses: vec!["10.0.0.1:8741".to_owned(), "[::1]:1".to_owned()],
+            is_worker: false,
         };
+        let of_worker = JoinToken { is_worker: true, ..token.clone() };
+        assert!(of_worker.to_string().starts_with("cap1-w0101"));
+        assert_eq!(of_worker.to_string().parse(), Ok(of_worker));
         let text = token.to_string();
         assert!(
             text.starts_with("cap1-0101010101010101abab") && text.ends_with("@10.0.0.1:8741,[::1]:1"),

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Authority, Invitation, InvitationId, KeyHash};
 use crate::{
+    auth::token::SecretHash,
     ids::NodeId,
+    rejection::Rejection,
     rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     time::Timestamp,
 };
@@ -141,6 +143,16 @@ impl Members {
 
     pub fn invitation(&self, id: InvitationId) -> Option<&Invitation> {
         self.invitations.get(&id).map(|invitation| &**invitation)
+    }
+
+    /// The invitation, if another machine may join with a secret of this hash.
+    pub(crate) fn admitting(
+        &self,
+        id: InvitationId,
+        hash: SecretHash,
+        now: Timestamp,
+    ) -> Result<&Invitation, Rejection> {
+        self.invitation(id).filter(|known| known.admits(hash, now)).ok_or(Rejection::NotInvited)
     }
 
     pub fn authority(&self) -> Option<&Arc<Authority>> {

@@ -16,14 +16,14 @@ pub mod plan;
 pub use self::{
     authority::Authority,
     command::{Admit, Invite, MembersCommand, Raise},
-    handle::free_id,
+    handle::{SERVERS_MAX, check_room, free_id},
     invitation::{Invitation, InvitationId},
     join_token::JoinToken,
     live::{Member, Members, MembersEvent, Present, Removed, Role},
 };
 pub(crate) use self::{
     check::check,
-    handle::{begin, handle, may_belong_to, replace_all},
+    handle::{begin, handle, invite, may_belong_to, replace_all},
 };
 
 use std::{fmt, str::FromStr};

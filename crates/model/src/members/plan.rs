@@ -20,8 +20,8 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 const STEADY_MIN: Duration = Duration::from_secs(10);
 /// The time in which a removed node learns of its removal.
 const REMOVED_KEPT: Duration = Duration::from_secs(10);
-/// A member that has not started within this time of joining is removed.
-const STARTS_WITHIN: Duration = Duration::from_secs(3_600);
+/// A machine that has not started within this time of joining is removed.
+pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// Raft's membership on the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -32,6 +32,7 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
     for node in &mut nodes {
         node.lock = sequence.options.locks.get(&node.name).cloned();
         node.secrets = sequence.options.secrets.get(&node.name).cloned();
+        node.placement = sequence.options.placements.get(&node.name).cloned();
     }
     Sequence {
         is_request: body.request == Some(true),
@@ -40,6 +41,7 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
         timeout: body.timeout.as_ref().and_then(timing_checks::wait),
         nodes,
         options: sequence.options.request.clone(),
+        selector: sequence.options.selector.clone(),
         ..Sequence::empty(sequence.name.clone())
     }
 }
@@ -109,6 +111,7 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
         timeout: node.timeout.as_ref().and_then(timing_checks::wait),
         lock: None,
         secrets: None,
+        placement: None,
     }
 }
 

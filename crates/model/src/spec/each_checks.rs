@@ -79,7 +79,7 @@ fn check_parallel(node: &Node, findings: &mut SequenceFindings<'_>) {
     if parallel.value == 0 {
         findings.error(Rule::N9, parallel.at, invalid("parallel", "0", "a number above 0"));
     }
-    if node.each.is_none() {
+    if node.each.is_none() && node.everywhere.is_none() {
         let message = "field 'parallel' needs 'each'";
         findings.error(Rule::N18, parallel.at, message);
     }

@@ -17,7 +17,8 @@ mapping! {
         /// Capstan's own: the time limit of its requests.
         timeout: Text = "timeout",
         nodes: Nodes<Node> = "nodes",
-        /// Capstan's own; `sequence_options` reads these three.
+        /// Capstan's own; `sequence_options` reads these four.
+        _where: Ignored = "where",
         _limit: Ignored = "limit",
         _priority: Ignored = "priority",
         _triggers: Ignored = "triggers",
@@ -73,7 +74,10 @@ mapping! {
         timeout: Text = "timeout",
         condition: Text = "if",
         branches: Marked<Entries<Text>> = "eq",
-        /// Capstan's own; `sequence_options` reads these three.
+        /// Capstan's own; `sequence_options` reads these six.
+        _where: Ignored = "where",
+        everywhere: Ignored = "everywhere",
+        _skip_down: Ignored = "skip_down",
         _lock: Ignored = "lock",
         _secrets: Ignored = "secrets",
         _secret_files: Ignored = "secret_files",

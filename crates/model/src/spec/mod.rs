@@ -54,7 +54,7 @@ pub use self::{
     options::RequestOptions,
     request_list::{ListedArg, ListedRequest},
     rule::Rule,
-    sequence::{AclRule, Arg, ArgKind, Condition, Node, Rename, Sequence, Work},
+    sequence::{AclRule, Arg, ArgKind, Condition, Node, Placement, Rename, Sequence, Work},
 };
 use crate::{
     text_file::Position,

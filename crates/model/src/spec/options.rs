@@ -1,5 +1,5 @@
-//! The options that both formats have: `limit`, `priority` and `triggers` of a request, and `lock` and the
-//! secrets of a job.
+//! The options that both formats have: `limit`, `priority` and `triggers` of a request, and `lock`,
+//! `where`, `everywhere` and the secrets of a job.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,14 +7,19 @@ use super::{
     Arg, Position, Rule,
     decode::Reader,
     did_you_mean,
-    strict::Fields,
+    strict::{CheckReferences, Fields},
     triggers,
     yaml::{Marked, Text, Tree, Value},
 };
 use crate::{
+    labels::WORKER,
     secrets::{SECRETS_USED_MAX, SecretName, SecretRefs},
+    steps::{Data, Scope},
     triggers::TriggerSpec,
-    workflow::locks::{LockRule, PRIORITY_MAX},
+    workflow::{
+        json::JsonText,
+        locks::{LockRule, PRIORITY_MAX},
+    },
 };
 
 /// The options of a request type.
@@ -103,6 +108,26 @@ impl Reader<'_> {
         }
         let by = by.into_iter().map(|arg| arg.value.into()).collect();
         Some(LockRule { name, by, max: max.filter(|_| self.failures == before)? })
+    }
+
+    /// The value of `where` or `everywhere`. Values with expressions are checked when they are known.
+    pub(super) fn selector(&mut self, tree: &Tree, field: &str, check: &mut CheckReferences<'_>) -> Data {
+        if !matches!(tree.value, Value::Mapping(_)) {
+            self.unexpected(tree, field, "labels such as {role: db}, or {} for any machine");
+            return Data::Mapping(Vec::new());
+        }
+        let before = self.failures;
+        let selector = self.data(tree, field, Some(check));
+        let known = selector.fields().iter().map(|(key, value)| {
+            let any = Data::Literal(JsonText::string(WORKER));
+            (key.clone(), if value.expressions().is_empty() { value.clone() } else { any })
+        });
+        if self.failures == before
+            && let Err(invalid) = Data::Mapping(known.collect()).render_selector(&Scope::default())
+        {
+            self.fail(Rule::P1, tree.at, format!("'{field}': {invalid}"));
+        }
+        selector
     }
 
     pub(super) fn secret_refs(&mut self, env: Option<&Tree>, files: Option<&Tree>) -> SecretRefs {

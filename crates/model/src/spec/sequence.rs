@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Backoff, RequestOptions, Wait};
 use crate::{
     secrets::{JobSecrets, SecretName, SecretRefs},
-    steps::{ArgRules, Frame},
+    steps::{ArgRules, Data, Frame},
     triggers::When,
     workflow::locks::LockRule,
 };
@@ -37,13 +37,26 @@ pub struct Sequence {
     /// Empty if it has none.
     pub description: Arc<str>,
     pub options: RequestOptions,
+    /// Its `where`: one machine runs its jobs. Only in Spin Cycle's format.
+    pub selector: Option<Data>,
 }
 
 impl Sequence {
     /// A sequence that does nothing, and is not a request.
     pub(super) fn empty(name: Arc<str>) -> Self {
         let (args, acl, nodes, description, options) = Default::default();
-        Self { name, is_request: false, args, acl, timeout: None, nodes, frame: None, description, options }
+        Self {
+            name,
+            is_request: false,
+            args,
+            acl,
+            timeout: None,
+            nodes,
+            frame: None,
+            description,
+            options,
+            selector: None,
+        }
     }
 
     /// The secrets that it names itself, without those of the sequences that it calls.
@@ -61,8 +74,12 @@ impl Sequence {
 
     /// Whether it uses anything that clusters before [`crate::versions::BUDGETS`] would ignore.
     pub fn is_beyond_spin_cycle(&self) -> bool {
-        let has_options = |node: &Node| node.lock.is_some() || node.secrets.is_some();
-        self.frame.is_some() || !self.options.is_empty() || self.nodes.iter().any(has_options)
+        let has_options =
+            |node: &Node| node.lock.is_some() || node.secrets.is_some() || node.placement.is_some();
+        self.frame.is_some()
+            || self.selector.is_some()
+            || !self.options.is_empty()
+            || self.nodes.iter().any(has_options)
     }
 
     /// The nodes on which a node depends directly or through others, by position, descending.
@@ -143,6 +160,16 @@ pub struct Node {
     pub timeout: Option<Wait>,
     pub lock: Option<LockRule>,
     pub secrets: Option<Arc<JobSecrets>>,
+    pub placement: Option<Placement>,
+}
+
+/// The machines of a node. The expressions of a selector read the node's args.
+#[derive(Debug, Clone)]
+pub enum Placement {
+    /// Each expansion runs on one matching machine.
+    Where(Data),
+    /// There is an expansion for each matching machine.
+    Everywhere { selector: Data, skip_down: bool },
 }
 
 /// The work of a node.

@@ -99,12 +99,22 @@ impl StepsBuilder {
         }
         if let Some(each) = &step.each {
             let is_listed = each.items.expressions().into_iter().all(is_known);
-            if !is_listed || items(&each.items, scope)?.is_empty() || each.condition.is_some() {
+            if is_listed && each.is_everywhere {
+                each.items.render_selector(scope).map_err(|invalid| format!("everywhere: {invalid}"))?;
+            } else if !is_listed || items(&each.items, scope)?.is_empty() {
+                return Ok(false);
+            }
+            if each.condition.is_some() {
                 return Ok(false);
             }
         }
         for expression in step.expressions().into_iter().filter(|expression| is_known(expression)) {
             expression.evaluate(scope)?;
+        }
+        if let Some(selector) =
+            self.frame.selector(step).filter(|data| data.expressions().into_iter().all(is_known))
+        {
+            selector.render_selector(scope).map_err(|invalid| format!("where: {invalid}"))?;
         }
         if let Some(image) = step.environment.image.as_ref().filter(|image| image.expressions().all(is_known))
         {

@@ -11,9 +11,10 @@ use crate::{
         Label,
         approval::MESSAGE_BYTES_MAX,
         chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
-        job::{is_approval, is_child},
+        job::{is_approval, is_child, takes_slot},
         json::{JsonMap, JsonText},
         parallel::{Expansion, ParallelSpec},
+        parts::PartList,
         terms::{JobTerms, Terms},
     },
 };
@@ -35,7 +36,10 @@ pub const ITEMS_MAX: usize = 9_990;
 impl Frame {
     /// The chain and the terms of a request that runs this frame. `scope` has the values that are known
     /// before any of its steps has run.
-    pub(super) fn into_chain(self, name: &str, mut scope: Scope) -> Result<(ValidChain, Terms), String> {
+    pub(super) fn into_chain(mut self, name: &str, mut scope: Scope) -> Result<(ValidChain, Terms), String> {
+        if self.workspace == Workspace::Own {
+            self.workspace_types = self.find_workspace_types();
+        }
         let count = match &self.shape {
             Shape::Each { items, .. } => items.len(),
             _ => self.steps.len(),
@@ -44,12 +48,12 @@ impl Frame {
         let places = || (1..last.0).map(JobPlace);
         let mut jobs = vec![new_job(JobPlace(0), format!("{name}_begin").into(), "noop".into())];
         jobs[0].bytes = Label::Frame.to_bytes();
-        let mut terms = BTreeMap::new();
+        let (mut terms, mut parts) = (BTreeMap::new(), PartList::default());
         for place in places() {
             let step = self.step(place).expect("each place between the noops has a step");
             scope.others.extend(self.item(place).map(|item| ("item".into(), item.clone())));
             let (job, of_job) =
-                self.job(step, place, &scope).map_err(|e| format!("step {}: {e}", step.name))?;
+                self.job(step, place, &scope, &mut parts).map_err(|e| format!("step {}: {e}", step.name))?;
             jobs.push(job);
             terms.extend((of_job != JobTerms::default()).then_some((place, of_job)));
             let before =
@@ -67,18 +71,26 @@ impl Frame {
         };
         let sequences = vec![SequenceSpec { begin: JobPlace(0), parent: None, retry: 0, retry_wait: None }];
         let chain = ValidChain::try_from(ChainParts { jobs, sequences, parallels });
-        let terms = Terms { jobs: terms, frame: Some(Arc::new(self)), ..Terms::default() };
+        let terms =
+            Terms { jobs: terms, parts: parts.parts, frame: Some(Arc::new(self)), ..Terms::default() };
         Ok((chain.expect("steps need only earlier ones"), terms))
     }
 
-    fn job(&self, step: &Step, place: JobPlace, scope: &Scope) -> Result<(JobSpec, JobTerms), String> {
-        let mut job = new_job(place, step.name.clone(), self.job_type(step, scope)?);
+    fn job(
+        &self,
+        step: &Step,
+        place: JobPlace,
+        scope: &Scope,
+        parts: &mut PartList,
+    ) -> Result<(JobSpec, JobTerms), String> {
+        let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope)? };
+        let mut job = new_job(place, step.name.clone(), job_type);
         let mut terms = JobTerms::default();
         let is_own = is_child(&job.job_type);
         job.idempotent = is_own || step.idempotent;
-        // A child in the workspace stays on this request's owner. See `ValidChain::job_types`.
-        if is_own && self.workspace != Workspace::None && self.needs_images(step) {
-            job.bytes = Bytes::from_static(CONTAINER.as_bytes());
+        if takes_slot(&job.job_type) {
+            let (needs, sharing) = self.part(step, &job.job_type, scope)?;
+            terms.part = Some(parts.add(needs, sharing));
         }
         // The options of an `each` belong to its items, and those of a step in a frame of its own to it there.
         let is_outer =
@@ -108,13 +120,17 @@ impl Frame {
         Ok((job, terms))
     }
 
-    /// A step that may be skipped must not wait for a lock, a plugin, images or a decision. So its job is a
-    /// [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own.
+    /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job
+    /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
+    /// holds for a step whose `where` reads outputs.
     fn job_type(&self, step: &Step, scope: &Scope) -> Result<Arc<str>, String> {
         let is_known = |expression: &Expression| self.knows(expression, scope);
         let runs =
             step.condition.as_ref().map(|condition| is_known(condition).then(|| condition.holds(scope)));
         let runs = runs.unwrap_or(Some(Ok(true))).transpose()?;
+        let is_machine_open = self
+            .selector(step)
+            .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_known));
         let job_type = match &step.action {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,
@@ -122,6 +138,8 @@ impl Frame {
             _ if runs == Some(false) || runs.is_none() && step.lock.is_some() => GROUP,
             Action::Approve(message) if runs.is_some() && message.expressions().all(is_known) => "approval",
             Action::Approve(_) => GROUP,
+            Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,
+            Action::Job { job_type, .. } if is_machine_open && takes_slot(job_type) => GROUP,
             Action::Job { job_type, .. } if runs.is_some() || &**job_type == "http-request" => job_type,
             Action::Job { .. } => GROUP,
             Action::Sleep(_) => "sleep",

@@ -36,7 +36,7 @@ pub struct Expression(Arc<str>);
 pub(crate) type Reference<'a> = Vec<&'a str>;
 
 /// The values of expressions.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     pub args: JsonMap,
     /// As `STEP.OUTPUT`.

@@ -7,12 +7,15 @@
 //!
 //! * `expression`, `template`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
-//! * `work`: what the node does for one try.
+//! * `placement`: the machines on which steps run.
+//! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 
 mod args;
 mod build;
 mod chain;
 mod expression;
+mod placement;
+mod run;
 mod template;
 mod work;
 
@@ -27,14 +30,15 @@ pub(crate) use self::{
     args::check_arg,
     build::StepsBuilder,
     expression::{Reference, request_outputs},
-    work::check_network,
+    run::check_network,
 };
 pub use self::{
     args::{ArgRules, ArgType},
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
     expression::{Expression, Scope},
+    run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun},
     template::{Data, IN_URL, Template},
-    work::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepTry, Work, url_of_request},
+    work::{StepTry, Work, url_of_request},
 };
 use crate::{
     encoding::added,
@@ -73,6 +77,9 @@ pub struct Frame {
     pub outputs: JsonMap,
     /// Whether a caller sent the file with the request.
     pub is_ad_hoc: bool,
+    /// The job types that the host of its workspace must offer, sorted.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub workspace_types: Vec<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +88,13 @@ pub enum Shape {
     #[default]
     Steps,
     /// A job for each item, all of the only step.
-    Each { items: Vec<JsonText>, parallel: Option<u32> },
+    Each {
+        items: Vec<JsonText>,
+        parallel: Option<u32>,
+        /// The positions of the machines that `skip_down` leaves out.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        skipped: BTreeSet<u32>,
+    },
     /// One step whose job depends on outputs: an approval, or a step with a lock or a plugin.
     Single,
     /// The groups [`GUARDED`] and [`FINALLY`]. The second runs after any end of the first.
@@ -95,7 +108,7 @@ pub enum Workspace {
     /// Each try gets a new directory.
     #[default]
     None,
-    /// The steps share a directory on the first owner of this request.
+    /// The steps share a directory on the host of the first one that runs.
     Own,
     /// They share that of an ancestor.
     Of(RequestId),
@@ -150,6 +163,7 @@ pub enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Each {
+    /// The list; or the selector of `everywhere`, whose items are the names of the matching machines.
     pub items: Data,
     /// The most items that run at a time.
     pub parallel: Option<u32>,
@@ -158,6 +172,11 @@ pub struct Each {
     /// Whether further items start after one has failed.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub runs_all: bool,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_everywhere: bool,
+    /// Whether `everywhere` skips machines that are down, instead of failing.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub skip_down: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +200,9 @@ pub struct Environment {
     /// The network that their containers join.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub network: Option<Template>,
+    /// The value of `where`.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub selector: Option<Data>,
 }
 
 impl Frame {
@@ -199,6 +221,11 @@ impl Frame {
             Shape::Each { items, .. } => items.get((job.0 as usize).checked_sub(1)?),
             _ => self.item.as_ref(),
         }
+    }
+
+    /// Whether a job is for a machine that `skip_down` leaves out.
+    fn skips(&self, job: JobPlace) -> bool {
+        matches!(&self.shape, Shape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
     }
 
     /// Whether any step runs in an image.
@@ -289,7 +316,8 @@ impl Step {
         if let Some(each) = &self.each {
             all.extend(each.items.expressions().into_iter().chain(&each.condition));
         }
-        let Environment { env, dir, image, network, .. } = &self.environment;
+        let Environment { env, dir, image, network, selector, .. } = &self.environment;
+        all.extend(selector.iter().flat_map(Data::expressions));
         all.extend(env.values().chain(dir).chain(image).chain(network).flat_map(Template::expressions));
         match &self.action {
             Action::Script(_) | Action::Group { .. } => {}
@@ -314,6 +342,7 @@ impl Environment {
         merged.dir = own.dir.clone().or(merged.dir);
         merged.image = own.image.clone().or(merged.image);
         merged.network = own.network.clone().or(merged.network);
+        merged.selector = own.selector.clone().or(merged.selector);
         merged
     }
 }

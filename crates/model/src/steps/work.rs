@@ -1,19 +1,18 @@
-//! The work for one try of a step. The owner of the request calls this, never apply.
+//! The work for one try of a step. The nodes that run the request call this, never apply.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_types::{Image, cluster::is_loopback};
+use capstan_types::cluster::is_loopback;
 use serde_json::json;
 
 use super::{
-    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Scope, Shape, Step, Template,
-    Workspace, request_outputs,
+    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepRun,
+    Template, Workspace, placement, request_outputs,
 };
 use crate::{
-    ids::{Epoch, RequestId},
+    ids::RequestId,
     spec::Wait,
     state::State,
-    volumes::VolumeName,
     workflow::{
         chain::JobPlace,
         command::RequestArg,
@@ -23,11 +22,6 @@ use crate::{
         request::LiveRequest,
     },
 };
-
-/// A larger arg or item is not an environment variable. Expressions can still read it.
-pub const ARG_EXPORTED_BYTES_MAX: usize = 32 * 1024;
-/// The name and the value of a variable. Linux takes 128 KiB with `=` and the final NUL.
-const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 2;
 
 /// A step whose turn has come.
 pub struct StepTry<'a> {
@@ -53,40 +47,6 @@ pub enum Work {
     Run(Vec<String>, Process),
     /// Create a job of the try's type with these args, and run it.
     Job(JsonMap, Process),
-}
-
-/// The surroundings of a step's process, without secrets.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Process {
-    pub env: BTreeMap<String, String>,
-    pub dir: Option<String>,
-    /// The request whose directory the step shares.
-    pub workspace: Option<RequestId>,
-    pub files: BTreeMap<Arc<str>, Arc<str>>,
-    pub image: Option<JobImage>,
-}
-
-/// The container of a step or a job.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobImage {
-    pub image: Image,
-    pub network: Option<String>,
-}
-
-impl JobImage {
-    /// # Errors
-    /// The image or the network has an invalid name.
-    pub fn new(image: &str, network: Option<String>) -> Result<Self, String> {
-        network.as_deref().map_or(Ok(()), check_network)?;
-        let parsed = image.parse().map_err(|invalid| format!("image {image:.300}: {invalid}"))?;
-        Ok(Self { image: parsed, network })
-    }
-}
-
-pub(crate) fn check_network(name: &str) -> Result<(), String> {
-    // Cells name a file after it, as they do for a volume.
-    let refused = |_| format!("network {name:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit");
-    name.parse::<VolumeName>().map(drop).map_err(refused)
 }
 
 impl<'a> StepTry<'a> {
@@ -115,11 +75,14 @@ impl<'a> StepTry<'a> {
         Some(Self { state, live, base, frame, job, step, environment, scope })
     }
 
-    /// Whether its `if` is false.
+    /// Whether its `if` is false, or `skip_down` leaves its machine out.
     ///
     /// # Errors
     /// The `if` has no boolean value.
     pub fn is_skipped(&self) -> Result<bool, String> {
+        if self.frame.skips(self.job) {
+            return Ok(true);
+        }
         self.step.condition.as_ref().map_or(Ok(false), |condition| Ok(!condition.holds(&self.scope)?))
     }
 
@@ -131,15 +94,30 @@ impl<'a> StepTry<'a> {
     /// `secrets` has the values of the step's secrets by their variables.
     ///
     /// # Errors
-    /// An expression fails, or the workspace is lost. Another try would fail in the same way.
-    pub fn work(mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
-        self.scope.others.insert("secrets".into(), (&json!(secrets)).into());
+    /// An expression fails, or `everywhere` lacks machines. Another try would fail in the same way.
+    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+        if !self.is_child() {
+            return self.into_run().work(secrets);
+        }
         let (step, scope) = (self.step, &self.scope);
         if let Some(each) = &step.each {
-            let shape = Shape::Each { items: items(&each.items, scope)?, parallel: each.parallel };
             let (condition, continue_on_error) =
                 (each.condition.clone(), step.continue_on_error || each.runs_all);
-            let item = Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
+            let mut item =
+                Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
+            let shape = if each.is_everywhere {
+                let selector = each.items.render_selector(scope).map_err(|e| format!("everywhere: {e}"))?;
+                let (shape, of_item) =
+                    placement::everywhere(self.state, &selector, each.skip_down, each.parallel)?;
+                item.environment.selector = Some(of_item);
+                shape
+            } else {
+                Shape::Each {
+                    items: items(&each.items, scope)?,
+                    parallel: each.parallel,
+                    skipped: Default::default(),
+                }
+            };
             return self.child(shape, vec![item]);
         }
         match &step.action {
@@ -149,21 +127,21 @@ impl<'a> StepTry<'a> {
             Action::Request { request_type, args } => {
                 Ok(Work::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
             }
-            Action::Approve(_) => self.alone(),
-            _ if self.is_child() => self.alone(),
-            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run()?)),
-            Action::Program(words) => {
-                let words = words.iter().map(|word| word.render(scope)).collect::<Result<_, _>>()?;
-                Ok(Work::Run(words, self.process_of_run()?))
-            }
-            Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
-            Action::Job { job_type, args }
-                if &**job_type == "http-request" || job_type.starts_with("lrp/") =>
-            {
-                Ok(Work::Job(args.render_fields(scope)?, Process::default()))
-            }
-            Action::Job { args, .. } => Ok(Work::Job(args.render_fields(scope)?, self.process()?)),
+            _ => self.alone(),
         }
+    }
+
+    /// Cuts a step that starts no child out of its request.
+    pub fn into_run(self) -> StepRun {
+        let skipped = self.is_skipped();
+        let has_process = self.step.action.has_process() && skipped == Ok(false);
+        let workspace = self.workspace().filter(|_| has_process);
+        let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
+        let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
+        let Step { name, action, outputs, .. } = self.step.clone();
+        let step = Step { outputs, environment: self.environment, ..Step::new(name, action) };
+        let scope = self.scope.read_by(&step, has_process);
+        StepRun { step, skipped, scope, files, workspace }
     }
 
     fn alone(&self) -> Result<Work, String> {
@@ -186,6 +164,7 @@ impl<'a> StepTry<'a> {
             base: Some(self.base.id()),
             item: self.frame.item(self.job).cloned(),
             is_ad_hoc: self.frame.is_ad_hoc,
+            workspace_types: self.frame.workspace_types.clone(),
             ..Frame::default()
         };
         let expressions = frame.all_steps().flat_map(Step::expressions);
@@ -205,81 +184,22 @@ impl<'a> StepTry<'a> {
     /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
     fn rendered_environment(&self) -> Result<Environment, String> {
         let mut environment = self.environment.clone();
-        let Environment { env, dir, image, network, .. } = &mut environment;
+        let Environment { env, dir, image, network, selector, .. } = &mut environment;
+        if let Some(selector) = selector {
+            *selector =
+                Data::of_selector(&selector.render_selector(&self.scope).map_err(|e| format!("where: {e}"))?);
+        }
         for template in env.values_mut().chain(dir).chain(image).chain(network) {
             *template = Template::literal(&template.render(&self.scope)?);
         }
         Ok(environment)
     }
 
-    fn shell_command(&self, script: &str) -> Vec<String> {
-        // Many images have no bash.
-        let usual = if self.environment.image.is_some() { "sh" } else { "bash" };
-        let mut words: Vec<&str> =
-            self.environment.shell.as_deref().unwrap_or(usual).split_whitespace().collect();
-        let program = words.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-        match (program, words.len()) {
-            // The last word is `$0`, with which a shell begins its messages.
-            ("bash", 1) => words.extend(["-euo", "pipefail", "-c", script, &self.step.name]),
-            ("sh" | "dash", 1) => words.extend(["-eu", "-c", script, &self.step.name]),
-            ("node" | "perl" | "ruby", _) => words.extend(["-e", script]),
-            _ => words.extend(["-c", script]),
-        }
-        words.into_iter().map(str::to_owned).collect()
-    }
-
-    fn process_of_run(&self) -> Result<Process, String> {
-        let render =
-            |value: &Option<Template>| value.as_ref().map(|text| text.render(&self.scope)).transpose();
-        let network = render(&self.environment.network)?;
-        let image =
-            render(&self.environment.image)?.map(|image| JobImage::new(&image, network)).transpose()?;
-        Ok(Process { image, ..self.process()? })
-    }
-
-    fn process(&self) -> Result<Process, String> {
-        let item = self.scope.others.get_key_value("item");
-        let exported = self.scope.args.iter().chain(item);
-        let exported = exported.filter(|(_, value)| value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
-        let mut env: BTreeMap<_, _> =
-            exported.map(|(name, value)| (name.to_string(), value.to_plain())).collect();
-        for (name, value) in &self.environment.env {
-            let value = value.render(&self.scope)?;
-            if name.len() + value.len() > VARIABLE_BYTES_MAX {
-                return Err(format!(
-                    "env: {name} has more than 128 KiB with its name; pass a file in a workspace"
-                ));
-            }
-            env.insert(name.to_string(), value);
-        }
-        Ok(Process {
-            env,
-            dir: self.environment.dir.as_ref().map(|dir| dir.render(&self.scope)).transpose()?,
-            workspace: self.workspace()?,
-            files: self.base.terms.frame.as_ref().map(|frame| frame.files.clone()).unwrap_or_default(),
-            image: None,
-        })
-    }
-
-    /// A workspace is on the first owner of its request, and ends when the request gets another one.
-    fn workspace(&self) -> Result<Option<RequestId>, String> {
-        let holder = match self.frame.workspace {
-            Workspace::None => return Ok(None),
-            Workspace::Own => self.live.id(),
-            Workspace::Of(holder) | Workspace::IfAlive(holder) => holder,
-        };
-        let is_here = |holder: &LiveRequest| {
-            holder.progress.epoch == Epoch(1) && holder.progress.owner == self.live.progress.owner
-        };
-        if mutant!("workspace-continued-elsewhere") || self.state.requests.get(&holder).is_some_and(is_here) {
-            return Ok(Some(holder));
-        }
-        sometimes!("a step finds its workspace lost");
-        match self.frame.workspace {
-            Workspace::IfAlive(_) => Ok(None),
-            _ => Err("the workspace was lost with its node; a retry of its group starts with the first step"
-                .into()),
-        }
+    /// The request whose directory the try shares. Apply fails a step whose workspace is lost.
+    fn workspace(&self) -> Option<RequestId> {
+        self.live
+            .workspace_holder()
+            .filter(|_| self.live.host(self.job).is_some_and(|host| host.has_workspace))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{definition::TaskDefinition, live::Outcome};
-use crate::{ids::Incarnation, lrp::guid::Guid, time::Timestamp, versions};
+use crate::{encoding::added, ids::Incarnation, lrp::guid::Guid, time::Timestamp, versions};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,9 @@ pub enum TaskCommand {
         /// The incarnation that received the task.
         cell: Incarnation,
         outcome: Outcome,
+        /// Tells the task from a later one with the same guid. Set from [`versions::BUDGETS`] on.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        created_at: Option<Timestamp>,
     },
     Cancel {
         guid: Guid,

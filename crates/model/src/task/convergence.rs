@@ -12,7 +12,7 @@ use super::{
     handle::Draft,
     live::{Phase, TaskEvent},
 };
-use crate::{ids::Incarnation, lrp::guid::Guid, state::State, time::Timestamp};
+use crate::{lrp::guid::Guid, state::State, time::Timestamp};
 
 /// The most steps of one command.
 pub const STEPS_MAX: usize = 256;
@@ -42,7 +42,7 @@ pub enum TaskConvergenceStep {
 /// The steps that are due, at most one for a task.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergenceStep> {
     let tasks = &state.tasks;
-    let gone = tasks.indexes.used.keys().filter(move |cell| is_gone(state, **cell));
+    let gone = tasks.ended_cells.iter().filter(|_| !mutant!("lost-tasks-kept"));
     let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
     let not_started =
         due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(TaskConvergenceStep::NotStarted);
@@ -51,13 +51,6 @@ pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergen
         move |task: &Arc<Task>| task.completed().is_some_and(|done| !state.has_waited(done.at, KEPT_FOR, at));
     let again = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
     lost.chain(not_started).chain(forgotten).chain(again.map(TaskConvergenceStep::CallAgain))
-}
-
-fn is_gone(state: &State, cell: Incarnation) -> bool {
-    if mutant!("lost-tasks-kept") {
-        return false;
-    }
-    state.lrps.host_of(cell).is_none()
 }
 
 pub fn next_due(state: &State) -> Option<Timestamp> {

@@ -30,7 +30,9 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &TaskCommand) -> Dec
     match command {
         TaskCommand::Desire(desire) => self::desire(state, at, desire),
         TaskCommand::Place(place) => self::place(state, at, place),
-        TaskCommand::Ended { guid, cell, outcome } => ended(state, at, guid, *cell, outcome),
+        TaskCommand::Ended { guid, cell, outcome, created_at } => {
+            ended(state, at, (guid, *created_at), *cell, outcome)
+        }
         TaskCommand::Cancel { guid } => cancel(state, at, guid),
         TaskCommand::Delete { guid } => delete(state, guid),
         TaskCommand::Resolving { guid } => resolving(state, at, guid),
@@ -74,7 +76,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
             used.take(task.definition.needs());
             used.is_within(cell.capacity)
         });
-        if fits && Constraints::of(state, task.definition.bindings().as_deref()).allow(placement.cell.node) {
+        if fits && Constraints::of_task(state, &task.definition).still_allow(state, placement.cell.node) {
             draft.change(&task, Phase::Running { cell: placement.cell });
         }
     }
@@ -95,8 +97,15 @@ fn runs_on(phase: &Phase, cell: Incarnation) -> bool {
     *on == cell
 }
 
-fn ended(state: &State, at: Timestamp, guid: &Guid, cell: Incarnation, outcome: &Outcome) -> Decision {
+fn ended(
+    state: &State,
+    at: Timestamp,
+    (guid, created_at): (&Guid, Option<Timestamp>),
+    cell: Incarnation,
+    outcome: &Outcome,
+) -> Decision {
     let task = state.tasks.get(guid.as_str()).filter(|task| runs_on(&task.phase, cell));
+    let task = task.filter(|task| created_at.is_none_or(|created_at| created_at == task.created_at));
     sometimes!("the report of a task comes too late", task.is_none());
     let task = task.ok_or_else(|| Rejection::StaleTask { guid: guid.clone() })?;
     check_size("the result of a task", &outcome.result, RESULT_BYTES_MAX)?;

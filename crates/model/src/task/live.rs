@@ -2,19 +2,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3;
 
 use super::{definition::TaskDefinition, indexes::Indexes, live_rows};
 use crate::{
+    assignment::diff,
     ids::{Incarnation, NodeId},
-    lrp::{cell::Used, guid::Guid},
+    lrp::{Lrps, cell::Used, event::LrpEvent, guid::Guid},
     rows::RowSink,
     time::Timestamp,
 };
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub guid: Guid,
     pub definition: Arc<TaskDefinition>,
@@ -83,6 +84,8 @@ pub enum TaskEvent {
 pub struct Tasks {
     pub(super) by_guid: OrdMap<Guid, Arc<Task>>,
     pub(super) indexes: Indexes,
+    /// The incarnations that run tasks, and whose cell has ended. It follows from the tasks and the cells.
+    pub(super) ended_cells: OrdSet<Incarnation>,
     /// Definitions whose second row is still to come; empty outside a load.
     pub(super) loading: BTreeMap<Guid, TaskDefinition>,
 }
@@ -167,6 +170,18 @@ impl Tasks {
         self.by_guid.get(guid)
     }
 
+    /// Whether no task has changed between two states. Compares only pointers.
+    pub fn is_unchanged(&self, before: &Self) -> bool {
+        self.by_guid.ptr_eq(&before.by_guid)
+    }
+
+    /// At least the nodes whose running tasks differ. A node may come several times.
+    pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
+        let tasks =
+            diff(&before.by_guid, &self.by_guid).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        tasks.filter(|task| task.completed().is_none()).filter_map(|task| Some(task.cell()?.node))
+    }
+
     pub fn len(&self) -> usize {
         self.by_guid.len()
     }
@@ -192,8 +207,29 @@ impl Tasks {
 
     /// The tasks that run on any incarnation of a node.
     pub(crate) fn on_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
+        self.cells_of(node).flat_map(|cell| self.on_cell(cell))
+    }
+
+    /// The incarnations of a node that run tasks.
+    fn cells_of(&self, node: NodeId) -> impl Iterator<Item = Incarnation> {
         let cells = self.indexes.used.range(Incarnation { node, boot: 0, nonce: 0 }..).map(|(cell, _)| *cell);
-        cells.take_while(move |cell| cell.node == node).flat_map(|cell| self.on_cell(cell))
+        cells.take_while(move |cell| cell.node == node)
+    }
+
+    /// Follows the end of a cell, or of the wait for its node. `lrps` includes the event.
+    pub(crate) fn follow(&mut self, lrps: &Lrps, event: &LrpEvent) {
+        let node = match event {
+            LrpEvent::CellChanged(cell) => cell.incarnation.node,
+            LrpEvent::CellEnded { incarnation } => incarnation.node,
+            LrpEvent::Restarted { node, .. } => *node,
+            _ => return,
+        };
+        for cell in self.cells_of(node).collect::<Vec<_>>() {
+            match lrps.host_of(cell) {
+                Some(_) => self.ended_cells.remove(&cell),
+                None => self.ended_cells.insert(cell),
+            };
+        }
     }
 
     /// See [`crate::state::State::callbacks`].
@@ -243,6 +279,9 @@ impl Tasks {
         };
         if let Some(before) = &before {
             self.indexes.remove(before);
+            if let Some(cell) = before.cell().filter(|cell| !self.indexes.used.contains_key(cell)) {
+                self.ended_cells.remove(&cell);
+            }
         }
         if let Some(now) = now {
             self.indexes.add(now);

@@ -7,7 +7,7 @@ use super::{
     live::{Task, TaskRow, Tasks},
 };
 use crate::{
-    lrp::guid::Guid,
+    lrp::{Lrps, guid::Guid},
     rows::{self, Key, KeyReader, LoadError, RowSink, Table},
 };
 
@@ -44,11 +44,13 @@ impl Tasks {
     }
 
     /// Builds the indexes after the last row.
-    pub(crate) fn finish_load(&mut self) -> Result<(), LoadError> {
+    pub(crate) fn finish_load(&mut self, lrps: &Lrps) -> Result<(), LoadError> {
         if let Some(guid) = self.loading.keys().next() {
             return Err(contradiction(guid, "a definition alone"));
         }
         self.indexes = self.rebuild_indexes();
+        self.ended_cells =
+            self.indexes.used.keys().copied().filter(|cell| lrps.host_of(*cell).is_none()).collect();
         Ok(())
     }
 

@@ -99,7 +99,7 @@ impl<'a> End<'a> {
             {
                 end("lrp", &key.guid, "CRASHED", &after.crash_reason)
             }
-            Event::NodeLost { incarnation } if !state.nodes.get(&incarnation.node)?.leaving => {
+            Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
                 end("node", &incarnation.node, "LOST", "")
             }
             Event::Trigger(TriggerEvent::Missed { name, missed, earlier }) => Self {

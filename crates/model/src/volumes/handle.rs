@@ -111,7 +111,7 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
 
 /// A node that is leaving would take a new volume with it.
 fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
-    let stays = state.lrps.cell_on(node).is_some() && !state.members.is_leaving(node);
+    let stays = state.lrps.cell_on(node).is_some() && !state.is_leaving(node);
     if stays { Ok(()) } else { Err(Rejection::NoSuchCell { node }) }
 }
 
@@ -123,7 +123,7 @@ fn first(users: &Users) -> Option<String> {
 /// Refuses work that no cell could ever run because of its pins.
 pub(crate) fn require(state: &State, bindings: Option<&Bindings>) -> Result<(), Rejection> {
     let Some(bindings) = bindings else { return Ok(()) };
-    if let Some(node) = bindings.cell.filter(|node| !state.nodes.contains_key(node) || state.is_gone(*node)) {
+    if let Some(node) = bindings.cell.filter(|node| state.record(*node).is_none() || state.is_gone(*node)) {
         return Err(Rejection::NoSuchCell { node });
     }
     pin(&state.volumes, bindings).map(drop)

@@ -7,12 +7,13 @@ mod handle;
 
 use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::handle::{VolumeCommand, VolumeEvent};
 pub(crate) use self::handle::{check_none_on, handle, require};
 use crate::{
+    assignment::diff,
     ids::NodeId,
     lrp::{bindings::Bindings, guid::Guid},
     rejection::Rejection,
@@ -50,6 +51,8 @@ pub struct Volume {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Volumes {
     by_name: OrdMap<VolumeName, Volume>,
+    /// Follows from `by_name`.
+    by_node: OrdSet<(NodeId, VolumeName)>,
 }
 
 /// The work that mounts a volume, or may do so.
@@ -71,9 +74,17 @@ impl Volumes {
         self.by_name.iter()
     }
 
-    /// The volumes of a node, ordered by name. Reads all volumes.
+    /// The volumes of a node, ordered by name.
     pub fn on_node(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
-        self.iter().filter(move |(_, volume)| volume.node == node)
+        let from = self.by_node.range((node, VolumeName(Arc::default()))..);
+        from.take_while(move |(on, _)| *on == node).filter_map(|(_, name)| self.by_name.get_key_value(name))
+    }
+
+    /// The nodes whose volumes differ. A node may come several times.
+    pub(crate) fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
+        let volumes =
+            diff(&before.by_name, &self.by_name).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        volumes.map(|volume| volume.node)
     }
 
     /// The volumes that would be lost with a node.
@@ -96,16 +107,26 @@ impl Volumes {
     }
 
     pub(crate) fn evolve(&mut self, VolumeEvent { name, now }: &VolumeEvent, sink: &mut RowSink) {
-        let before = match now {
-            Some(volume) => self.by_name.insert(name.clone(), *volume),
-            None => self.by_name.remove(name),
-        };
+        let before = self.set(name, *now);
         sink.replace(&key(name), before.as_ref(), now.as_ref());
+    }
+
+    /// Returns the volume before.
+    fn set(&mut self, name: &VolumeName, now: Option<Volume>) -> Option<Volume> {
+        let before = self.by_name.remove(name);
+        if let Some(before) = before {
+            self.by_node.remove(&(before.node, name.clone()));
+        }
+        if let Some(now) = now {
+            self.by_name.insert(name.clone(), now);
+            self.by_node.insert((now.node, name.clone()));
+        }
+        before
     }
 
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let name = str::from_utf8(KeyReader::new(key).rest()).ok().and_then(|name| name.parse().ok());
-        self.by_name.insert(name.ok_or_else(|| LoadError::unknown_key(key))?, rows::decode(key, value)?);
+        self.set(&name.ok_or_else(|| LoadError::unknown_key(key))?, Some(rows::decode(key, value)?));
         Ok(())
     }
 

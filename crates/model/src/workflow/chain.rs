@@ -250,8 +250,7 @@ impl ValidChain {
         self.source
     }
 
-    /// The job types that a node must offer to own the request, sorted; without `noop`. The bytes of a job
-    /// with a child may name one more, if that child has to run on the same node.
+    /// The types of its jobs, sorted; without `noop`.
     pub fn job_types(&self) -> &[Arc<str>] {
         &self.job_types
     }
@@ -285,14 +284,7 @@ impl TryFrom<ChainParts> for ValidChain {
 
 fn job_types_of(jobs: &[JobSpec]) -> JobTypes {
     let own: BTreeSet<&Arc<str>> = jobs.iter().map(|job| &job.job_type).collect();
-    let mut types: Vec<Arc<str>> = own.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect();
-    if types.iter().any(|kind| job::is_child(kind)) {
-        let of_children = jobs.iter().filter(|job| job::is_child(&job.job_type) && !job.bytes.is_empty());
-        types.extend(of_children.map(|job| String::from_utf8_lossy(&job.bytes).into()));
-        types.sort();
-        types.dedup();
-    }
-    types.into()
+    own.into_iter().filter(|kind| !job::is_noop(kind)).cloned().collect()
 }
 
 /// Encodes a chain like its [`ChainParts`], but does not copy them, because nodes encode each chain several

@@ -3,34 +3,36 @@
 use super::{
     LiveRequests,
     chain::{JobPlace, SequencePlace},
+    hosts::HostOf,
     job::{Phase, is_approval, takes_slot},
     live, ownership,
     request::{LiveRequest, RequestState},
     sequence,
 };
-use crate::nodes::Nodes;
+use crate::state::State;
 
 /// Returns the first invariant that does not hold.
-pub(crate) fn check(requests: &LiveRequests, nodes: &Nodes) -> Result<(), String> {
+pub(crate) fn check(state: &State) -> Result<(), String> {
+    let requests = &state.requests;
     if requests.indexes != requests.rebuild_indexes() {
         return Err("the indexes do not follow from the requests".into());
     }
     for live in requests.iter() {
-        let checked = check_request(live, nodes).and_then(|()| check_family(requests, live));
+        let checked = check_request(live, state).and_then(|()| check_family(requests, live));
         checked.map_err(|reason| format!("request {}: {reason}", live.id()))?;
     }
     if let Some(claim) =
-        requests.indexes.limits.next().chain(requests.lock_takers(nodes).map(|(claim, _)| claim)).next()
+        requests.indexes.limits.next().chain(requests.lock_takers(state).map(|(claim, _)| claim)).next()
     {
         return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
-    for record in nodes.values() {
+    for record in state.records() {
         let (incarnation, taken) = (record.incarnation, requests.slots_taken(record.incarnation));
         if taken > record.slots {
             return Err(format!("incarnation {incarnation} runs {taken} jobs in {} slots", record.slots));
         }
         let waits = requests.ready(incarnation).next().is_some();
-        if waits && ownership::free_slots(nodes, requests, incarnation) > 0 {
+        if waits && ownership::free_slots(state, requests, incarnation) > 0 {
             return Err(format!("a job waits although incarnation {incarnation} has a free slot"));
         }
     }
@@ -61,7 +63,7 @@ fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), Strin
     }
 }
 
-fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
+fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     if live.tally() != live::tally(live) {
         return Err("the tally does not follow from the jobs".into());
     }
@@ -80,6 +82,7 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
     }
     check_parallels(live)?;
     check_terms(live)?;
+    check_hosts(live, state)?;
     if live.state() == RequestState::Running && live.is_over() {
         return Err("it has an owner and nothing to do".into());
     }
@@ -92,7 +95,7 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
             complete_parents[successor.0 as usize] += 1;
         }
     }
-    let may_start = live.progress.owner.is_some_and(|owner| ownership::may_run(nodes, live, owner));
+    let may_start = live.progress.owner.is_some_and(|owner| ownership::may_run(state, live, owner));
     for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
         if job.parents_left + complete_parents[place.0 as usize] != live.chain().parents(place) {
             return Err(format!("job {} waits for {} parents", spec.id, job.parents_left));
@@ -100,6 +103,9 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
         let is_next = matches!(job.phase, Phase::Ready | Phase::RetryWait { .. } | Phase::Awaiting { .. });
         if is_next && live.is_failing(place) {
             return Err(format!("job {} is about to start although its sequence is failing", spec.id));
+        }
+        if job.phase.runs() && live.runs_on(place).is_none() {
+            return Err(format!("job {} runs nowhere", spec.id));
         }
         check_phase(live, may_start && live.terms.lock(place).is_none(), &spec.job_type, job.phase)
             .map_err(|reason| format!("job {}: {:?}: {reason}", spec.id, job.phase))?;
@@ -110,6 +116,25 @@ fn check_request(live: &LiveRequest, nodes: &Nodes) -> Result<(), String> {
         let may_rest = !may_start || is_held || !live.may_launch(place);
         if job.parents_left == 0 && job.phase == Phase::Pending && !may_rest {
             return Err(format!("job {} could start and does not", spec.id));
+        }
+    }
+    Ok(())
+}
+
+/// A job has a host only while it runs on a current incarnation, or waits on one that may start it.
+fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
+    for (of, host) in &live.hosts {
+        let HostOf::Job(job) = *of else { continue };
+        let is_legal = match live.job_at(job).phase {
+            Phase::Ready => ownership::may_run(state, live, host.incarnation),
+            phase => phase.runs() && ownership::is_current(state, host.incarnation),
+        };
+        if !is_legal || !live.is_placed(job) {
+            return Err(format!(
+                "job {} is {:?} on {host:?}",
+                live.chain().job(job).id,
+                live.job_at(job).phase
+            ));
         }
     }
     Ok(())
@@ -159,10 +184,8 @@ fn check_phase(
     phase: Phase,
 ) -> Result<(), &'static str> {
     let stopped = live.progress.stopped_at.is_some();
-    let owned = live.progress.owner.is_some();
     let paused = live.control.paused.is_some();
     match phase {
-        phase if phase.runs() && !owned => Err("it runs nowhere"),
         phase if phase.runs() && is_approval(job_type) => Err("it runs although it is an approval"),
         Phase::Awaiting { .. } if !is_approval(job_type) => {
             Err("it waits for a decision and is not an approval")

@@ -67,9 +67,9 @@ pub struct TryId {
     pub request: RequestId,
     pub job: JobId,
     pub try_no: TryNo,
-    /// The request's epoch.
+    /// The request's epoch; for a placed try, that of its host.
     pub epoch: Epoch,
-    /// The request's owner.
+    /// The request's owner; for a placed try, its host.
     pub incarnation: Incarnation,
 }
 
@@ -185,6 +185,31 @@ pub struct CreateWithTerms {
 pub struct StartChild {
     pub id: TryId,
     pub child: CreateWithTerms,
+}
+
+/// The host that the auction chose for a waiting job, and so for its part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartPlacement {
+    pub request: RequestId,
+    pub job: JobId,
+    pub host: Incarnation,
+}
+
+/// Fails jobs that no machine could host for [`super::UNMATCHED_WAIT_MAX`]. Its natural keys are their tries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailUnmatched {
+    pub jobs: Vec<WaitingTry>,
+    /// The log time since which the leader has found no machine for any of them.
+    pub since: Timestamp,
+}
+
+/// The next try of a job that waits for a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WaitingTry {
+    pub request: RequestId,
+    pub job: JobId,
+    /// The newest try of the job; zero before the first.
+    pub after: TryNo,
 }
 
 /// Stops a try or a request whose timeout has passed, or starts a request whose time has come. Proposed by the leader; its natural key is the try, or

@@ -11,6 +11,7 @@ use super::{
     chain::{JobPlace, JobSpec},
     command::{TryEnd, TryReport},
     event::{AfterTry, EndedTry, WorkflowEvent},
+    indexes::Turn,
     job::{Job, Phase, is_noop, takes_slot},
     ownership,
     request::LiveRequest,
@@ -18,18 +19,22 @@ use super::{
 };
 use crate::{
     ids::{Incarnation, JobId, RequestId, TryNo},
-    nodes::Nodes,
     state::State,
     time::Timestamp,
 };
 
 pub(super) struct Draft<'a> {
-    pub(super) nodes: &'a Nodes,
+    /// For nodes and their labels. Its requests lack the events of this draft.
+    pub(super) machines: &'a State,
     pub(super) live: LiveRequests,
     pub(super) at: Timestamp,
     events: Vec<WorkflowEvent>,
     /// Jobs whose parents are complete, in the order in which they became so.
     runnable: VecDeque<(RequestId, JobPlace)>,
+    /// Incarnations that may have a slot for a waiting job, each with whether a try has just freed it.
+    pub(super) offers: Vec<(Incarnation, bool)>,
+    /// Jobs that have just begun to wait for a host.
+    pub(super) queued: Vec<(RequestId, JobPlace)>,
 }
 
 /// The end of a try, and its cause.
@@ -48,7 +53,8 @@ impl EndOfTry {
 impl<'a> Draft<'a> {
     pub(super) fn new(state: &'a State, at: Timestamp) -> Self {
         let live = state.requests.clone();
-        Self { nodes: &state.nodes, live, at, events: Vec::new(), runnable: VecDeque::new() }
+        let (events, runnable, offers, queued) = Default::default();
+        Self { machines: state, live, at, events, runnable, offers, queued }
     }
 
     /// Adds an event to the answer, and applies it to the copy.
@@ -73,6 +79,11 @@ impl<'a> Draft<'a> {
         (live.chain().job(place), live.job_at(place))
     }
 
+    /// The place of a job that an index names.
+    pub(super) fn place_of(&self, request: RequestId, job: JobId) -> JobPlace {
+        self.request(request).chain().place(job).expect("indexes name jobs of their request's chain")
+    }
+
     /// Gives the request an owner, and starts the jobs that become runnable.
     pub(super) fn own(&mut self, request: RequestId, owner: Incarnation) {
         self.record(WorkflowEvent::RequestOwned { request, owner, at: self.at });
@@ -88,6 +99,8 @@ impl<'a> Draft<'a> {
         retry::bound_data(live, job, &mut report);
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
+        let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
+        self.offers.extend(freed.map(|runner| (runner, true)));
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
         match then {
             AfterTry::Complete => {
@@ -122,19 +135,20 @@ impl<'a> Draft<'a> {
         while let Some((request, job)) = self.runnable.pop_front() {
             self.launch(request, job);
         }
+        self.make_offers();
         // The end of a child may have ended it.
         let Some(live) = self.live.get(&request) else { return };
         if let Some(owner) = live.progress.owner {
-            self.hand_out_slots(owner);
+            self.hand_out_slots(owner, false);
         }
         let live = self.request(request);
         let stopped = live.progress.stopped_at.is_some();
         let owner = live.progress.owner;
-        if stopped || owner.is_some_and(|owner| ownership::may_run(self.nodes, live, owner)) {
+        if stopped || owner.is_some_and(|owner| ownership::may_run(self.machines, live, owner)) {
             if live.is_over() {
                 self.end(request);
             }
-        } else if owner.is_some() && live.tally().running == 0 {
+        } else if owner.is_some() && live.tally().running_on_owner() == 0 {
             self.hand_over(request);
         } else if owner.is_none() && live.is_over() {
             self.end(request); // Its last approval was rejected or timed out.
@@ -167,7 +181,10 @@ impl<'a> Draft<'a> {
     /// Starts a job, completes it at once if it is a `noop`, or lets it wait for a slot.
     fn launch(&mut self, request: RequestId, job: JobPlace) {
         let Some(live) = self.live.get(&request) else { return };
-        let owner = live.progress.owner.filter(|owner| ownership::may_run(self.nodes, live, *owner));
+        if live.is_placed(job) {
+            return self.launch_placed(request, job);
+        }
+        let owner = live.progress.owner.filter(|owner| ownership::may_run(self.machines, live, *owner));
         let Some(owner) = owner.filter(|_| may_start_jobs(live) && live.may_launch(job)) else {
             return; // After a stop it never starts; in a pause or without an owner it starts later.
         };
@@ -177,7 +194,9 @@ impl<'a> Draft<'a> {
             Phase::Pending | Phase::RetryWait { .. } if is_noop(&spec.job_type) => {
                 let try_no = TryNo(current.try_no.0 + 1);
                 // It takes no time.
-                let report = TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
+                let mut report =
+                    TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
+                report.skipped = live.terms.jobs.get(&job).is_some_and(|terms| terms.is_skipped);
                 self.end_try(request, job, try_no, EndOfTry::reported(report));
             }
             Phase::Pending | Phase::RetryWait { .. } if needs_lock || needs_slot && !self.has_slot(owner) => {
@@ -195,48 +214,51 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether an owner has a free slot that no other job waits for.
-    fn has_slot(&self, owner: Incarnation) -> bool {
-        self.next_ready(owner).is_none() && ownership::slots_left(self.nodes, &self.live, owner) > 0
+    /// Whether an incarnation has a free slot that no other job waits for.
+    pub(super) fn has_slot(&self, runner: Incarnation) -> bool {
+        self.next_ready(runner).is_none()
+            && ownership::slots_left(self.machines, &self.live, runner) > 0
+            && self.next_unplaced(runner).is_none()
     }
 
-    /// Starts the next try of a job on the owner.
-    fn start(&mut self, request: RequestId, job: JobPlace) {
+    /// Starts the next try of a job on the owner, or on its host.
+    pub(super) fn start(&mut self, request: RequestId, job: JobPlace) {
         let try_no = TryNo(self.job(request, job).1.try_no.0 + 1);
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
     }
 
-    /// Gives an owner's free slots to the jobs that wait for one, in order.
-    fn hand_out_slots(&mut self, owner: Incarnation) {
+    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_part`, one of
+    /// them may go to a job without a host. The auction places the others, or they would not spread.
+    pub(super) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_part: bool) {
         if mutant!("slot-not-handed-out") {
             return;
         }
-        while ownership::slots_left(self.nodes, &self.live, owner) > 0
-            && let Some((request, job)) = self.next_ready(owner)
-        {
-            self.start_by_id(request, job);
+        while ownership::slots_left(self.machines, &self.live, runner) > 0 {
+            let unplaced = if takes_part { self.next_unplaced(runner) } else { None };
+            let Some(turn @ (_, request, job)) = self.next_ready(runner).into_iter().chain(unplaced).min()
+            else {
+                return;
+            };
+            let job = self.place_of(request, job);
+            if unplaced == Some(turn) {
+                takes_part = false;
+                self.start_on(request, job, runner);
+            } else {
+                self.start(request, job);
+            }
         }
     }
 
-    /// The job that gets the next slot of an owner: by priority, then by the age of its request.
-    fn next_ready(&self, owner: Incarnation) -> Option<(RequestId, JobId)> {
-        let may_run = |(_, request, _): &(_, RequestId, _)| {
-            ownership::may_run(self.nodes, self.request(*request), owner)
-        };
-        let mut first = self.live.ready(owner).find(may_run);
-        if self.live.indexes.locks.has_next() {
-            let takers = self.live.lock_takers(self.nodes).filter(|(_, of)| *of == owner);
-            first = takers
-                .filter_map(|(claim, _)| Some((claim.rank, claim.request, claim.job?)))
-                .chain(first)
-                .min();
+    /// The job that gets the next slot of an incarnation: by priority, then by the age of its request.
+    fn next_ready(&self, runner: Incarnation) -> Option<Turn> {
+        let may_run =
+            |(_, request, _): &Turn| ownership::may_run(self.machines, self.request(*request), runner);
+        let first = self.live.ready(runner).find(may_run);
+        if !self.live.indexes.locks.has_next() {
+            return first;
         }
-        first.map(|(_, request, job)| (request, job))
-    }
-
-    pub(super) fn start_by_id(&mut self, request: RequestId, job: JobId) {
-        let place = self.request(request).chain().place(job).expect("a ready job is in its chain");
-        self.start(request, place);
+        let takers = self.live.lock_takers(self.machines).filter(|(_, of)| *of == runner);
+        takers.filter_map(|(claim, _)| claim.turn()).chain(first).min()
     }
 }
 
@@ -261,7 +283,7 @@ fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
 }
 
 /// Whether a request is neither stopped nor paused, so that its jobs may start.
-fn may_start_jobs(live: &LiveRequest) -> bool {
+pub(super) fn may_start_jobs(live: &LiveRequest) -> bool {
     let (is_stopped, is_paused) = (live.progress.stopped_at.is_some(), live.control.paused.is_some());
     if mutant!("stop-checked-at-enqueue") {
         return !is_paused;

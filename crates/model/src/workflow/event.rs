@@ -6,6 +6,7 @@ use super::{
     approval::Decision,
     chain::{JobPlace, SequencePlace},
     command::{CreateRequest, TryReport},
+    hosts::{Host, HostOf},
     parallel::ParallelPlace,
     request::RequestState,
     terms::{JobData, Terms},
@@ -37,12 +38,12 @@ pub enum WorkflowEvent {
         request: RequestId,
         at: Timestamp,
     },
-    /// A job is runnable, and waits for a free slot of the owner.
+    /// A job is runnable, and waits for a free slot, a lock or a host.
     JobReady {
         request: RequestId,
         job: JobPlace,
     },
-    /// The owner has to run the job. This is the write-ahead intent.
+    /// The owner, or the host of a placed job, has to run it. This is the write-ahead intent.
     TryStarted {
         request: RequestId,
         job: JobPlace,
@@ -150,6 +151,12 @@ pub enum WorkflowEvent {
         request: RequestId,
         job: JobPlace,
     },
+    /// A part got a host, or a job that does not run got one or lost it. The host of a job ends with its try.
+    HostChanged {
+        request: RequestId,
+        of: HostOf,
+        host: Option<Host>,
+    },
 }
 
 /// The end of a try, and its consequence.
@@ -209,6 +216,7 @@ impl WorkflowEvent {
             | Self::TryDelegated { request, .. }
             | Self::FamilyGrew { request, .. }
             | Self::ChildRejected { request, .. }
+            | Self::HostChanged { request, .. }
             | Self::RequestEnded { request, .. } => *request,
             Self::TryEnded(ended) => ended.request,
         }

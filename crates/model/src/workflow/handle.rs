@@ -101,7 +101,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
             Cause::Reported
         }
         // A job that ends while its node is drained was probably stopped for that.
-        _ if !ownership::may_run(&state.nodes, live, id.incarnation) => {
+        _ if !ownership::may_run(state, live, id.incarnation) => {
             sometimes!("a try ends while its node is drained");
             Cause::Drained
         }
@@ -125,7 +125,7 @@ fn was_overdue(phase: Phase) -> bool {
 pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> Decision {
     let (live, place) = find_try(state, &start.id)?;
     // An owner that is drained starts nothing; the next owner will.
-    let may_start = ownership::may_run(&state.nodes, live, start.id.incarnation);
+    let may_start = ownership::may_run(state, live, start.id.incarnation);
     let may_start = may_start && live.control.paused.is_none();
     match live.job_at(place).phase {
         Phase::RetryWait { until } if until <= at && may_start => {
@@ -149,6 +149,23 @@ pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     draft.into_events()
 }
 
+/// After a node was lost, restarted, drained or relabelled: frees it of the parts that it can no longer host,
+/// and takes over requests.
+pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
+    let mut draft = Draft::new(state, at);
+    draft.vacate(node);
+    draft.take_over_some();
+    draft.into_events()
+}
+
+/// As [`follow_node`], after a change of all nodes.
+pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
+    let mut draft = Draft::new(state, at);
+    state.requests.hosts().into_iter().for_each(|node| draft.vacate(node));
+    draft.take_over_some();
+    draft.into_events()
+}
+
 /// After a drain, a node continues the requests that it still has, and takes waiting ones.
 pub(crate) fn continue_after_drain(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
     let mut draft = Draft::new(state, at);
@@ -165,11 +182,11 @@ pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) ->
         return Err(Rejection::MayWait { request });
     }
     let mut draft = Draft::new(state, at);
-    if draft.children(request).is_empty() {
+    if draft.children(request).is_empty() && live.tally().running == 0 {
         draft.withdraw_all(request);
         draft.end_as(request, RequestState::Failed);
     } else {
-        // It cannot end before its children.
+        // It cannot end before its children and its placed tries.
         draft.stop(request, true);
     }
     Ok((CommandOutput::Done, draft.into_events()))
@@ -183,7 +200,7 @@ pub(super) fn find(state: &State, request: RequestId) -> Result<&LiveRequest, Re
     state.requests.get(&request).ok_or(Rejection::NotLive { request })
 }
 
-/// Finds the job of a try, and refuses another owner, epoch or try than the current ones.
+/// Finds the job of a try, and refuses another owner, host, epoch or try than the current ones.
 pub(super) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequest, JobPlace), Rejection> {
     let live = find(state, id.request)?;
     let no_such_job = Rejection::NoSuchJob { request: id.request, job: id.job };
@@ -198,13 +215,13 @@ pub(super) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequ
 }
 
 fn check_owner(state: &State, live: &LiveRequest, id: &TryId) -> Result<(), Rejection> {
-    let progress = &live.progress;
-    if progress.epoch != id.epoch {
+    let running = live.chain().place(id.job).filter(|job| live.job_at(*job).phase.runs());
+    let (runner, epoch) = running.map_or((live.progress.owner, live.progress.epoch), |job| live.runner(job));
+    if epoch != id.epoch {
         sometimes!("a report from before a takeover is refused");
-        return Err(Rejection::StaleEpoch { request: id.request, current: progress.epoch, named: id.epoch });
+        return Err(Rejection::StaleEpoch { request: id.request, current: epoch, named: id.epoch });
     }
-    let is_owner =
-        progress.owner == Some(id.incarnation) && ownership::is_current(&state.nodes, id.incarnation);
+    let is_owner = runner == Some(id.incarnation) && ownership::is_current(state, id.incarnation);
     if !is_owner {
         sometimes!("a report of an incarnation that owns the request no longer is refused");
         return Err(Rejection::NotOwner { request: id.request, incarnation: id.incarnation });

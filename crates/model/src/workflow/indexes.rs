@@ -7,13 +7,15 @@ use imbl::{OrdMap, OrdSet};
 use super::{
     approval::ApprovalPlace,
     chain::{JobPlace, JobSpec, JobTypes},
+    hosts::HostOf,
     job::{Job, Phase, takes_slot},
     locks::{Claim, Lock, Queues, Rank},
+    parts::Needs,
     request::{LiveRequest, RequestState},
     terms::try_deadline,
 };
 use crate::{
-    ids::{Incarnation, JobId, RequestId},
+    ids::{Incarnation, JobId, RequestId, TryNo},
     time::Timestamp,
 };
 
@@ -32,7 +34,7 @@ pub(super) struct Indexes {
     pub(super) by_owner: OrdSet<(Incarnation, RequestId)>,
     /// Requests that wait for an owner, by the job types it must offer.
     pub(super) unowned: OrdSet<(JobTypes, RequestId)>,
-    /// Running tries.
+    /// Running tries, by the incarnation that runs them.
     pub(super) running: OrdSet<OwnedJob>,
     /// Runnable jobs that wait for a slot, in the order in which they get one; without those of paused
     /// requests, and those with a lock.
@@ -51,17 +53,32 @@ pub(super) struct Indexes {
     pub(super) deadlines: OrdSet<(Timestamp, RequestId, Option<JobId>)>,
     /// The number of requests of an owner; absent if none.
     pub(super) owned: OrdMap<Incarnation, u32>,
-    /// The slots that the running tries of an owner take; absent if none.
+    /// The slots that the running tries of an incarnation take; absent if none.
     pub(super) slots_taken: OrdMap<Incarnation, u32>,
+    /// The placed ones among the running tries, each with whether its request or its timeout stops it.
+    pub(super) placed: OrdMap<OwnedJob, (TryNo, bool)>,
+    /// Placed jobs that wait on their host, whatever for.
+    pub(super) assigned: OrdSet<OwnedJob>,
+    /// As `ready`, for the jobs that have no host yet. No queue is empty.
+    pub(super) unplaced: OrdMap<Arc<Needs>, OrdSet<Turn>>,
+    /// All runnable jobs without a host that will share one, by its key.
+    pub(super) sharers: OrdSet<((RequestId, HostOf), RequestId, JobId)>,
+    /// Requests with a workspace, by its host.
+    pub(super) workspaces: OrdSet<(Incarnation, RequestId)>,
 }
 
-/// A job under the incarnation that owns its request.
+/// A job under the incarnation that runs it: the owner of its request, or its host.
 pub(super) type OwnedJob = (Incarnation, RequestId, JobId);
+
+/// A job in the order in which jobs get slots.
+pub(crate) type Turn = (Rank, RequestId, JobId);
 
 /// The values of a job and its request under which the indexes have it.
 #[derive(Debug, Clone)]
 pub(super) struct JobKey<'a> {
     pub(super) owner: Option<Incarnation>,
+    /// See [`LiveRequest::runs_on`].
+    pub(super) runner: Option<Incarnation>,
     pub(super) request: RequestId,
     pub(super) job: JobId,
     pub(super) job_type: &'a str,
@@ -71,11 +88,21 @@ pub(super) struct JobKey<'a> {
     countdown: Option<Duration>,
     claim: Claim,
     lock: Option<Lock>,
+    /// `None` if it runs on the owner.
+    part: Option<PartKey>,
+}
+
+#[derive(Debug, Clone)]
+struct PartKey {
+    needs: Arc<Needs>,
+    shared: Option<(RequestId, HostOf)>,
+    /// Whether the request is being stopped.
+    is_stopped: bool,
 }
 
 impl Indexes {
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
-        let (created, progress, id) = (&live.created, &live.progress, live.id());
+        let (progress, id) = (&live.progress, live.id());
         self.deadlines.extend(live.deadline().or(live.starts_at()).map(|deadline| (deadline, id, None)));
         self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
         if let Some(limit) = live.awaited_limit() {
@@ -83,18 +110,19 @@ impl Indexes {
         } else if let Some(limit) = live.terms.limit.as_ref().filter(|_| live.control.is_admitted) {
             self.limits.hold(limit, live.claim(None));
         }
+        self.workspaces.extend(live.hosts.get(&HostOf::Workspace).map(|host| (host.incarnation, id)));
         self.by_creation.insert((Reverse(progress.created_at), id));
         self.by_state.insert((progress.state(), id));
         if let Some(owner) = progress.owner {
             self.by_owner.insert((owner, id));
             *self.owned.entry(owner).or_insert(0) += 1;
         } else if live.may_begin() {
-            self.unowned.insert((created.chain.shared_job_types().clone(), id));
+            self.unowned.insert((live.owner_types.clone(), id));
         }
     }
 
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
-        let (created, progress, id) = (&live.created, &live.progress, live.id());
+        let (progress, id) = (&live.progress, live.id());
         if let Some(deadline) = live.deadline().or(live.starts_at()) {
             self.deadlines.remove(&(deadline, id, None));
         }
@@ -104,6 +132,9 @@ impl Indexes {
         let leaks = mutant!("limit-leaks") && live.control.is_admitted && progress.stopped_at.is_some();
         if let Some(limit) = live.terms.limit.as_ref().filter(|_| !leaks) {
             self.limits.remove(limit, live.claim(None));
+        }
+        if let Some(host) = live.hosts.get(&HostOf::Workspace) {
+            self.workspaces.remove(&(host.incarnation, id));
         }
         self.by_creation.remove(&(Reverse(progress.created_at), id));
         self.by_state.remove(&(progress.state(), id));
@@ -115,7 +146,7 @@ impl Indexes {
                 self.owned.remove(&owner);
             }
         } else {
-            self.unowned.remove(&(created.chain.shared_job_types().clone(), id));
+            self.unowned.remove(&(live.owner_types.clone(), id));
         }
     }
 
@@ -142,33 +173,68 @@ impl Indexes {
         let deadline = try_deadline(job.phase, key.countdown);
         self.deadlines.extend(deadline.map(|deadline| (deadline, key.request, Some(key.job))));
         self.awaiting.extend(key.approval_place(job.phase));
-        let Some(owner) = key.owner else { return };
-        match job.phase {
-            Phase::Running { .. } | Phase::Overdue { .. } => {
-                self.running.insert((owner, key.request, key.job));
+        if let Some(part) = &key.part {
+            self.add_placed(key, part, job);
+        }
+        match (job.phase, key.owner, key.runner) {
+            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+                self.running.insert((runner, key.request, key.job));
                 key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
                 if takes_slot(key.job_type) {
-                    *self.slots_taken.entry(owner).or_insert(0) += 1;
+                    *self.slots_taken.entry(key.slot_of(runner)).or_insert(0) += 1;
                 }
             }
-            Phase::Ready | Phase::RetryWait { .. } if key.paused => {}
-            Phase::Ready => match &key.lock {
-                Some(lock) => self.locks.wait(lock, key.claim),
-                None => drop(self.ready.insert((owner, key.claim.rank, key.request, key.job))),
+            _ if key.paused => {}
+            (Phase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
+                (Some(lock), ..) => self.locks.wait(lock, key.claim),
+                (None, Some(runner), _) => {
+                    self.ready.insert((runner, key.claim.rank, key.request, key.job));
+                }
+                (None, None, part) => {
+                    let needs =
+                        part.as_ref().expect("only a placed job has an owner and no runner").needs.clone();
+                    self.unplaced.entry(needs).or_default().insert((key.claim.rank, key.request, key.job));
+                }
             },
-            Phase::RetryWait { until } => {
+            (Phase::RetryWait { until }, Some(owner), _) => {
                 key.lock
                     .iter()
                     .filter(|_| mutant!("lock-kept-by-retry"))
                     .for_each(|lock| self.locks.hold(lock, key.claim));
                 self.retries.insert((owner, until, key.request, key.job));
             }
-            Phase::Pending
-            | Phase::Awaiting { .. }
-            | Phase::Delegated { .. }
-            | Phase::Complete
-            | Phase::Failed
-            | Phase::Stopped => {}
+            _ => {}
+        }
+    }
+
+    fn add_placed(&mut self, key: &JobKey<'_>, part: &PartKey, job: &Job) {
+        match (job.phase, key.runner) {
+            (phase, Some(host)) if phase.runs() => {
+                let has_to_stop = part.is_stopped || matches!(phase, Phase::Overdue { .. });
+                self.placed.insert((host, key.request, key.job), (job.try_no, has_to_stop));
+            }
+            (Phase::Ready, Some(host)) => _ = self.assigned.insert((host, key.request, key.job)),
+            (Phase::Ready, None) => {
+                self.sharers.extend(part.shared.map(|shared| (shared, key.request, key.job)));
+            }
+            _ => {}
+        }
+    }
+
+    fn remove_placed(&mut self, key: &JobKey<'_>, part: &PartKey) {
+        if let Some(host) = key.runner {
+            self.placed.remove(&(host, key.request, key.job));
+            self.assigned.remove(&(host, key.request, key.job));
+            return;
+        }
+        if let Some(shared) = part.shared {
+            self.sharers.remove(&(shared, key.request, key.job));
+        }
+        if let Some(queue) = self.unplaced.get_mut(&part.needs) {
+            queue.remove(&(key.claim.rank, key.request, key.job));
+            if queue.is_empty() {
+                self.unplaced.remove(&part.needs);
+            }
         }
     }
 
@@ -180,27 +246,23 @@ impl Indexes {
             self.awaiting.remove(&place);
         }
         key.lock.iter().for_each(|lock| self.locks.remove(lock, key.claim));
-        let Some(owner) = key.owner else { return };
-        match job.phase {
-            Phase::Running { .. } | Phase::Overdue { .. } => {
-                self.running.remove(&(owner, key.request, key.job));
+        if let Some(part) = key.part.as_ref().filter(|_| job.phase.is_active()) {
+            self.remove_placed(key, part);
+        }
+        match (job.phase, key.owner, key.runner) {
+            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+                self.running.remove(&(runner, key.request, key.job));
                 if takes_slot(key.job_type) {
-                    self.free_slot(owner);
+                    self.free_slot(key.slot_of(runner));
                 }
             }
-            Phase::Ready | Phase::RetryWait { .. } if key.paused => {}
-            Phase::Ready => {
-                self.ready.remove(&(owner, key.claim.rank, key.request, key.job));
+            (Phase::Ready, _, Some(runner)) => {
+                self.ready.remove(&(runner, key.claim.rank, key.request, key.job));
             }
-            Phase::RetryWait { until } => {
+            (Phase::RetryWait { until }, Some(owner), _) => {
                 self.retries.remove(&(owner, until, key.request, key.job));
             }
-            Phase::Pending
-            | Phase::Awaiting { .. }
-            | Phase::Delegated { .. }
-            | Phase::Complete
-            | Phase::Failed
-            | Phase::Stopped => {}
+            _ => {}
         }
     }
 
@@ -243,8 +305,15 @@ impl LiveRequest {
 
 impl<'a> JobKey<'a> {
     pub(super) fn new(live: &LiveRequest, place: JobPlace, spec: &'a JobSpec) -> Self {
+        let part = live.terms.part(place).map(|part| PartKey {
+            needs: part.needs.clone(),
+            shared: live.shared_host(place),
+            is_stopped: live.progress.stopped_at.is_some(),
+        });
         let mut key = Self {
             owner: live.progress.owner,
+            runner: if part.is_some() { live.runs_on(place) } else { live.progress.owner },
+            part,
             request: live.id(),
             job: spec.id,
             job_type: &spec.job_type,
@@ -257,6 +326,15 @@ impl<'a> JobKey<'a> {
             key.paused = false;
         }
         key
+    }
+
+    pub(super) fn is_placed(&self) -> bool {
+        self.part.is_some()
+    }
+
+    /// The incarnation of which a running try takes a slot.
+    fn slot_of(&self, runner: Incarnation) -> Incarnation {
+        self.owner.filter(|_| mutant!("slots-counted-on-owner")).unwrap_or(runner)
     }
 
     /// The place of the job among the approvals; `None` if it does not wait for a decision.

@@ -10,6 +10,9 @@ pub const JOB_DATA_BYTES_MAX: usize = 256 * 1024;
 /// The longest error text of a try, in bytes.
 pub const ERROR_BYTES_MAX: usize = 16 * 1024;
 
+/// The job type that runs a program in an image, in Spin Cycle's format.
+pub const CONTAINER_JOB: &str = "container";
+
 /// The state of a job or of one try, as callers see it; the numbers are Spin Cycle's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum JobState {
@@ -53,9 +56,9 @@ impl JobState {
 pub enum Phase {
     /// Not run yet, or reset; runnable once its parents are complete.
     Pending,
-    /// Runnable, and waiting for a free slot of its owner.
+    /// Runnable, and waiting for a free slot, a lock or a host.
     Ready,
-    /// A try runs under the request's owner.
+    /// A try runs on the request's owner, or on its host.
     Running {
         /// When the owner got the try, in log time.
         since: Timestamp,
@@ -88,7 +91,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Whether a try runs on the request's owner.
+    /// Whether a try runs on a node.
     pub fn runs(self) -> bool {
         matches!(self, Self::Running { .. } | Self::Overdue { .. })
     }
@@ -265,7 +268,7 @@ pub fn is_approval(job_type: &str) -> bool {
     job_type == "approval"
 }
 
-/// Whether a running job of this type takes a slot of its owner.
+/// Whether a running job of this type takes a slot of its node. Only such jobs can be placed.
 pub fn takes_slot(job_type: &str) -> bool {
     runs_process(job_type) && !job_type.starts_with("lrp/")
 }

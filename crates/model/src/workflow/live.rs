@@ -16,6 +16,7 @@ use super::{
     command::TryEnd,
     control::Pause,
     event::{AfterTry, EndedTry, WorkflowEvent},
+    hosts::HostOf,
     indexes::{FIRST_JOB, FIRST_REQUEST, Indexes, JobKey},
     job::{Job, Mark, Phase, is_approval},
     locks::Rank,
@@ -136,7 +137,7 @@ impl LiveRequests {
         match event {
             WorkflowEvent::RequestCreated { request, terms, data, at } => {
                 let mut live = LiveRequest::new(request.clone(), Progress::new(*at));
-                live.terms = terms.clone();
+                live.set_terms(terms.clone());
                 live.keep_jobs(data);
                 self.insert(live, sink);
             }
@@ -239,6 +240,7 @@ impl LiveRequests {
             WorkflowEvent::ChildRejected { request, job } => {
                 self.live_mut(*request).control.rejected.insert(*job);
             }
+            WorkflowEvent::HostChanged { request, of, host } => self.change_host(*request, *of, *host),
         }
     }
 
@@ -277,23 +279,29 @@ impl LiveRequests {
     ) {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let spec = live.created.chain.job(place);
-        let key = JobKey::new(live, place, spec);
+        let mut key = JobKey::new(live, place, spec);
         let job = live.jobs.get_mut(place.0 as usize).expect("a chain has a job at each of its places");
         let before = job.clone();
         change(job, &spec.job_type);
-        live.tally.remove(&before);
-        live.tally.add(job);
-        if before.phase.runs() && !job.phase.runs() {
+        live.tally.remove(&before, key.is_placed());
+        live.tally.add(job, key.is_placed());
+        let has_ended = before.phase.runs() && !job.phase.runs();
+        if has_ended {
             sequence::note_end(&live.created.chain, &mut live.failing, place);
         }
         self.indexes.remove_job(&key, &before);
+        if key.is_placed() && (has_ended || !job.phase.runs() && job.phase != Phase::Ready) {
+            live.hosts.remove(&HostOf::Job(place));
+            key.runner = None;
+        }
         self.indexes.add_job(&key, job);
     }
 
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {
         let EndedTry { request, job: place, try_no, report, then } = ended;
         let output_bytes = report.stdout.stored_bytes() + report.stderr.stored_bytes();
-        let since = self.get(request).and_then(|live| live.job_at(*place).phase.since());
+        let live = self.get(request).expect("events are about live requests");
+        let began = (live.job_at(*place).phase.since(), live.runs_on(*place));
         self.change_job(*request, *place, |job, kind| {
             let next = match then {
                 AfterTry::Complete => Phase::Complete,
@@ -332,7 +340,7 @@ impl LiveRequests {
         let live = self.get(request).expect("events are about live requests");
         if let Some(sink) = sink {
             archive_rows::write_try(live, *place, *try_no, report, sink);
-            tries::write(live, ended, since, sink);
+            tries::write(live, ended, began, sink);
         }
         if matches!(then, AfterTry::Complete) {
             // A reference to the request itself would make each change of it copy a part of its jobs.
@@ -384,6 +392,6 @@ fn next_epoch(progress: &Progress) -> Epoch {
 /// Counts the jobs of a request again.
 pub(super) fn tally(live: &LiveRequest) -> super::request::Tally {
     let mut tally = super::request::Tally::default();
-    live.jobs().for_each(|(_, job)| tally.add(job));
+    live.chain().places().zip(&live.jobs).for_each(|(place, job)| tally.add(job, live.is_placed(place)));
     tally
 }

@@ -9,6 +9,7 @@ use super::{
     LiveRequests,
     chain::{JobPlace, JobSpec, SequencePlace},
     command::CreateRequest,
+    hosts::HostOf,
     job::Job,
     live::tally,
     parallel::ParallelPlace,
@@ -40,7 +41,7 @@ impl LiveRequests {
         }
     }
 
-    /// Reads one row of the tables Request, Chain, Job, Sequence, Parallel, Terms, Control; they come in key
+    /// Reads one row of the tables Request, Chain, Job, Sequence, Parallel, Terms, Control, Host; they come in key
     /// order.
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
@@ -85,11 +86,19 @@ impl LiveRequests {
                 let terms: Terms = rows::decode(key, value)?;
                 let live = self.loaded(request)?;
                 terms.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
-                live.terms = Arc::new(terms);
+                live.set_terms(Arc::new(terms));
             }
             Some(Table::Control) => {
                 parts.end()?;
                 self.loaded(request)?.control = rows::decode(key, value)?;
+            }
+            Some(Table::Host) => {
+                let numbers = (parts.u32()?, parts.u32()?);
+                parts.end()?;
+                let live = self.loaded(request)?;
+                let of = HostOf::from_numbers(numbers, live);
+                let of = of.ok_or_else(|| contradiction(request, "a host for no part of it"))?;
+                live.hosts.insert(of, rows::decode(key, value)?);
             }
             _ => return Err(LoadError::unknown_key(key)),
         }
@@ -142,6 +151,9 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     }
     replace_each(&before.sequences, &live.sequences, |place| sequence_key(request, place), sink);
     replace_each(&before.parallels, &live.parallels, |place| parallel_key(request, place), sink);
+    if !live.terms.parts.is_empty() || live.has_workspace() {
+        replace_each(&before.hosts, &live.hosts, |of| host_key(request, of), sink);
+    }
 }
 
 /// Replaces the control row of a request.
@@ -181,6 +193,9 @@ fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
     for (parallel, progress) in &live.parallels {
         sink.replace(&parallel_key(live.id(), *parallel), Some(progress), None);
     }
+    for (of, host) in &live.hosts {
+        sink.replace(&host_key(live.id(), *of), Some(host), None);
+    }
 }
 
 fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
@@ -206,6 +221,9 @@ fn write_new(live: &LiveRequest, sink: &mut RowSink) {
     }
     for (parallel, progress) in &live.parallels {
         sink.replace(&parallel_key(live.id(), *parallel), None, Some(progress));
+    }
+    for (of, host) in &live.hosts {
+        sink.replace(&host_key(live.id(), *of), None, Some(host));
     }
 }
 
@@ -247,6 +265,11 @@ fn sequence_key(request: RequestId, sequence: SequencePlace) -> Key {
 
 fn parallel_key(request: RequestId, parallel: ParallelPlace) -> Key {
     Key::new(Table::Parallel).fixed(&request.0).u32(parallel.0)
+}
+
+fn host_key(request: RequestId, of: HostOf) -> Key {
+    let (kind, place) = of.numbers();
+    Key::new(Table::Host).fixed(&request.0).u32(kind).u32(place)
 }
 
 fn job_key(request: RequestId, job: JobId) -> Key {

@@ -11,11 +11,12 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LiveRequests, draft::Draft, event::WorkflowEvent, job::takes_slot, json::JsonText, ownership,
-    request::LiveRequest,
+    LiveRequests, draft::Draft, event::WorkflowEvent, indexes::Turn, job::takes_slot, json::JsonText,
+    ownership, request::LiveRequest,
 };
 use crate::{
     ids::{Incarnation, JobId, RequestId},
+    state::State,
     time::Timestamp,
 };
 
@@ -44,7 +45,7 @@ pub struct Lock {
 }
 
 /// Sorts work by priority, the highest first.
-pub(super) type Rank = Reverse<u8>;
+pub(crate) type Rank = Reverse<u8>;
 
 /// A holder, or the place of one that waits: by priority, then by age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +61,7 @@ pub(super) struct Claim {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Queues {
     by_name: OrdMap<Arc<str>, Queue>,
-    /// The locks that have room for their first waiter. Between commands, such a job waits only for a slot.
+    /// The locks that have room for their first waiter. Between commands, such a job waits only for a slot or a host.
     open: OrdSet<Arc<str>>,
 }
 
@@ -85,6 +86,13 @@ impl LockRule {
         }
         let values: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
         Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max })
+    }
+}
+
+impl Claim {
+    /// `None` for a limit.
+    pub(super) fn turn(self) -> Option<Turn> {
+        Some((self.rank, self.request, self.job?))
     }
 }
 
@@ -120,6 +128,20 @@ impl Queues {
     /// The first waiter of each lock that has room for it.
     pub(super) fn next(&self) -> impl Iterator<Item = Claim> {
         self.open.iter().filter_map(|name| Some(self.by_name.get(name)?.waiters.get_min()?.0))
+    }
+
+    /// For each lock with room: the waiters that could get it one after the other.
+    pub(super) fn admissible(&self) -> impl Iterator<Item = impl Iterator<Item = Claim>> {
+        self.open.iter().filter_map(|name| self.by_name.get(name)).map(|queue| {
+            let waiters = (queue.holders.len()..).zip(&queue.waiters);
+            waiters.map_while(|(holders, (claim, max))| (holders < *max as usize).then_some(*claim))
+        })
+    }
+
+    /// Whether a lock has room, and this is its first waiter.
+    pub(super) fn is_next(&self, lock: &Lock, claim: Claim) -> bool {
+        let first = self.by_name.get(&lock.name).and_then(|queue| queue.waiters.get_min());
+        self.open.contains(&lock.name) && first.is_some_and(|(first, _)| *first == claim)
     }
 
     pub(super) fn has_next(&self) -> bool {
@@ -167,17 +189,18 @@ impl LiveRequests {
         self.indexes.limits.holders(name).filter_map(|id| Some(self.get(&id)?.root()))
     }
 
-    /// The jobs whose locks are free, and whose owners can start them now.
+    /// The jobs whose locks are free, and whose owners or hosts can start them now.
     pub(super) fn lock_takers<'a>(
         &'a self,
-        nodes: &'a crate::nodes::Nodes,
+        machines: &'a State,
     ) -> impl Iterator<Item = (Claim, Incarnation)> {
         self.indexes.locks.next().filter_map(|claim| {
             let live = self.get(&claim.request)?;
-            let owner = live.progress.owner.filter(|owner| ownership::may_run(nodes, live, *owner))?;
-            let has_slot = !takes_slot(&live.job(claim.job?)?.0.job_type)
-                || ownership::slots_left(nodes, self, owner) > 0;
-            has_slot.then_some((claim, owner))
+            let job = live.chain().place(claim.job?)?;
+            let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
+            let has_slot = !takes_slot(&live.chain().job(job).job_type)
+                || ownership::slots_left(machines, self, runner) > 0;
+            has_slot.then_some((claim, runner))
         })
     }
 }
@@ -187,12 +210,12 @@ impl Draft<'_> {
     pub(super) fn hand_out_locks(&mut self) {
         while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
             let (admitted, taker) =
-                (self.live.indexes.limits.next().next(), self.live.lock_takers(self.nodes).min());
+                (self.live.indexes.limits.next().next(), self.live.lock_takers(self.machines).min());
             if let Some(Claim { request, .. }) = admitted {
                 self.record(WorkflowEvent::RequestAdmitted { request });
                 self.begin(request);
             } else if let Some((Claim { request, job: Some(job), .. }, _)) = taker {
-                self.start_by_id(request, job);
+                self.start(request, self.place_of(request, job));
             } else {
                 return;
             }

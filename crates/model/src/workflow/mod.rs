@@ -5,6 +5,7 @@
 //!
 //! * `draft`: the consequences of a command
 //! * `ownership`: the node that runs a request
+//! * [`parts`], [`hosts`], `placing`: jobs that run on other machines than the owner
 //! * `retry`: the end of a try, and the next one
 //! * `sequence`: the sequences around a failed job
 //! * `pacing`: the limit on expansions that run at a time
@@ -35,6 +36,7 @@ mod nesting;
 mod ownership;
 mod pacing;
 pub(crate) mod pause;
+pub(crate) mod placing;
 mod retry;
 mod sequence;
 mod step_ends;
@@ -49,12 +51,14 @@ pub mod control;
 pub mod event;
 pub mod graph;
 pub(crate) mod handle;
+pub mod hosts;
 pub mod job;
 pub mod json;
 pub mod locks;
 pub mod outline;
 pub mod output;
 pub mod parallel;
+pub mod parts;
 pub mod request;
 pub mod request_retry;
 pub mod terms;
@@ -66,6 +70,7 @@ pub use self::{
     archive_rows::{ChildRow, FinishedJob},
     live::LiveRequests,
     ownership::TAKEN_OVER_MAX,
+    placing::UNMATCHED_WAIT_MAX,
 };
 pub(crate) use self::{
     archive_indexes::{Index, LENGTH_CLASSES, newest_first},
@@ -76,5 +81,6 @@ pub(crate) use self::{
     check::check,
     fingerprint::{Fingerprint, WantedFingerprint},
     label::Label,
+    placing::{WaitQueue, Waiter},
     tries::{TryRow, shortened},
 };

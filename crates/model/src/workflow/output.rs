@@ -111,6 +111,14 @@ impl Output {
         cut.unwrap_or(Kept { dropped: 0, text })
     }
 
+    /// Cuts it again if apply would refuse it under this limit for each stream.
+    pub(crate) fn cut_to(&mut self, bytes_max: usize) {
+        if self.stored_bytes() > stored_bytes_max(bytes_max) {
+            let Kept { dropped, text } = self.kept();
+            *self = Self::new(Tail { bytes: text.as_bytes(), dropped }, bytes_max);
+        }
+    }
+
     /// The stored size.
     pub fn stored_bytes(&self) -> usize {
         match self {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     LiveRequests,
-    chain::{JobPlace, ValidChain},
+    chain::JobPlace,
     command::{TryEnd, TryReport},
     draft::{Draft, EndOfTry},
     event::WorkflowEvent,
@@ -14,114 +14,119 @@ use super::{
 };
 use crate::{
     ids::{Incarnation, NodeId, RequestId},
-    nodes::{NodeRecord, Nodes},
+    nodes::NodeRecord,
+    state::State,
     steps::{CONTAINER, Workspace},
     time::Timestamp,
+    versions,
 };
 
 /// The most requests that one command takes over.
 pub const TAKEN_OVER_MAX: usize = 256;
 
-/// Whether an incarnation is its node's newest and not lost, so that it can still own requests.
-pub(super) fn is_current(nodes: &Nodes, owner: Incarnation) -> bool {
-    nodes.get(&owner.node).is_some_and(|record| record.incarnation == owner && !record.lost)
+/// Whether an incarnation is its node's newest and not lost, so that it can still own requests and host parts.
+pub(super) fn is_current(machines: &State, owner: Incarnation) -> bool {
+    machines.record(owner.node).is_some_and(|record| record.incarnation == owner && !record.lost)
 }
 
 /// Whether an owner may start jobs: it is current, and not about to hand over its requests.
-pub(super) fn may_start(nodes: &Nodes, owner: Incarnation) -> bool {
+pub(super) fn may_start(machines: &State, owner: Incarnation) -> bool {
     if mutant!("drained-node-starts") {
-        return is_current(nodes, owner);
+        return is_current(machines, owner);
     }
-    is_current(nodes, owner) && nodes.get(&owner.node).is_some_and(|record| record.is_available())
+    is_current(machines, owner) && machines.record(owner.node).is_some_and(NodeRecord::is_available)
 }
 
 /// Whether an owner is drained and keeps running. It lets work end that cannot move.
-pub(super) fn lingers(nodes: &Nodes, owner: Incarnation) -> bool {
-    is_current(nodes, owner)
-        && nodes.get(&owner.node).is_some_and(|record| record.draining && !record.leaving)
+pub(super) fn lingers(machines: &State, owner: Incarnation) -> bool {
+    is_current(machines, owner)
+        && machines.record(owner.node).is_some_and(|record| record.draining && !record.leaving)
 }
 
-/// Whether an owner may start the jobs of a request. A drain waits for a request in a workspace.
-pub(super) fn may_run(nodes: &Nodes, live: &LiveRequest, owner: Incarnation) -> bool {
-    may_start(nodes, owner) || live.has_workspace() && lingers(nodes, owner)
+/// Whether an owner or a host may start the jobs of a request. A drain waits for a request in a workspace.
+pub(super) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) -> bool {
+    may_start(machines, owner) || live.has_workspace() && lingers(machines, owner)
 }
 
 impl LiveRequest {
-    /// Whether its steps share a directory on its owner.
+    /// Whether its steps share a directory.
     pub fn has_workspace(&self) -> bool {
         self.terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
     }
 }
 
 /// The free slots of an incarnation; zero if it may not start jobs.
-pub(super) fn free_slots(nodes: &Nodes, live: &LiveRequests, owner: Incarnation) -> u32 {
-    if may_start(nodes, owner) { slots_left(nodes, live, owner) } else { 0 }
+pub(super) fn free_slots(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
+    if may_start(machines, owner) { slots_left(machines, live, owner) } else { 0 }
 }
 
 /// The slots of an incarnation that no try takes.
-pub(super) fn slots_left(nodes: &Nodes, live: &LiveRequests, owner: Incarnation) -> u32 {
-    let Some(mut slots) = nodes.get(&owner.node).map(|record| record.slots) else { return 0 };
+pub(super) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
+    let Some(mut slots) = machines.record(owner.node).map(|record| record.slots) else { return 0 };
     if mutant!("slots-off-by-one") {
         slots += 1;
     }
     slots.saturating_sub(live.slots_taken(owner))
 }
 
-/// The owner of a chain: of the live nodes that offer all its job types, the one with the most free slots,
-/// then the fewest requests, then the lowest id.
-pub(super) fn choose(nodes: &Nodes, live: &LiveRequests, chain: &ValidChain) -> Option<Incarnation> {
-    able(nodes, chain.job_types())
+/// The owner of a request: of the live servers that offer the types of the jobs that it has to run, a
+/// reachable one with the most free slots, then the fewest requests, then the lowest id.
+fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
+    let avoids_unreachable = machines.allows(versions::BUDGETS);
+    able(machines, request.owner_types())
         .min_by_key(|record| {
             let incarnation = record.incarnation;
-            (u32::MAX - free_slots(nodes, live, incarnation), live.owned_count(incarnation), incarnation.node)
+            let is_unreachable = avoids_unreachable && machines.is_unreachable(incarnation.node);
+            let taken = u32::MAX - free_slots(machines, live, incarnation);
+            (is_unreachable, taken, live.owned_count(incarnation), incarnation.node)
         })
         .map(|record| record.incarnation)
 }
 
 /// The live nodes that could run jobs of these types.
-fn able<'a>(nodes: &'a Nodes, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
+fn able<'a>(machines: &'a State, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
     let needs_slots = job_types.iter().any(|kind| takes_slot(kind));
     let can_run = move |record: &&NodeRecord| {
         (record.slots > 0 || !needs_slots) && job_types.iter().all(|kind| offers(record, kind))
     };
-    nodes.values().map(|record| &**record).filter(|record| record.is_available()).filter(can_run)
+    machines.nodes.values().map(|record| &**record).filter(|record| record.is_available()).filter(can_run)
 }
 
-fn offers(record: &NodeRecord, job_type: &str) -> bool {
+pub(super) fn offers(record: &NodeRecord, job_type: &str) -> bool {
     record.offers(job_type) || job_type == CONTAINER && mutant!("job-on-node-without-images")
 }
 
 /// Whether some node could run a request that has no owner.
-fn can_run(nodes: &Nodes, job_types: &[Arc<str>]) -> bool {
+fn can_run(machines: &State, job_types: &[Arc<str>]) -> bool {
     if mutant!("suspended-forgotten") {
         return false;
     }
-    able(nodes, job_types).next().is_some()
+    able(machines, job_types).next().is_some()
 }
 
-/// Whether none of a request's jobs runs.
+/// Whether none of a request's jobs runs on its owner.
 fn is_idle(live: &LiveRequest) -> bool {
     if mutant!("handed-over-while-running") {
         return true;
     }
-    live.tally().running == 0
+    live.tally().running_on_owner() == 0
 }
 
 impl LiveRequests {
     /// The requests that need another owner: those of ended incarnations, those of drained owners if none of
     /// their jobs runs, and those without an owner that some node can run.
-    pub fn to_take_over<'a>(&'a self, nodes: &'a Nodes) -> impl Iterator<Item = RequestId> + 'a {
+    pub fn to_take_over<'a>(&'a self, machines: &'a State) -> impl Iterator<Item = RequestId> + 'a {
         let of_node = move |record: &'a Arc<NodeRecord>| {
             let incarnation = record.incarnation;
             let gone = self.owned_by_earlier(incarnation);
             let newest = self
                 .owned_by(incarnation)
-                .filter(move |live| record.lost || !may_run(nodes, live, incarnation) && is_idle(live));
+                .filter(move |live| record.lost || !may_run(machines, live, incarnation) && is_idle(live));
             // A node that can get work keeps its requests, and need not be searched.
             gone.chain(newest.take(if record.is_available() { 0 } else { usize::MAX }))
         };
-        let unowned = self.indexes.unowned_with(|job_types| can_run(nodes, job_types));
-        nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
+        let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
+        machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
     }
 }
 
@@ -130,11 +135,11 @@ impl LiveRequests {
     /// them.
     pub fn bound_to<'a>(
         &'a self,
-        nodes: &'a Nodes,
+        machines: &'a State,
         owner: Incarnation,
     ) -> impl Iterator<Item = &'a LiveRequest> {
         let is_bound = move |live: &&LiveRequest| {
-            able(nodes, live.chain().job_types()).all(|record| record.incarnation == owner)
+            able(machines, live.owner_types()).all(|record| record.incarnation == owner)
         };
         self.owned_by(owner).filter(is_bound)
     }
@@ -149,7 +154,7 @@ impl LiveRequests {
 
 impl Draft<'_> {
     /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
-    /// of its parent gets the parent's owner.
+    /// of its parent gets the parent's owner, which continues during a drain.
     pub(super) fn begin(&mut self, request: RequestId) {
         let live = self.request(request);
         if !live.may_begin() {
@@ -165,8 +170,8 @@ impl Draft<'_> {
             .parent
             .filter(|_| shares)
             .and_then(|parent| self.request(parent.request).progress.owner);
-        let of_parent = of_parent.filter(|owner| may_run(self.nodes, live, *owner));
-        let owner = of_parent.or_else(|| choose(self.nodes, &self.live, live.chain()));
+        let of_parent = of_parent.filter(|owner| may_run(self.machines, live, *owner));
+        let owner = of_parent.or_else(|| choose(self.machines, &self.live, live));
         sometimes!("no node can run a request", owner.is_none());
         if let Some(owner) = owner {
             self.own(request, owner);
@@ -175,7 +180,7 @@ impl Draft<'_> {
 
     /// Finds an owner for a request that has none, if a node can run it.
     pub(super) fn find_owner(&mut self, request: RequestId) {
-        let chosen = choose(self.nodes, &self.live, self.request(request).chain());
+        let chosen = choose(self.machines, &self.live, self.request(request));
         if let Some(owner) = chosen {
             self.own(request, owner);
         } else {
@@ -185,14 +190,14 @@ impl Draft<'_> {
 
     /// Takes over as many requests as one command may.
     pub(super) fn take_over_some(&mut self) {
-        let requests: Vec<RequestId> = self.live.to_take_over(self.nodes).take(TAKEN_OVER_MAX).collect();
+        let requests: Vec<RequestId> = self.live.to_take_over(self.machines).take(TAKEN_OVER_MAX).collect();
         for request in requests {
             // The end of a child may have ended its parent, or moved it.
             let Some(live) = self.live.get(&request) else { continue };
             match live.progress.owner {
                 None => self.find_owner(request),
-                Some(owner) if may_run(self.nodes, live, owner) => {}
-                Some(owner) if is_current(self.nodes, owner) => {
+                Some(owner) if may_run(self.machines, live, owner) => {}
+                Some(owner) if is_current(self.machines, owner) => {
                     sometimes!("a living node hands a request over");
                     self.hand_over(request);
                 }
@@ -206,7 +211,7 @@ impl Draft<'_> {
         if mutant!("undrain-resumes-nothing") {
             return;
         }
-        let Some(owner) = self.nodes.get(&node).map(|record| record.incarnation) else { return };
+        let Some(owner) = self.machines.nodes.get(&node).map(|record| record.incarnation) else { return };
         let owned: Vec<RequestId> = self.live.owned_by(owner).map(LiveRequest::id).collect();
         for request in owned {
             let frontier: Vec<JobPlace> =
@@ -220,30 +225,36 @@ impl Draft<'_> {
     /// Ends the tries that ran on a lost node, and gives the request to another.
     fn take_over(&mut self, request: RequestId, lost: NodeId) {
         let live = self.request(request);
-        let lost_tries = live.chain().places().filter_map(|job| {
-            let (since, cause) = lost_try(live.job_at(job).phase)?;
-            Some((job, live.job_at(job).try_no, since, cause))
-        });
-        let lost_tries: Vec<_> = lost_tries.collect();
+        let is_lost = |job: &JobPlace| {
+            lost_try(live.job_at(*job).phase).is_some()
+                && (!live.is_placed(*job) || mutant!("take-over-ends-placed-tries"))
+        };
+        let lost_tries: Vec<JobPlace> = live.chain().places().filter(is_lost).collect();
         sometimes!("a takeover ends tries that ran", !lost_tries.is_empty());
         sometimes!("a takeover finds no try that ran", lost_tries.is_empty());
         if mutant!("lost-tries-not-ended") {
             return self.hand_over(request);
         }
-        for (job, try_no, since, cause) in lost_tries {
-            let error = format!("node {lost} was lost while the job ran").into();
-            let report = TryReport::without_output(TryEnd::Failed, error, since, self.at);
-            self.end_try(request, job, try_no, EndOfTry { report, cause });
-        }
+        lost_tries.into_iter().for_each(|job| self.lose_try(request, job, lost));
         self.hand_over(request);
     }
 
-    /// Takes a request from its owner if none of its jobs runs. Another node gets it, or it waits for one.
+    /// Ends a try that ran on a lost node.
+    pub(super) fn lose_try(&mut self, request: RequestId, job: JobPlace, lost: NodeId) {
+        let current = self.request(request).job_at(job);
+        let (Some((since, cause)), try_no) = (lost_try(current.phase), current.try_no) else { return };
+        let error = format!("node {lost} was lost while the job ran").into();
+        let report = TryReport::without_output(TryEnd::Failed, error, since, self.at);
+        self.end_try(request, job, try_no, EndOfTry { report, cause });
+    }
+
+    /// Takes a request from its owner if none of its jobs runs there. Another node gets it, or it waits for one.
     pub(super) fn hand_over(&mut self, request: RequestId) {
         self.record(WorkflowEvent::RequestSuspended { request, at: self.at });
         let live = self.request(request);
         sometimes!("a paused request changes its owner", live.control.paused.is_some());
         sometimes!("an approval waits while its request changes its owner", live.awaiting().next().is_some());
+        sometimes!("placed tries continue while their request changes its owner", live.tally().placed > 0);
         if live.is_over() {
             // No job is left to run, so the request needs no other owner.
             self.end(request);

@@ -6,9 +6,10 @@ use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    chain::{JobPlace, JobSpec, SequencePlace, ValidChain},
+    chain::{JobPlace, JobSpec, JobTypes, SequencePlace, ValidChain},
     command::CreateRequest,
     control::Control,
+    hosts::{Host, HostOf},
     job::{Job, Phase},
     parallel::{ParallelPlace, ParallelProgress},
     sequence::SequenceProgress,
@@ -135,6 +136,8 @@ pub struct Tally {
     /// Ready, running, waiting for a decision, or between two tries.
     pub active: u32,
     pub running: u32,
+    /// Those of the running jobs that are placed.
+    pub placed: u32,
     /// Between two tries.
     pub retrying: u32,
     /// Stored bytes of output.
@@ -142,7 +145,13 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub(super) fn add(&mut self, job: &Job) {
+    /// The running jobs that end if the owner does.
+    pub fn running_on_owner(&self) -> u32 {
+        self.running - self.placed
+    }
+
+    pub(super) fn add(&mut self, job: &Job, is_placed: bool) {
+        self.placed += u32::from(is_placed && job.phase.runs());
         self.complete += u32::from(job.phase == Phase::Complete);
         self.failed += u32::from(job.phase == Phase::Failed);
         self.active += u32::from(job.phase.is_active());
@@ -151,7 +160,8 @@ impl Tally {
         self.output_bytes += job.output_bytes;
     }
 
-    pub(super) fn remove(&mut self, job: &Job) {
+    pub(super) fn remove(&mut self, job: &Job, is_placed: bool) {
+        self.placed -= u32::from(is_placed && job.phase.runs());
         self.complete -= u32::from(job.phase == Phase::Complete);
         self.failed -= u32::from(job.phase == Phase::Failed);
         self.active -= u32::from(job.phase.is_active());
@@ -180,12 +190,18 @@ pub struct LiveRequest {
     /// Failing sequences, each with the number of its jobs that still run; follows from sequences and jobs.
     pub(super) failing: OrdMap<SequencePlace, u32>,
     pub(super) tally: Tally,
+    /// The hosts of its shared parts, and of its placed jobs that have one.
+    pub(super) hosts: OrdMap<HostOf, Host>,
+    /// Follows from chain and terms.
+    pub(super) owner_types: JobTypes,
 }
 
 impl LiveRequest {
     pub(super) fn new(created: Arc<CreateRequest>, progress: Progress) -> Self {
         let jobs = created.chain.places().map(|place| Job::new(created.chain.parents(place))).collect();
         Self {
+            owner_types: created.chain.shared_job_types().clone(),
+            hosts: OrdMap::new(),
             created,
             terms: Arc::default(),
             progress,
@@ -196,6 +212,16 @@ impl LiveRequest {
             failing: OrdMap::new(),
             tally: Tally::default(),
         }
+    }
+
+    pub(super) fn set_terms(&mut self, terms: Arc<Terms>) {
+        self.owner_types = terms.owner_types(self.chain());
+        self.terms = terms;
+    }
+
+    /// The job types that a node must offer to own it, sorted: those of the jobs that are not placed.
+    pub fn owner_types(&self) -> &[Arc<str>] {
+        &self.owner_types
     }
 
     pub fn id(&self) -> RequestId {

@@ -1,4 +1,4 @@
-//! The parts of a request that Spin Cycle does not have: timeouts, growing waits, locks, steps, and the
+//! The parts of a request that Spin Cycle does not have: timeouts, growing waits, locks, hosts, steps, and the
 //! requests that it is related to.
 //!
 //! They have a row of their own beside the chain, and only if there are any, so that the rows of other
@@ -15,10 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::{
     chain::{JobPlace, SequencePlace, ValidChain},
     children::Parent,
-    job::{JOB_DATA_BYTES_MAX, Phase},
+    job::{JOB_DATA_BYTES_MAX, Phase, takes_slot},
     json::{self, JsonMap},
     locks::Lock,
     parallel::ParallelPlace,
+    parts::{Part, PartPlace},
     request::LiveRequest,
 };
 use crate::{
@@ -60,6 +61,9 @@ pub struct Terms {
     /// Only if a trigger led to it. Apply sets it.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub origin: Option<Origin>,
+    /// The hosts that its placed jobs need.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub parts: Vec<Part>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +78,12 @@ pub struct JobTerms {
     /// Only in Spin Cycle's format; a step has its own.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub secrets: Option<Arc<JobSecrets>>,
+    /// `None` if it runs on the owner.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub part: Option<PartPlace>,
+    /// Whether it is a `noop` in the place of a machine that `skip_down` leaves out.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_skipped: bool,
 }
 
 /// The parts that a request takes over from a finished one.
@@ -147,7 +157,10 @@ impl Terms {
         let kept = self.retry_of.iter().flat_map(|retry_of| &retry_of.kept);
         let sequences = chain.sequences().count();
         let places = self.jobs.keys().chain(kept).all(is_job)
-            && self.sequences.keys().all(|sequence| sequence.at() < sequences);
+            && self.sequences.keys().all(|sequence| sequence.at() < sequences)
+            && self.jobs.iter().all(|(job, terms)| {
+                terms.part.is_none() || self.part(*job).is_some() && takes_slot(&chain.job(*job).job_type)
+            });
         let has_steps = |frame: &Arc<Frame>| {
             chain.places().filter(|job| frame.step(*job).is_some()).count() + 2 == chain.len()
         };

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     encoding::added,
-    ids::NodeId,
+    ids::{Incarnation, NodeId},
     rows::{RowSink, Table},
     time::Timestamp,
 };
@@ -39,11 +39,16 @@ pub(crate) struct TryRow {
     pub(crate) outputs: JsonMap,
 }
 
-/// Writes the row of a try that ended. `since` is the time at which its owner got it. Only labelled chains
+/// Writes the row of a try that ended. `since` is the time at which `runner` got it. Only labelled chains
 /// have such rows, so a request has all of them or none.
 ///
 /// A `noop` takes no time. It has a row only if it failed.
-pub(super) fn write(live: &LiveRequest, ended: &EndedTry, since: Option<Timestamp>, sink: &mut RowSink) {
+pub(super) fn write(
+    live: &LiveRequest,
+    ended: &EndedTry,
+    (since, runner): (Option<Timestamp>, Option<Incarnation>),
+    sink: &mut RowSink,
+) {
     let (spec, report) = (live.chain().job(ended.job), &ended.report);
     let is_quiet = is_noop(&spec.job_type) && report.end == TryEnd::Complete;
     if is_quiet || !live.chain().is_labelled() {
@@ -55,10 +60,8 @@ pub(super) fn write(live: &LiveRequest, ended: &EndedTry, since: Option<Timestam
         state: report.end.state(),
         exit: report.exit,
         error: shortened(&report.error),
-        node: live
-            .progress
-            .owner
-            .map(|owner| owner.node)
+        node: runner
+            .map(|runner| runner.node)
             .filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
         started_at: time(report.started_at),
         finished_at: time(report.finished_at),

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     archive::ArchiveCursor,
-    ids::{Incarnation, JobId, RequestId, TryNo},
+    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
     state::State,
     time::Timestamp,
 };
@@ -62,8 +62,10 @@ pub struct RunningTry<'a> {
     pub spec: &'a JobSpec,
     /// The job's row, with its data and the start of the try.
     pub job: &'a Job,
-    /// Whether the owner has to stop it: with its request, because the owner hands over its requests, or at
-    /// its timeout.
+    /// Whether it runs on a host, and not on the owner as such. Then `id` names the host and its epoch.
+    pub is_placed: bool,
+    /// Whether its node has to stop it: with its request, because the node hands over its work, or at its
+    /// timeout.
     pub stop_requested: bool,
     /// The bytes of each of its streams that may be kept.
     pub stream_bytes_max: usize,
@@ -116,16 +118,28 @@ impl LiveRequest {
         TryId { request: self.id(), job, try_no, epoch: self.progress.epoch, incarnation: owner }
     }
 
+    /// The incarnation and the epoch that the report of a running job has to name.
+    pub(super) fn runner(&self, job: JobPlace) -> (Option<Incarnation>, Epoch) {
+        match self.host(job) {
+            Some(host) if mutant!("placed-try-takes-owner-epoch") => {
+                (Some(host.incarnation), self.progress.epoch)
+            }
+            Some(host) => (Some(host.incarnation), host.epoch),
+            None => (self.progress.owner, self.progress.epoch),
+        }
+    }
+
     fn indexed_job(&self, job: JobId) -> (&JobSpec, &Job) {
         self.job(job).expect("indexes name jobs of their request's chain")
     }
 }
 
-/// The work of a request's owner: tries that run, and retries that wait.
+/// The work of a request's owner: tries that are not placed, and all retries that wait.
 impl LiveRequest {
     pub fn has_work_for(&self, owner: Incarnation) -> bool {
         let (tally, is_paused) = (self.tally(), self.control.paused.is_some());
-        self.progress.owner == Some(owner) && (tally.running > 0 || tally.retrying > 0 && !is_paused)
+        self.progress.owner == Some(owner)
+            && (tally.running_on_owner() > 0 || tally.retrying > 0 && !is_paused)
     }
 
     /// The jobs with work, in the order of the chain.
@@ -133,7 +147,7 @@ impl LiveRequest {
         self.chain()
             .places()
             .zip(&self.jobs)
-            .filter(|(_, job)| is_work(job.phase))
+            .filter(|(at, job)| job.phase.is_between_tries() || job.phase.runs() && !self.is_placed(*at))
             .map(|(at, _)| at)
             .collect()
     }
@@ -146,7 +160,11 @@ impl LiveRequest {
             (is_work(then.phase) || is_work(now.phase))
                 && (then.phase, then.try_no) != (now.phase, now.try_no)
         };
-        is_same.then(|| self.changed_jobs(before, differs))
+        let is_own = |job: &JobPlace| {
+            !self.is_placed(*job)
+                || [before, self].iter().any(|live| live.job_at(*job).phase.is_between_tries())
+        };
+        is_same.then(|| self.changed_jobs(before, differs).into_iter().filter(is_own).collect())
     }
 }
 
@@ -204,7 +222,14 @@ impl LiveRequest {
 }
 
 impl State {
-    /// The tries that an incarnation has to run, in the order of request and job.
+    /// The placed ones among the tries of [`Self::running_under`].
+    pub fn placed_under(&self, host: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
+        let hands_over = self.hands_over(host);
+        let placed = self.requests.placed_on(host.node).filter(move |(of, ..)| *of == host);
+        placed.map(move |job| self.running(job, hands_over))
+    }
+
+    /// The tries that an incarnation has to run as an owner or a host, in the order of request and job.
     pub fn running_under(&self, owner: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
         self.running_from(owner, FIRST_REQUEST)
     }
@@ -230,13 +255,13 @@ impl State {
         let live = self.requests.indexed(&request);
         let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
         let (spec, row) = (live.chain().job(place), live.job_at(place));
-        let may_end = || {
-            (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(&self.nodes, owner)
-        };
+        let may_end =
+            || (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(self, owner);
         RunningTry {
             live,
             place,
-            id: live.try_id(owner, job, row.try_no),
+            id: TryId { epoch: live.runner(place).1, ..live.try_id(owner, job, row.try_no) },
+            is_placed: live.is_placed(place),
             spec,
             job: row,
             stop_requested: hands_over && !may_end() || live.has_to_stop(row),
@@ -247,7 +272,7 @@ impl State {
 
     /// Whether an owner has to stop its tries, because its requests go to other nodes.
     fn hands_over(&self, owner: Incarnation) -> bool {
-        !ownership::may_start(&self.nodes, owner)
+        !ownership::may_start(self, owner)
     }
 }
 

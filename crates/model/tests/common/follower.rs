@@ -80,6 +80,8 @@ impl Follower {
             self.known.learn(recorded.event);
         }
         assert_eq!(self.next, state.history.next(), "every event has a row");
+        // Like the removal of a server, that of a worker has no public event.
+        self.known.nodes.retain(|node, known| !(known.is_over && state.is_forgotten(*node)));
         assert_eq!(self.known, Known::of(state), "the state according to events alone");
     }
 }
@@ -227,11 +229,11 @@ impl Known {
         let paused = roots().filter_map(|request| {
             request.control.paused.as_ref().map(|pause| (request.id(), pause.by.clone()))
         });
-        let nodes = state.nodes.iter().map(|(id, record)| {
+        let nodes = state.records().map(|record| {
             let (incarnation, is_over) = (record.incarnation, record.lost);
             let known =
                 KnownNode { incarnation, is_over, draining: record.draining, leaving: record.leaving };
-            (*id, known)
+            (incarnation.node, known)
         });
         Self {
             desired: state

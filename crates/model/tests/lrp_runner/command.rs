@@ -186,6 +186,21 @@ pub(crate) enum Command {
         volumes: Option<String>,
         #[arg(key)]
         cell: Option<u64>,
+        #[arg(key = "where")]
+        selector: Option<String>,
+    },
+    /// Sets labels of a node. `none` removes one, and `reserved` is true or false.
+    Label {
+        node: u64,
+        #[arg(optional)]
+        labels: BTreeMap<String, String>,
+    },
+    /// A worker joins with the next node id, and its cell announces itself.
+    Worker,
+    /// Plans and applies the moves of one LRP, or of all.
+    Rebalance {
+        #[arg(optional)]
+        guid: Option<String>,
     },
     /// The cell of a task reports its end.
     Ended {

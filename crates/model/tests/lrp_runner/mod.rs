@@ -2,6 +2,7 @@
 
 mod command;
 mod describe;
+mod placement;
 mod queries;
 mod updates;
 mod volumes;
@@ -194,8 +195,8 @@ impl goldenscript::Runner for Runner {
             Command::Auction { again } => Ok(self.auction(Duration::from_secs(again.unwrap_or(30)))),
             Command::Explain(key) => Ok(self.explain(&key.0)),
             Command::PlanDrain(cell) => Ok(self.plan_drain(cell.0)),
-            Command::Task { guid, memory, rootfs, callback, volumes, cell } => {
-                let definition = TaskDefinition {
+            Command::Task { guid, memory, rootfs, callback, volumes, cell, selector } => {
+                let mut definition = TaskDefinition {
                     domain: "d".into(),
                     rootfs: rootfs.as_deref().unwrap_or("preloaded:host").into(),
                     memory_mb: memory.unwrap_or(100),
@@ -203,6 +204,7 @@ impl goldenscript::Runner for Runner {
                     sandbox: volumes::sandbox(volumes.as_deref(), *cell)?,
                     ..TaskDefinition::default()
                 };
+                definition.sandbox.selector = placement::selector(selector.as_deref().unwrap_or("all"))?;
                 let (guid, definition) = (guid.parse()?, Arc::new(definition));
                 Ok(self.task(TaskCommand::Desire(Arc::new(DesireTask { guid, definition }))))
             }
@@ -215,7 +217,12 @@ impl goldenscript::Runner for Runner {
                     failure_reason: failure.as_deref().unwrap_or("").into(),
                     result: result.as_deref().unwrap_or("").into(),
                 };
-                Ok(self.task(TaskCommand::Ended { guid, cell, outcome }))
+                Ok(self.task(TaskCommand::Ended { guid, cell, outcome, created_at: None }))
+            }
+            Command::Label { node, labels } => Ok(self.label(NodeId(*node), labels)),
+            Command::Worker => Ok(self.worker()),
+            Command::Rebalance { guid } => {
+                Ok(self.rebalance(guid.as_deref().map(str::parse).transpose()?.as_ref()))
             }
             Command::Cancel(guid) => Ok(self.task(TaskCommand::Cancel { guid: guid.parse()? })),
             Command::Delete(guid) => Ok(self.task(TaskCommand::Delete { guid: guid.parse()? })),

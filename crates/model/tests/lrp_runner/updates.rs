@@ -18,7 +18,7 @@ use capstan_model::{
     time::Timestamp,
 };
 
-use super::{Runner, net, volumes::sandbox};
+use super::{Runner, net, placement::selector, volumes::sandbox};
 
 impl Runner {
     /// The manifest with these members. Durations are in seconds.
@@ -45,6 +45,9 @@ impl Runner {
                 "rootfs" => definition.rootfs = value.as_str().into(),
                 "health" => health = Some(Health::Tcp { port: value.parse()? }),
                 "volumes" | "cell" | "label" | "names" | "aliases" => {}
+                "where" => definition.sandbox.selector = selector(value)?,
+                "everywhere" => definition.everywhere = Some(selector(value)?),
+                "per_cell" => definition.per_cell = Some(value.parse()?),
                 "publish" => definition.publish = vec![value.parse()?],
                 "network" => {
                     let numbered = (0..text("aliases").map_or(Ok(0), str::parse::<u32>)?)

@@ -1,20 +1,28 @@
-//! Compares stored bytes with `golden/members.txt`. `CAPSTAN_GOLDEN=1` records the file again.
+//! Compares stored bytes with `golden/members.txt` and `golden/workers.txt`. `CAPSTAN_GOLDEN=1` records the
+//! files again.
 
 use std::{fmt::Debug, iter::successors};
 
 use capstan_model::{
     command::{Act, Command, Entry, Stored},
     ids::NodeId,
+    labels::{Selector, SetLabels},
     members::{Invite, MembersCommand, Role},
     rows::Table,
     time::Timestamp,
     versions,
+    workers::WorkersCommand,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     golden_common::{compare, hex},
-    members::{World, admit, authority, invitation, invite, new_cluster::restored, raise, remove, set_role},
+    members::{
+        World, admit, authority, invitation, invite,
+        new_cluster::restored,
+        raise, remove, set_role,
+        workers::{admit_worker, invite_workers, remove_worker, worker_joined},
+    },
 };
 
 #[test]
@@ -41,6 +49,42 @@ fn stored_bytes_of_members_are_as_shipped() {
     let held = world.replica.rows.iter().filter(|(key, _)| Table::of(key) == Some(Table::Unreleased));
     lines.extend(held.map(|(key, value)| format!("row {} = {}", hex(key), hex(value))));
     compare("members.txt", &(lines.join("\n") + "\n"));
+}
+
+#[test]
+fn stored_bytes_of_workers_are_as_shipped() {
+    let (mut world, mut lines) = (World::for_workers(), vec![]);
+    for command in successors(Some(invite_workers(300, 2, "gpu=a100", true)), command_of_workers_after) {
+        lines.push(line(
+            "command",
+            &Stored::V1 { idempotency: None, command: Command::Workers(command.clone()) },
+        ));
+        if command != WorkersCommand::Forget {
+            world.work(command).unwrap();
+        }
+    }
+    lines.push(line("selector", &"gpu=a100|h100,role=db".parse::<Selector>().unwrap()));
+    let ours = [Table::Invitation, Table::Worker, Table::HighestWorker, Table::Labels];
+    let rows = world.replica.rows.iter().filter(|(key, _)| ours.map(Some).contains(&Table::of(key)));
+    lines.extend(rows.map(|(key, value)| format!("row {} = {}", hex(key), hex(value))));
+    compare("workers.txt", &(lines.join("\n") + "\n"));
+}
+
+fn command_of_workers_after(command: &WorkersCommand) -> Option<WorkersCommand> {
+    Some(match command {
+        WorkersCommand::Invite(_) => admit_worker(300, 21, "db-7"),
+        WorkersCommand::Admit(_) => worker_joined(4, 1),
+        WorkersCommand::Joined { .. } => remove_worker(4, true),
+        WorkersCommand::Remove { .. } => WorkersCommand::Forget,
+        WorkersCommand::Forget => WorkersCommand::SetLabels(Box::new(SetLabels {
+            node: NodeId(4),
+            name: Some("db-8".into()),
+            is_reserved: Some(true),
+            values: [("old".into(), None), ("rack".into(), Some("r7".into()))].into(),
+        })),
+        WorkersCommand::SetLabels(_) => WorkersCommand::NameServer { node: NodeId(1), name: "one".into() },
+        WorkersCommand::NameServer { .. } => return None,
+    })
 }
 
 /// The next variant, so that a new one must get its line.

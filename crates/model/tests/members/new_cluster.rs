@@ -49,7 +49,7 @@ pub(crate) fn restored() -> NewCluster {
 }
 
 /// Node 1 has lost nodes 2 and 3.
-fn recovered() -> NewCluster {
+pub(super) fn recovered() -> NewCluster {
     let address = "10.0.0.1:8741".into();
     NewCluster { cluster: ClusterId(9), node: NodeId(1), key: key(1), address, is_held: false }
 }
@@ -66,7 +66,7 @@ impl World {
     }
 
     /// Executes commands of the cluster itself.
-    fn accept(&mut self, node: u64, commands: impl IntoIterator<Item = Command>) {
+    pub(super) fn accept(&mut self, node: u64, commands: impl IntoIterator<Item = Command>) {
         for (_, reply) in self.propose_all(node, None, commands).replies {
             reply.unwrap();
         }
@@ -86,7 +86,7 @@ impl World {
     }
 
     /// Places all work that waits for a cell.
-    fn place(&mut self, node: u64) {
+    pub(super) fn place(&mut self, node: u64) {
         let state = &self.replica.state;
         let work = work(state, Timestamp(u64::MAX), 100);
         let outcomes = auction::plan(&mut Auction::about(state, &work), work);
@@ -113,7 +113,7 @@ fn put(name: &str) -> Command {
 }
 
 /// An LRP with two instances.
-fn desire_lrp() -> Command {
+pub(super) fn desire_lrp() -> Command {
     let definition =
         Arc::new(Definition { domain: "d".into(), rootfs: "preloaded:host".into(), ..Definition::default() });
     let changeable = Changeable { instances: 2, ..Changeable::default() };
@@ -208,7 +208,7 @@ fn nothing_runs_before_the_release_and_all_waits_begin_there() {
     assert!(state.is_held());
     assert!([4, 5].map(NodeId).iter().all(|node| state.nodes[node].draining));
     assert!(state.requests.iter().all(|live| live.progress.owner.is_none()));
-    assert_eq!(state.requests.to_take_over(&state.nodes).next(), None);
+    assert_eq!(state.requests.to_take_over(state).next(), None);
     assert_eq!(state.suspended_max(now), None);
     assert_eq!(work(state, now, 100), []);
     assert_eq!(task::convergence::steps(state, now).next(), None);

@@ -11,11 +11,16 @@ use capstan_model::{
     members::{Authority, Invite, MembersCommand, Role},
     rejection::Rejection,
     reply::CommandOutput,
+    versions,
+    workers::WorkersCommand,
 };
 
 use crate::{
     common::memory_rows::MemoryRows,
-    members::{SECRET, World, admit, authority, invitation, invite, key, remove, set_role},
+    members::{
+        SECRET, World, admit, authority, invitation, invite, key, raise, remove, set_role,
+        workers::{admit_worker, invite_workers, label, remove_worker},
+    },
 };
 
 #[test]
@@ -92,6 +97,23 @@ fn only_administrators_change_members_and_the_audit_names_them() {
     let Err(Rejection::Denied(denied)) = admitted else { panic!("{admitted:?}") };
     assert_eq!(denied.because, DeniedBecause::Internal, "only the cluster admits nodes");
 
+    world.raise(raise(versions::BUDGETS));
+    let mut by = |author: &Author, command| {
+        world.propose(1, Some(author), Command::Workers(command)).replies.remove(0).1
+    };
+    let invite = invite_workers(2, 1, "gpu=a100", true);
+    assert!(matches!(by(&operator, invite.clone()), Err(Rejection::Denied(_))));
+    by(&admin, invite).unwrap();
+    for internal in [admit_worker(2, 21, "a"), WorkersCommand::Forget] {
+        assert!(matches!(by(&admin, internal), Err(Rejection::Denied(_))));
+    }
+    world.work(admit_worker(2, 21, "a")).unwrap();
+    for change in [label(4, "rack=r7 gpu-"), remove_worker(4, false), remove_worker(4, true)] {
+        let reply = &world.propose(1, Some(&operator), Command::Workers(change.clone())).replies[0].1;
+        assert!(matches!(reply, Err(Rejection::Denied(_))), "{change:?}: {reply:?}");
+        world.propose(1, Some(&admin), Command::Workers(change)).replies.remove(0).1.unwrap();
+    }
+
     let page = audit::page(&MemoryRows(&world.replica.rows), &AuditFilter::default(), 100).unwrap();
     let records: Vec<_> = page.records.iter().rev().map(|record| &*record.what).collect();
     let authority = format!("replaced the certificate authority by sha256:{}", "02".repeat(32));
@@ -101,6 +123,10 @@ fn only_administrators_change_members_and_the_audit_names_them() {
         "asked node 3 to leave",
         "removed node 3",
         &authority,
+        "made join token 0000000000000002 for reserved workers gpu=a100",
+        "labelled node 4: gpu- rack=r7",
+        "asked node 4 to leave",
+        "revoked the key of node 4",
     ];
     assert_eq!(records, expected);
     assert_eq!(world.replica.state.members.authority().map(|it| &**it), Some(&self::authority(2)));

@@ -8,16 +8,19 @@ use capstan_model::{
     archive,
     command::{Command, Stored},
     encoding,
+    ids::{JobId, TryNo},
     rows::Table,
     steps::Scope,
+    time::Timestamp,
     triggers::{Cause, TriggerCommand},
     workflow::{
-        command::{StopRequest, TryEnd},
+        command::{FailUnmatched, PartPlacement, StopRequest, TryEnd, WaitingTry},
         json::{JsonMap, JsonText},
     },
 };
 
 use crate::{
+    common::incarnation,
     golden_common::{compare, hex},
     steps_world::{World, request},
 };
@@ -28,6 +31,7 @@ args: {v: x}
 limit: {max: 1, by: [v]}
 priority: 7
 workspace: true
+where: {kind: [server]}
 files: [hook.yaml]
 steps:
   a: {run: x, shell: sh, dir: d, env: {E: "-${{ args.v }}"}, secrets: {S: s/a}, secret_files: {f: s/b}}
@@ -36,6 +40,8 @@ steps:
       retry: {times: 1, wait: 1s, backoff: 2}}
   d:
     if: false
+    everywhere: {role: db}
+    skip_down: true
     workspace: true
     steps: {e: {approve: y}, f: {sleep: 1s}, g: {http: {url: u, body: [1]}}, h: {request: old}}
 finally: {z: x}
@@ -106,7 +112,7 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
     world.apply(stop(false)).unwrap();
     lines.add(
         &mut world,
-        &[Table::Job, Table::Control, Table::Child, Table::FinishedRequest, Table::FinishedJobs],
+        &[Table::Job, Table::Host, Table::Control, Table::Child, Table::FinishedRequest, Table::FinishedJobs],
     );
     world.apply(stop(true)).unwrap();
     let id = world.running().next().unwrap().id;
@@ -133,5 +139,11 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
 
     super::secrets::rotate(&mut world);
     lines.add(&mut world, &[Table::Secret, Table::SecretKeys, Table::Event]);
+    let (request, job) = (request(1), JobId(*b"0001"));
+    let jobs = vec![WaitingTry { request, job, after: TryNo(2) }];
+    world.apply(Command::PlaceParts(vec![PartPlacement { request, job, host: incarnation(2, 1) }])).unwrap();
+    world.wait(600);
+    world.apply(Command::FailUnmatched(FailUnmatched { jobs, since: Timestamp(1) })).unwrap();
+    lines.add(&mut world, &[]);
     compare("steps.txt", &(lines.lines.join("\n") + "\n"));
 }

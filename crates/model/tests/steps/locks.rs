@@ -34,6 +34,7 @@ fn handovers_leak_no_lock() {
         world.apply(built.clone().into_command(id(number), "".into())).unwrap();
     }
     for number in 0..handovers {
+        world.place_parts();
         let holders: Vec<_> = world.running().map(|running| running.id).collect();
         let [holder] = holders[..] else { panic!("{holders:?} hold the lock after {number} handovers") };
         assert_eq!(holder.request, id(number), "the oldest request goes first");

@@ -5,16 +5,22 @@ use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
 use capstan_model::{
     archive,
+    auction::parts,
     command::Command as ModelCommand,
     event::Event,
     ids::{NodeId, RequestId},
+    labels::SetLabels,
     rows::Table,
     spec::{Finding, JobTypes, lint},
     steps::{CONTAINER, Data, Scope, Template, Work},
+    time::Timestamp,
     triggers::{Cause, TriggerCommand, TriggerEvent},
+    workers::WorkersCommand,
     workflow::{
         chain::JobPlace,
-        command::{CreateRequest, DecideApproval, PauseRequest, ResumeRequest, StopRequest, TryEnd},
+        command::{
+            CreateRequest, DecideApproval, FailUnmatched, PauseRequest, ResumeRequest, StopRequest, TryEnd,
+        },
         event::WorkflowEvent,
         job::Phase,
         json::{JsonMap, JsonText},
@@ -57,7 +63,16 @@ enum Command {
     },
     Lose(u64),
     Drain(u64),
-    /// Whether owners are slow: they start no children and skip no steps.
+    Undrain(u64),
+    /// Sets labels of a node. An empty value removes one.
+    Label {
+        node: u64,
+        #[arg(optional)]
+        labels: BTreeMap<String, String>,
+    },
+    /// The leader has found no machine for the unmatched jobs since so many seconds ago.
+    Unmatched(u64),
+    /// Whether owners are slow: they start no children and skip no steps, and the leader places no parts.
     Slow(bool),
     /// Seconds pass, and the leader proposes what is due, also for triggers.
     Wait(u64),
@@ -182,6 +197,20 @@ impl Runner {
                 ModelCommand::TakeOver
             }
             Command::Drain(node) => ModelCommand::DrainNode { node: NodeId(*node) },
+            Command::Undrain(node) => ModelCommand::UndrainNode { node: NodeId(*node) },
+            Command::Label { node, labels } => {
+                let value = |value: &str| (!value.is_empty()).then(|| Arc::from(value));
+                let values = labels.iter().map(|(key, of_key)| (Arc::from(&**key), value(of_key))).collect();
+                let set = SetLabels { node: NodeId(*node), name: None, is_reserved: None, values };
+                ModelCommand::Workers(WorkersCommand::SetLabels(Box::new(set)))
+            }
+            Command::Unmatched(secs) => {
+                let since = Timestamp::ZERO.after(Duration::from_secs(world.now().as_secs() - secs));
+                ModelCommand::FailUnmatched(FailUnmatched {
+                    jobs: parts::unmatched(world.state()).collect(),
+                    since,
+                })
+            }
             Command::Slow(is_slow) => {
                 self.is_slow = *is_slow;
                 return Ok(());
@@ -345,7 +374,9 @@ impl Runner {
         let describe = |place: JobPlace| {
             let running =
                 self.world.running().find(|found| (found.id.request, found.place) == (live.id(), place));
+            let unmatched = live.awaited_host(place).and_then(|needs| self.world.state().why_no_host(needs));
             let how = match (running, live.job_at(place).phase) {
+                (None, _) if unmatched.is_some() => format!(" ({})", unmatched?),
                 (Some(running), _) if running.stop_requested => " (stopping)".to_owned(),
                 (Some(running), _) => format!(" on {}", running.id.incarnation.node),
                 (_, Phase::Ready) if live.terms.lock(place).is_some() => " (lock)".to_owned(),

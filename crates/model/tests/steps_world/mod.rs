@@ -1,5 +1,5 @@
 //! A cluster for tests of steps, locks and triggers. It does the work of the owners and of the leader that
-//! needs no process: it skips steps, starts children and fires triggers. Tests end the other tries.
+//! needs no process: it places parts, skips steps, starts children and fires triggers. Tests end the other tries.
 //!
 //! It proposes each start twice, as two leaders might, and expects a refusal of the second.
 
@@ -7,9 +7,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     archive,
-    command::{Command, Settled},
+    auction::parts,
+    command::{Command, Entry, NodeJoined, Settled},
     event::Event,
-    ids::RequestId,
+    ids::{NodeId, RequestId},
     reply::Reply,
     spec::{Finding, JobTypes, Specs, lint},
     spec_store::{PushSpecs, SpecFile},
@@ -19,7 +20,7 @@ use capstan_model::{
     triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
     workflow::{
         command::{FinishTry, StartChild, StartRetry, TryEnd, TryId, TryReport},
-        graph::Built,
+        graph::{Builder, Built},
         json::{JsonMap, JsonText},
         view::RunningTry,
     },
@@ -27,7 +28,7 @@ use capstan_model::{
 
 use crate::{
     common::{Replica, command_id, entry, joined, memory_rows::MemoryRows, sealed},
-    workflow_common::{build, report},
+    workflow_common::{finish, ids, report},
 };
 
 #[derive(Default)]
@@ -39,6 +40,7 @@ pub(crate) struct World {
     /// The commands that were accepted, and their events.
     pub(crate) commands: Vec<Command>,
     pub(crate) events: Vec<Event>,
+    pub(crate) log: Vec<Entry>,
     /// Skips the rows and the checks of each entry, whose cost grows with the history.
     pub(crate) is_unchecked: bool,
     seq: u64,
@@ -83,6 +85,7 @@ impl World {
             return capstan_model::apply::apply(&mut self.replica.state, index, &entry).replies.remove(0).1;
         }
         let mut applied = self.replica.apply(index, &entry);
+        self.log.push(entry);
         let reply = applied.replies.remove(0).1;
         self.commands.extend(reply.is_ok().then_some(command));
         self.events.extend(applied.events);
@@ -102,6 +105,14 @@ impl World {
         node.job_types.sort();
         node.slots = slots;
         self.apply(Command::NodeJoined(node)).unwrap();
+    }
+
+    /// The next incarnation of a node joins.
+    pub(crate) fn restart(&mut self, node: u64) {
+        let known = self.state().record(NodeId(node)).unwrap();
+        let (slots, job_types) = (known.slots, known.job_types.clone());
+        let next = NodeJoined { slots, job_types, ..joined(node, known.incarnation.boot + 1) };
+        self.apply(Command::NodeJoined(next)).unwrap();
     }
 
     /// Pushes files, given as path and text, and declares their triggers.
@@ -129,12 +140,13 @@ impl World {
     }
 
     pub(crate) fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, String> {
-        build(&self.specs, request_type, args, |calls| calls.drain(..).collect())
+        let builder = Builder::new(self.specs.clone(), request_type, args, ids()).with_machines(self.state());
+        finish(builder, |calls| calls.drain(..).collect())
     }
 
     /// The tries that the nodes have to run.
     pub(crate) fn running(&self) -> impl Iterator<Item = RunningTry<'_>> {
-        self.state().nodes.values().flat_map(|node| self.state().running_under(node.incarnation))
+        self.state().records().flat_map(|node| self.state().running_under(node.incarnation))
     }
 
     /// `None` if the step is skipped. Each secret has the value `s/cret`.
@@ -165,6 +177,25 @@ impl World {
 
     /// Continues until only tries with a process are left.
     pub(crate) fn prepare_tries(&mut self) {
+        self.start_children();
+        while self.place_parts() {
+            self.start_children();
+        }
+    }
+
+    /// One round of the placer. Returns whether it had a plan.
+    pub(crate) fn place_parts(&mut self) -> bool {
+        let plan = parts::plan(self.state(), true);
+        if plan.is_empty() {
+            return false;
+        }
+        let before = self.state().requests.clone();
+        self.apply(Command::PlaceParts(plan)).unwrap();
+        assert!(!self.state().requests.is_unchanged(&before), "apply has refused a whole plan");
+        true
+    }
+
+    pub(crate) fn start_children(&mut self) {
         let next = |world: &Self| {
             let mut all = world.running().map(|running| (running.id, world.work(&running)));
             all.find(|(_, work)| !matches!(work, Ok(Some(Work::Run(..) | Work::Job(..)))))
@@ -185,7 +216,7 @@ impl World {
         }
     }
 
-    fn start_child(&mut self, id: TryId, work: Work) -> Result<(), String> {
+    pub(crate) fn start_child(&mut self, id: TryId, work: Work) -> Result<(), String> {
         let RunningTry { live, place, job, .. } = self.running().find(|running| running.id == id).unwrap();
         let built = match work {
             Work::Child(built) => *built,

@@ -140,7 +140,7 @@ fn requests_are_taken_over_256_at_a_time() {
         |world: &World, node: u64| world.replica.state.requests.owned_by(world.incarnation(node)).count();
     let left = |world: &World| {
         let state = &world.replica.state;
-        state.requests.to_take_over(&state.nodes).count()
+        state.requests.to_take_over(state).count()
     };
     assert_eq!((owned(&world, 2), left(&world)), (600, 0));
 

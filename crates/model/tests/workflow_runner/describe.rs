@@ -35,6 +35,7 @@ impl Runner {
             WorkflowEvent::ChildRejected { job: place, .. } => {
                 format!("{} rejected in its child", job(*place))
             }
+            WorkflowEvent::HostChanged { of, host, .. } => format!("{request} has {host:?} for {of:?}"),
             WorkflowEvent::RequestSuspended { .. } => format!("{request} suspended"),
             WorkflowEvent::JobReady { job: place, .. } => format!("{} waits for a slot", job(*place)),
             WorkflowEvent::TryStarted { job: place, try_no, .. } => {

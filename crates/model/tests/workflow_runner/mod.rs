@@ -13,7 +13,6 @@ use capstan_model::{
     ids::{Epoch, JobId, NodeId, RequestId, TryNo},
     settings::Setting,
     spec::Specs,
-    state::State,
     time::Timestamp,
     workflow::{
         approval::Decision,
@@ -177,8 +176,8 @@ impl goldenscript::Runner for Runner {
             }
             Command::TakeOver => Ok(self.apply(ModelCommand::TakeOver)),
             Command::Untaken => {
-                let State { requests, nodes, .. } = &self.replica.state;
-                Ok(format!("{}\n", requests.to_take_over(nodes).count()))
+                let state = &self.replica.state;
+                Ok(format!("{}\n", state.requests.to_take_over(state).count()))
             }
             Command::Bound(owner) => Ok(self.bound(owner.0)),
             Command::Drain(node) => Ok(self.apply(ModelCommand::DrainNode { node: NodeId(*node) })),

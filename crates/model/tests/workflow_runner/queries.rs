@@ -5,7 +5,6 @@ use std::fmt::Write;
 use capstan_model::{
     archive::{self, Filter, Page},
     ids::{Incarnation, RequestId, TryNo},
-    state::State,
     time::Timestamp,
     workflow::{
         approval::ApprovalPlace,
@@ -166,8 +165,8 @@ impl Runner {
     }
 
     pub(crate) fn bound(&self, owner: Incarnation) -> String {
-        let State { requests, nodes, .. } = &self.replica.state;
-        let names = requests.bound_to(nodes, owner).map(|live| format!("{}\n", name_of(live.id())));
+        let state = &self.replica.state;
+        let names = state.requests.bound_to(state, owner).map(|live| format!("{}\n", name_of(live.id())));
         let text: String = names.collect();
         if text.is_empty() { "none\n".to_owned() } else { text }
     }

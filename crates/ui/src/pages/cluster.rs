@@ -1,6 +1,7 @@
 //! The cluster: whether another node may fail, its problems, its nodes and their work.
 
 pub mod drain;
+pub mod machines;
 pub(super) mod seen;
 #[cfg(test)]
 pub(super) mod tests;
@@ -19,6 +20,7 @@ use maud::{Markup, html};
 pub use self::seen::behind;
 use self::{
     drain::Drain,
+    machines::Machines,
     seen::{CORRECT, NOW, ObservedNode, cannot_drain},
     votes::Votes,
 };
@@ -26,6 +28,7 @@ use super::{
     amounts::{count, free, number, used},
     now::{attention::finding, stops_cluster},
     requests,
+    text::node_link,
 };
 use crate::{
     page::{Block, Page, Row, Section},
@@ -35,9 +38,10 @@ use crate::{
 /// What the page shows.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// By id.
+    /// The servers, by id.
     pub views: Vec<NodeView>,
-    /// By node.
+    pub machines: Machines,
+    /// The cells of the servers and of `machines`.
     pub cells: Vec<CellStatus>,
     /// The findings of the doctor, the worst first.
     pub findings: Vec<Finding>,
@@ -59,6 +63,7 @@ pub fn page(shown: &Cluster) -> Page {
 
 fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
     let votes = Votes::of(best, &shown.views);
+    let [filter, machines] = machines::blocks(shown, best.workers);
     vec![
         Block::new("top", top(shown, best, votes.as_ref())),
         Block::new("problems", problems(&shown.findings)),
@@ -67,6 +72,8 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
             html! { @for drain in &shown.drains { (drain.shown(votes.as_ref(), shown.refused.as_ref())) } },
         ),
         nodes(shown, best),
+        filter,
+        machines,
         Block::new("backups", backups(&shown.views)),
         Block::new("commands", commands()),
     ]
@@ -78,14 +85,21 @@ fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
         None => (Look::Idle, "Only the leader knows which nodes are reachable.".to_owned()),
     };
     let leader = match best.leader_id {
-        Some(id) => html! { "leader " a href={ "/ui/nodes/" (id) } { "node " (id) } ", term " (best.term) },
+        Some(id) => html! { "leader " (node_link(id, name_of(best, id))) ", term " (best.term) },
         None => html! { "no leader, term " (best.term) },
     };
     let mut facts = vec![leader];
+    facts.extend(
+        (best.workers > 0).then(|| html! { a href="#machines-head" { (count(best.workers, "worker")) } }),
+    );
     facts.extend(best.version.map(|version| html! { "version " (version) }));
     facts.extend(best.next_version.as_ref().map(|next| next_version(next, shown.now)));
     let state = html! { span.effect { (icon(look, "state")) " " (effect) } };
     head("Cluster", state, html! {}, &facts)
+}
+
+fn name_of(status: &ClusterStatus, server: u64) -> Option<&str> {
+    status.nodes.iter().find(|node| node.id == server)?.name.as_deref()
 }
 
 /// When the cluster gets its next version, or why it waits.
@@ -130,6 +144,10 @@ fn more_about(problem: Problem) -> Option<(&'static str, String)> {
         Problem::UnplacedInstances => {
             Some(("Processes with problems", "/ui/processes?problem=true".to_owned()))
         }
+        Problem::UnreachableWorkers => Some((
+            "Machines that are down",
+            "/ui/cluster?state=unreachable&state=lost#machines-head".to_owned(),
+        )),
         Problem::LostVolume => Some(("Volumes", "/ui/volumes".to_owned())),
         Problem::MissedSchedule => Some(("Triggers", "/ui/triggers".to_owned())),
         Problem::WaitingRequests => Some(("Waiting requests", requests::address("state:PENDING,SUSPENDED"))),
@@ -141,7 +159,7 @@ fn nodes(shown: &Cluster, best: &ClusterStatus) -> Block {
     let rows = shown.views.iter().map(|view| row(shown, &ObservedNode::of(view, best))).collect();
     Block::list("nodes", rows, |rows| {
         html! {
-            h2 { "Nodes" }
+            h2 { "Servers" }
             div.scroll {
                 table.sheet.nodes {
                     thead {
@@ -172,11 +190,12 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
     let disk = seen.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());
     let (look, word) = seen.state(cell);
     let (last_seen, clock) = (seen.last_seen(), seen.clock());
+    let name = seen.known.and_then(|known| known.name.as_deref());
     let row_id = format!("n-{id}");
     let markup = html! {
         tr id=(row_id) {
             td {
-                (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (id) } } " " (word)
+                (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (words::machine(id, name)) } } " " (word)
                 @if let Some(reason) = seen.reason() { " " small.dim { (reason) } }
             }
             td.usual[seen.behind == 0] data-name="Log" {

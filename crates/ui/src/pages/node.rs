@@ -3,11 +3,15 @@
 mod facts;
 #[cfg(test)]
 mod tests;
+mod worker;
 
 use capstan_types::{
     IMAGE_SCHEME,
-    cluster::{CellDetail, CellRestart, CellStatus, ClusterStatus, HostedInstance, NodeView, PastEvent},
+    cluster::{
+        CellDetail, CellRestart, CellStatus, ClusterStatus, HostedInstance, Machine, NodeView, PastEvent,
+    },
     spin_cycle::UtcTime,
+    words,
 };
 use maud::{Markup, html};
 
@@ -29,14 +33,15 @@ pub const ROWS_MAX: usize = 50;
 /// What the page shows.
 #[derive(Debug, Clone)]
 pub struct Node {
-    pub view: NodeView,
-    /// The status of the node that knows most about the others.
-    pub best: ClusterStatus,
-    /// The web UI of the node; `None` if it serves this page.
+    pub machine: Machine,
+    /// The view of a server, and the status of the server that knows most about the others; `None` for a
+    /// worker.
+    pub server: Option<(NodeView, ClusterStatus)>,
+    /// The web UI of the node; `None` if it serves this page, or is a worker.
     pub address: Option<String>,
     /// `None` if the node hosts no instances.
     pub cell: Option<CellDetail>,
-    /// Some of the requests that the node runs.
+    /// Some of the requests that the node owns, or whose jobs it runs.
     pub requests: Vec<ListedRequest>,
     /// The newest first.
     pub events: Vec<PastEvent>,
@@ -48,22 +53,39 @@ pub struct Node {
 }
 
 pub fn page(shown: &Node) -> Page {
-    let seen = ObservedNode::of(&shown.view, &shown.best);
-    let title = format!("Node {}", seen.id);
-    let mut blocks = vec![
-        Block::new("top", top(shown, &seen, &title)),
-        Block::new("problems", problems(shown, &seen)),
-        Block::new("facts", facts::facts(&seen, shown.now)),
-    ];
+    let id = shown.machine.id;
+    let title = format!("Node {}", words::machine(id, Some(&shown.machine.name)));
+    let mut blocks = match &shown.server {
+        Some((view, best)) => {
+            let seen = ObservedNode::of(view, best);
+            vec![
+                Block::new("top", top(shown, &seen, &title)),
+                Block::new("problems", problems(shown, &seen)),
+                Block::new("facts", facts::facts(&seen, shown.now)),
+            ]
+        }
+        None => vec![
+            Block::new("top", worker::top(shown, &title)),
+            Block::new("problems", worker::problems(shown)),
+        ],
+    };
     if let Some(cell) = &shown.cell {
         blocks.push(Block::new("cell", cell_facts(cell, shown.now)));
         blocks.push(instances(shown, cell));
     }
-    blocks.push(requests(shown, &seen));
-    blocks.push(Block::new("events-head", events_head(shown, seen.id)));
+    blocks.push(requests(shown));
+    blocks.push(Block::new("events-head", events_head(shown, id)));
     blocks.push(events::block("events", &shown.events, &shown.types));
-    blocks.push(Block::new("commands", commands(seen.id, shown.cell.as_ref())));
+    blocks.push(Block::new("commands", commands(id, shown.cell.as_ref())));
     Page { title, section: Section::Cluster, blocks }
+}
+
+/// The first facts below the title.
+fn identity(machine: &Machine) -> Vec<Markup> {
+    let labels = words::labels(&machine.labels, machine.reserved);
+    let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }, html! { (machine.kind.name()) }];
+    facts.extend((!labels.is_empty()).then(|| html! { "labels " (labels) }));
+    facts
 }
 
 fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
@@ -72,7 +94,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
         None => seen.actions(),
         Some(refused) => cannot_drain(refused),
     };
-    let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }];
+    let mut facts = identity(&shown.machine);
     facts.extend(seen.known.map(|known| html! { "callers use " (known.http) }));
     let peers = seen.known.map(|known| &known.address).or(seen.member.map(|member| &member.address));
     facts.extend(peers.map(|address| html! { "other nodes use " (address) }));
@@ -206,12 +228,11 @@ fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
     Row::new(id, markup)
 }
 
-fn requests(shown: &Node, seen: &ObservedNode<'_>) -> Block {
-    let all = seen.known.map_or(0, |known| known.requests);
+fn requests(shown: &Node) -> Block {
     if shown.requests.is_empty() {
         return Block::new("requests", html! { h2 { "Requests" } p.dim { "It runs no request." } });
     }
-    let more = all.saturating_sub(shown.requests.len() as u64);
+    let more = shown.machine.requests.saturating_sub(shown.requests.len() as u64);
     table("requests", &shown.requests, shown.now, |table| {
         html! { h2 { "Requests" } (table) @if more > 0 { p.dim { (more) " more requests" } } }
     })

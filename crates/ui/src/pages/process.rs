@@ -21,9 +21,10 @@ use std::{
 
 use capstan_types::{
     Image,
-    cluster::{CellStatus, LrpExplanation, UpdateStage},
+    cluster::{CellStatus, ExplainedDesire, ExplainedRecord, LrpExplanation, UpdateStage},
     receptor::{ActualLrp, ActualLrpState, DesiredLrp, OutputLine},
     spin_cycle::UtcTime,
+    words,
 };
 use maud::{Markup, html};
 use serde_json::Value;
@@ -34,7 +35,7 @@ pub use self::{
 };
 use super::{
     amounts::size,
-    text::{encoded, shortened},
+    text::{address, encoded, shortened},
     updates,
 };
 use crate::{
@@ -55,6 +56,7 @@ pub struct Process {
     pub index: u32,
     /// The instances of [`indices_around`] that have an address.
     pub reachable: Vec<ActualLrp>,
+    /// The cells that the page names.
     pub cells: Vec<CellStatus>,
     pub past: Past,
     /// Some of the instances that crash again and again.
@@ -74,12 +76,24 @@ pub struct Process {
 }
 
 impl Process {
-    /// The id of a cell, as a link if the cell exists.
+    /// The id of a cell, as a link with the name of its machine if the cell exists.
     fn cell_link(&self, cell_id: &str) -> Markup {
         match self.cells.iter().find(|cell| cell.cell_id == cell_id) {
-            Some(cell) => html! { a href={ "/ui/nodes/" (cell.node) } { (cell_id) } },
+            Some(cell) => html! {
+                a href={ "/ui/nodes/" (cell.node) } { (words::machine(cell_id, cell.name.as_deref())) }
+            },
             None => html! { (cell_id) },
         }
+    }
+
+    /// Whether it runs one instance on each matching cell. Then the indices are node ids.
+    fn is_everywhere(&self) -> bool {
+        self.explanation.desired.as_ref().is_some_and(|desired| desired.everywhere)
+    }
+
+    fn is_desired(&self, record: &ExplainedRecord) -> bool {
+        let is_counted = self.desired.as_ref().is_some_and(|desired| record.index < desired.instances());
+        if self.is_everywhere() { !record.stopping } else { is_counted }
     }
 }
 
@@ -123,7 +137,7 @@ fn top(shown: &Process) -> Markup {
         let state = badge(Look::Stopped, "Deleted");
         return head(guid, state, html! {}, &[html! { "Its last instances stop." }]);
     };
-    let (running, wanted) = (running(&shown.explanation, desired.instances()), desired.instances());
+    let (running, wanted) = (running(shown), desired.instances());
     let look = if running == wanted as usize {
         Look::Good
     } else if has_problems(shown) {
@@ -136,9 +150,10 @@ fn top(shown: &Process) -> Markup {
 }
 
 /// The number of desired indices with a running instance.
-fn running(explanation: &LrpExplanation, wanted: u32) -> usize {
-    let records = explanation.records.iter();
-    let running = records.filter(|record| record.state == ActualLrpState::Running && record.index < wanted);
+fn running(shown: &Process) -> usize {
+    let records = shown.explanation.records.iter();
+    let running =
+        records.filter(|record| record.state == ActualLrpState::Running && shown.is_desired(record));
     running.map(|record| record.index).collect::<BTreeSet<u32>>().len()
 }
 
@@ -191,13 +206,16 @@ fn actions(shown: &Process, wanted: u32) -> Markup {
     let ask = format!("Delete {guid}? All its instances stop, and nothing starts it again.");
     let delete = Action {
         method: "DELETE",
-        // The button "Scale" shows the reason for all.
-        refused: shown.refused.as_ref().map(|_| String::new()),
+        // The button "Scale" shows the reason for all, if there is one.
+        refused: shown
+            .refused
+            .clone()
+            .map(|reason| if shown.is_everywhere() { reason } else { String::new() }),
         then: Some("/ui/processes".to_owned()),
         ..Action::post("Delete", path, ask)
     };
     html! {
-        (scale.button())
+        @if !shown.is_everywhere() { (scale.button()) }
         @if let Some(restart) = restart(shown, wanted) { (restart.button()) }
         (delete.button())
     }
@@ -226,6 +244,7 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     let facts = [
         update.map(|update| html! { a href="#versions" { (updates::version(update.version, update.label.as_deref())) } }),
         Some(html! { "domain " a href={ "/ui/processes?domain=" (encoded(&lrp.domain)) } { (lrp.domain) } }),
+        shown.explanation.desired.as_ref().and_then(placement),
         each(lrp.memory_mb, "memory"),
         each(lrp.disk_mb, "disk"),
         (!has_image).then(|| html! { "root file system " (lrp.rootfs) }),
@@ -233,6 +252,22 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         (!routes.is_empty()).then(|| html! { "routes: " (routes.join(", ")) }),
     ];
     facts.into_iter().flatten().collect()
+}
+
+/// The cells that may run it; `None` if all may, without a limit.
+fn placement(desired: &ExplainedDesire) -> Option<Markup> {
+    let ExplainedDesire { selector, per_cell, everywhere, .. } = desired;
+    let selector = selector.to_string();
+    let count =
+        if *everywhere { Some("one".to_owned()) } else { per_cell.map(|max| format!("at most {max}")) };
+    (count.is_some() || !selector.is_empty()).then(|| {
+        html! {
+            @if let Some(count) = &count { (count) " on each cell" } @else { "on cells" }
+            @if !selector.is_empty() {
+                " with " a href=(address("/ui/cluster", &[("where", &selector)])) { (selector) }
+            }
+        }
+    })
 }
 
 /// The host names of a route, as routers of Cloud Foundry read it. Other routes are shown as they are.
@@ -251,7 +286,7 @@ fn commands(shown: &Process) -> Markup {
         div.actions {
             (command(&format!("capstan lrp explain {guid}")))
             (command(&format!("capstan lrp logs {guid} --index {} --follow", shown.index)))
-            @if let Some(desired) = &shown.desired {
+            @if let Some(desired) = shown.desired.as_ref().filter(|_| !shown.is_everywhere()) {
                 (command(&format!("capstan lrp scale {guid} {}", desired.instances())))
             }
             @if shown.explanation.update.is_some() { (command(&format!("capstan lrp history {guid}"))) }

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     amounts::amount,
-    text::{address, encoded},
+    text::{address, encoded, node_link},
     updates,
 };
 use crate::{
@@ -67,6 +67,7 @@ pub struct ListedTask {
     pub state: TaskState,
     /// The node that runs it.
     pub node: Option<u64>,
+    pub node_name: Option<String>,
     pub created_at: UtcTime,
     /// Why it failed; `None` if it has not.
     pub failure: Option<String>,
@@ -285,7 +286,7 @@ fn task_row(task: &ListedTask, now: UtcTime) -> Row {
             td { (icon(look, word)) " " (task.guid) }
             td data-name="State" { (word) }
             td data-name="Node" {
-                @if let Some(node) = task.node { a href={ "/ui/nodes/" (node) } { "node " (node) } }
+                @if let Some(node) = task.node { (node_link(node, task.node_name.as_deref())) }
             }
             td data-name="Created" { (since(task.created_at, now)) " ago" }
             td data-name="Failure" { @if let Some(failure) = &task.failure { (failure) } }

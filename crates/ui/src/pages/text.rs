@@ -1,5 +1,7 @@
 //! Texts of users in addresses, and where there is little room.
 
+use capstan_types::words;
+use maud::{Markup, html};
 use serde_json::Value;
 
 /// The most elements of a list that [`readable`] writes.
@@ -16,6 +18,11 @@ pub fn address(path: &str, parameters: &[(&str, &str)]) -> String {
     let given = parameters.iter().filter(|(_, value)| !value.is_empty());
     let pairs: Vec<String> = given.map(|(name, value)| format!("{name}={}", encoded(value))).collect();
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
+}
+
+/// A link to the page of a node, as in `node 41 (db-7)`.
+pub(super) fn node_link(node: u64, name: Option<&str>) -> Markup {
+    html! { a href={ "/ui/nodes/" (node) } { "node " (words::machine(node, name)) } }
 }
 
 /// The beginning of a text that may be long.

@@ -1,6 +1,9 @@
 //! Volumes: their cells, and the work that mounts them.
 
-use capstan_types::cluster::{VolumeEntry, VolumeState};
+use capstan_types::{
+    cluster::{VolumeEntry, VolumeState},
+    words,
+};
 use maud::{Markup, html};
 
 use super::{
@@ -26,11 +29,12 @@ pub fn page(shown: &Named<VolumeEntry>) -> Page {
     };
     listing.page(shown, |volume| {
         let node = volume.cell.strip_prefix("cell-").filter(|_| volume.state != VolumeState::Lost);
+        let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
         let cells = html! {
             td { b { (volume.name) } }
             td {
-                @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (volume.cell) } }
-                @else { (volume.cell) }
+                @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (cell) } }
+                @else { (cell) }
             }
             td { (state(volume.state)) }
             td { (users(volume)) }
@@ -71,7 +75,7 @@ mod tests {
     fn a_volume_names_its_cell_and_its_users() {
         let first = json!([
             { "name": "cache", "cell": "cell-1", "state": "new", "lrps": [], "tasks": [] },
-            { "name": "data", "cell": "cell-2", "state": "used", "lrps": ["db"], "tasks": ["dump"] },
+            { "name": "data", "cell": "cell-2", "cell_name": "db-7", "state": "used", "lrps": ["db"], "tasks": ["dump"] },
             { "name": ODD, "cell": "cell-4", "state": "lost", "lrps": [ODD], "tasks": [ODD] },
         ]);
         let first = serde_json::from_value(first).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::InstanceUse;
+use super::{InstanceUse, MachineKind};
 use crate::{
     IMAGE_SCHEME,
     receptor::{ActualLrpState, CellCapacity},
@@ -40,6 +40,18 @@ pub struct CellStatus {
     /// The last restart of the cell's node, unless the cluster had replaced the instances by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarted: Option<CellRestart>,
+    /// The machine's name; absent from nodes of older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Whether the machine is a server or a worker; absent from nodes of older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<MachineKind>,
+    /// Whether the cell takes only work whose `where` names one of its labels; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserved: bool,
+    /// The machine's labels; absent if it has none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl CellStatus {

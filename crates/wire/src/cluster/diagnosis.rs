@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::WorkerHealth;
 use crate::{doctor::Problem, spin_cycle::UtcTime};
 
 /// What the responding node knows about itself, its machine, and work that waits.
@@ -63,6 +64,15 @@ pub struct Diagnosis {
     /// Volumes on removed nodes; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_volumes: Option<Waiting>,
+    /// Requests with jobs that wait because no available machine matches; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmatched_requests: Option<Waiting>,
+    /// The problems of workers; absent except on the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workers: Option<WorkerHealth>,
+    /// The most servers that the cluster admits; absent from nodes of older releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub servers_max: Option<u64>,
 }
 
 /// An image that a cell is pulling.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{CellIsolation, ImagePull, InstanceUse, LrpUpdate};
-use crate::{Mount, Network, receptor::ActualLrpState};
+use crate::{Mount, Network, Selector, receptor::ActualLrpState};
 
 /// The body of `GET /cluster/v1/lrps/{process_guid}/explain`. All but `usage` and `pull` is from one state.
 /// The call changes nothing.
@@ -16,7 +16,8 @@ pub struct LrpExplanation {
     pub desired: Option<ExplainedDesire>,
     /// All records of instances, by index. If an index has two, the evacuating one comes last.
     pub records: Vec<ExplainedRecord>,
-    /// The placement of one more instance by an auction held now; null after the LRP's deletion.
+    /// The placement of one more instance by an auction held now; null after the LRP's deletion, and with
+    /// `everywhere`.
     pub one_more: Option<OneMore>,
     /// The last update; null if the LRP has no versions, because no manifest was applied to it.
     #[serde(default)]
@@ -51,6 +52,18 @@ pub struct ExplainedDesire {
     /// The network that its containers join; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
+    /// The labels that a cell must have, from `where` or `everywhere`; absent if there are none.
+    #[serde(default, rename = "where", skip_serializing_if = "Selector::is_empty")]
+    pub selector: Selector,
+    /// Says that no machine has these labels, and lists those that exist; absent if one has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmatched: Option<String>,
+    /// The most instances on one cell; absent without a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_cell: Option<u32>,
+    /// Whether it runs one instance on each matching cell; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub everywhere: bool,
 }
 
 /// One record of an instance.
@@ -66,6 +79,9 @@ pub struct ExplainedRecord {
     pub state: ActualLrpState,
     /// The instance's cell; null unless it is claimed or running.
     pub cell_id: Option<String>,
+    /// The name of the cell's machine; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cell_name: Option<String>,
     /// The cell's zone; null also if the cell no longer exists.
     pub zone: Option<String>,
     /// When the instance entered this state, in Unix nanoseconds.
@@ -87,7 +103,8 @@ pub struct ExplainedRecord {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
     /// The memory and CPU time that the instance uses; null if it does not run, or its cell did not
-    /// respond. If the index has two records, only the evacuating one has it.
+    /// respond. If the index has two records, only the evacuating one has it. Only the first 100 cells are
+    /// asked.
     #[serde(default)]
     pub usage: Option<InstanceUse>,
     /// The pull of the image that the instance waits for; absent if there is none, or its cell did not
@@ -109,8 +126,11 @@ pub struct OneMore {
     pub cell_id: Option<String>,
     /// Why no cell can take the instance, as in `placement_error`; empty if one can.
     pub placement_error: String,
-    /// The response of each cell, by node.
+    /// The verdict of each cell, by node. Of more than 100 cells, those that fit best, the best first.
     pub cells: Vec<CellVerdict>,
+    /// The number of cells that `cells` leaves out; absent if it has all.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub more_cells: u64,
 }
 
 /// Whether one cell can take one more instance.
@@ -119,6 +139,9 @@ pub struct OneMore {
 pub struct CellVerdict {
     /// The cell's id.
     pub cell_id: String,
+    /// The name of the cell's machine; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cell_name: Option<String>,
     /// The cell's zone.
     pub zone: String,
     /// The number of the LRP's instances in the zone.
@@ -157,6 +180,11 @@ pub enum Verdict {
     Pinned,
     /// Other work on the cell has one of the LRP's fixed ports.
     Port,
+    /// The cell lacks a label that the LRP requires, or is reserved for other work.
+    Labels,
+    /// The cell has as many instances as `per_cell` allows.
+    #[serde(rename = "per_cell")]
+    PerCell,
     /// A value that this version of the client does not know.
     #[serde(other)]
     Unknown,

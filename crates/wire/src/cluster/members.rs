@@ -1,6 +1,6 @@
 //! The members of a cluster, invitations for new ones, and the cluster version.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,8 @@ pub struct NextVersion {
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct InvitationCreate {
-    /// The number of machines that may join with the token, up to 1,000; 1 if left out.
+    /// The number of machines that may join with the token, up to 1,000 servers or 100,000 workers; 1 if left
+    /// out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uses: Option<u32>,
     /// The lifetime of the token, from a minute to 365 days; an hour if left out.
@@ -76,6 +77,31 @@ pub struct InvitationCreate {
     /// The id of the node that the new one replaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
+    /// Whether the token admits workers instead of servers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub worker: bool,
+    /// The labels that each new worker gets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Whether the new workers take only work whose `where` names one of their labels.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reserved: bool,
+}
+
+/// The body of `PATCH /cluster/v1/nodes/{id}/labels`. What it leaves out stays as it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct LabelsChange {
+    /// The labels to set; null removes one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, Option<String>>,
+    /// The new name of the machine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Whether the worker takes only work whose `where` names one of its labels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved: Option<bool>,
 }
 
 /// The response to `POST /cluster/v1/invitations`. No other response has the token.

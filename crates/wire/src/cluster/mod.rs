@@ -9,6 +9,7 @@ mod events;
 mod exec;
 mod explanation;
 mod export;
+mod machines;
 mod members;
 mod outline;
 mod overview;
@@ -44,9 +45,10 @@ pub use exec::{
 };
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
+pub use machines::{Machine, MachineKind, MachineList, MachineState, WorkerCount, WorkerHealth};
 pub use members::{
-    InvitationCreate, InvitationCreated, MemberRole, MemberStatus, NextVersion, NodeLead, NodeRemoval,
-    VersionChange, VersionChanged,
+    InvitationCreate, InvitationCreated, LabelsChange, MemberRole, MemberStatus, NextVersion, NodeLead,
+    NodeRemoval, VersionChange, VersionChanged,
 };
 pub use outline::{JobOutputLine, JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
 pub use overview::{
@@ -67,8 +69,8 @@ pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_l
 pub use support::{ClusterRelease, NodeBundle};
 pub use triggers::{DueTime, HookAccepted, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun};
 pub use updates::{
-    FailedVersion, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions, RESOLVE_TIME_MAX,
-    UpdateStage,
+    FailedVersion, InstanceMove, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions,
+    RESOLVE_TIME_MAX, Rebalance, Rebalanced, UpdateStage,
 };
 pub use variables::{VariableEntry, VariableList, VariablePut};
 pub use volumes::{VolumeEntry, VolumeList, VolumeLocation, VolumeState};

@@ -62,6 +62,9 @@ pub struct OutlineItem {
     /// Whether the request continued although the step failed or was stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continued: bool,
+    /// The name of the machine on which a placed job ran last, runs, or will run, once that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
 }
 
 /// The kind of a step.
@@ -98,6 +101,9 @@ pub struct JobWait {
     /// The ids of the requests that hold it, at most ten.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<String>,
+    /// Why no machine can run the job; only for `machine`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
 }
 
 /// The reason for which a job waits.
@@ -107,7 +113,7 @@ pub struct JobWait {
 pub enum WaitReason {
     /// Jobs before it are not complete.
     Jobs,
-    /// Its node runs as many jobs as it may.
+    /// Its node, or every machine that matches, runs as many jobs as it may.
     Slot,
     /// As many elements of its `each` run as may run at a time.
     Parallel,
@@ -125,6 +131,8 @@ pub enum WaitReason {
     Limit,
     /// Its request starts later.
     Start,
+    /// No available machine matches its `where` and has its job type. It fails after ten minutes.
+    Machine,
     /// A reason that this version of the client does not know.
     #[serde(other)]
     Unknown,
@@ -148,6 +156,9 @@ pub struct JobTry {
     pub error: String,
     /// The node that ran it; null for an approval, and if that was not recorded.
     pub node: Option<u64>,
+    /// The name of that machine; absent if it has none, or was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
     /// When it started.
     pub started_at: UtcTime,
     /// When it ended; null while it runs.
@@ -173,10 +184,10 @@ pub struct JobOutputLine {
 impl JobWait {
     /// A reason without details.
     pub fn new(reason: WaitReason) -> Self {
-        Self { reason, jobs: Vec::new(), until: None, lock: None, holders: Vec::new() }
+        Self { reason, jobs: Vec::new(), until: None, lock: None, holders: Vec::new(), detail: None }
     }
 
-    /// Describes a wait for a lock, a limit or a time; `None` for other reasons.
+    /// Describes a wait for a lock, a limit, a time or a machine; `None` for other reasons.
     pub fn turn(&self, now: UtcTime) -> Option<String> {
         let held = if self.holders.is_empty() {
             String::new()
@@ -187,6 +198,7 @@ impl JobWait {
             WaitReason::Lock => Some(format!("waits for lock {}{held}", self.lock.as_ref()?)),
             WaitReason::Limit => Some(format!("waits for the limit of {}{held}", self.lock.as_ref()?)),
             WaitReason::Start => Some(format!("starts {}", crate::words::when(self.until?, now))),
+            WaitReason::Machine => Some(format!("waits: {}", self.detail.as_ref()?)),
             _ => None,
         }
     }

@@ -26,6 +26,9 @@ pub struct RequestDetail {
     pub finished_at: Option<UtcTime>,
     /// The node that runs the request.
     pub node: Option<u64>,
+    /// The name of that machine; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
     /// The version of the request specs that the request was built from and uses to its end; `None` if the
     /// cluster had none yet.
     pub specs: Option<String>,

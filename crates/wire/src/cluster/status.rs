@@ -32,8 +32,11 @@ pub struct ClusterStatus {
     pub voters: Vec<u64>,
     /// The ids of the learners, ascending.
     pub learners: Vec<u64>,
-    /// All nodes of the cluster, by id.
+    /// All servers, by id.
     pub nodes: Vec<NodeStatus>,
+    /// The number of workers; absent if there are none. `GET /cluster/v1/machines` lists them.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub workers: u64,
     /// The newest checksum of the state; null before index 1,024.
     #[serde(default)]
     pub checksum: Option<StateChecksum>,
@@ -66,7 +69,7 @@ pub struct ClusterStatus {
     pub diagnosis: Option<Diagnosis>,
 }
 
-/// A node, as another node sees it.
+/// A server, as another server sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct NodeStatus {
@@ -98,6 +101,9 @@ pub struct NodeStatus {
     /// The zone of the node; null if it hosts no instances.
     #[serde(default)]
     pub zone: Option<String>,
+    /// The machine's name; absent before it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 /// The response to `POST /cluster/v1/nodes/{id}/drain` and `/undrain`.

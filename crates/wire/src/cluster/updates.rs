@@ -156,3 +156,35 @@ pub struct LrpPlan {
     /// promotion.
     pub lasts_secs: u64,
 }
+
+/// The body of `POST /cluster/v1/rebalance`, which is optional.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct Rebalance {
+    /// The LRP whose instances may move; without it those of all LRPs may.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process_guid: Option<String>,
+}
+
+/// The response to `POST /cluster/v1/rebalance`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct Rebalanced {
+    /// The moves that have begun, at most 256. Call again when they are complete, until there are none.
+    pub moves: Vec<InstanceMove>,
+}
+
+/// An index that moves to another cell. Its old instance runs until the new one is healthy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct InstanceMove {
+    /// The guid of the LRP.
+    pub process_guid: String,
+    /// The instance's index.
+    pub index: u32,
+    /// The cell of the old instance.
+    pub from: String,
+    /// The cell of the new instance.
+    pub to: String,
+}

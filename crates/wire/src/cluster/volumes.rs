@@ -18,6 +18,9 @@ pub struct VolumeEntry {
     pub name: String,
     /// The id of the cell that has its directory, such as `cell-2`.
     pub cell: String,
+    /// The name of the cell's machine; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cell_name: Option<String>,
     /// The volume's state.
     pub state: VolumeState,
     /// The guids of the LRPs that mount it, in order.

@@ -7,7 +7,7 @@
 //! * `seen`: the cluster, as its nodes describe it.
 //! * `members`: the leader, the voters and silent nodes. `machines`: clocks, disks and software.
 //! * `access`: encryption and authentication. `work`: backups, and work that waits.
-//! * `containers`: images, volumes and pins.
+//! * `containers`: images, volumes and pins. `workers`: their heartbeats, and the limit of servers.
 //! * `alarms`: what nodes report themselves.
 
 mod access;
@@ -19,6 +19,7 @@ mod seen;
 #[cfg(test)]
 mod tests;
 mod work;
+mod workers;
 
 use std::time::Duration;
 
@@ -95,9 +96,40 @@ pub enum Problem {
     LostVolume,
     /// A cell has failed to pull an image for minutes.
     PullFails,
+    /// Workers send no heartbeats.
+    UnreachableWorkers,
+    /// Most workers are unreachable, so the leader moves no work away from them.
+    WorkerBrake,
+    /// Workers report an alarm.
+    WorkerAlarm,
+    /// Workers run another binary than the leader.
+    WorkerBinary,
+    /// Jobs wait because no available machine matches their `where`.
+    UnmatchedJobs,
+    /// The cluster has nearly as many servers as it admits.
+    ManyServers,
     /// Any other alarm of a node, also one about a problem that this version of the client does not know.
     #[serde(other)]
     Alarm,
+}
+
+impl Problem {
+    /// Whether a cluster may show it only for a moment, while it starts or elects a leader. The others follow
+    /// from a configuration, or have lasted for a while before a node reports them.
+    pub fn may_pass(self) -> bool {
+        !matches!(
+            self,
+            Self::WorkIsAdmin
+                | Self::PlainHttp
+                | Self::CertificateExpires
+                | Self::NoBackups
+                | Self::Drained
+                | Self::UnreachableWorkers
+                | Self::WorkerBrake
+                | Self::WorkerBinary
+                | Self::ManyServers
+        )
+    }
 }
 
 /// A problem of a cluster. Its strings may have parts that others chose, such as the name of an LRP.
@@ -131,8 +163,8 @@ pub const LASTS_MIN: Duration = Duration::from_secs(2);
 /// The problems that the nodes show, the worst ones first. `statuses` has one for each node that answered.
 pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let Some(seen) = Observations::of(statuses, now) else { return Vec::new() };
-    let all = [members::find(&seen), machines::find(&seen), access::find(&seen), work::find(&seen)];
-    let mut found = all.concat();
+    let all = [members::find, workers::find, machines::find, access::find, work::find];
+    let mut found: Vec<Finding> = all.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
     found
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cluster::{
     AlarmStatus, BackupStatus, CertificateStatus, Diagnosis, DiskSpace, DrainedNode, ImagePull, MemberRole,
-    NextVersion, Role, StateBudget, Waiting,
+    NextVersion, Role, StateBudget, Waiting, WorkerCount, WorkerHealth,
 };
 
 const NOW: &str = "2026-11-20T14:17:00Z";
@@ -53,6 +53,8 @@ fn status(id: u64, count: u64) -> ClusterStatus {
             full_in_hours: Some(900),
         }),
         fsync_ms: Some(2),
+        workers: leads.then(WorkerHealth::default),
+        servers_max: Some(65),
         state_budget: Some(StateBudget {
             used_bytes: 79 * GIB,
             budget_bytes: 100 * GIB,
@@ -83,6 +85,16 @@ fn found(statuses: &[ClusterStatus]) -> Vec<Finding> {
     findings(&statuses.iter().collect::<Vec<_>>(), at(NOW))
 }
 
+/// What the leader knows about its 10,000 workers.
+fn workers(all: &mut [ClusterStatus]) -> &mut WorkerHealth {
+    all[0].workers = 10_000;
+    facts(&mut all[0]).workers.as_mut().unwrap()
+}
+
+fn some_workers(count: u64) -> WorkerCount {
+    WorkerCount { count, names: (1..=count.min(10)).map(|number| format!("w{number}")).collect() }
+}
+
 /// Changes the nodes of a healthy cluster of three.
 type Plant = fn(&mut Vec<ClusterStatus>);
 
@@ -105,6 +117,20 @@ const PLANTED: &[(Plant, Problem, &str)] = &[
         },
         Problem::NoLeader,
         "open the peer port (8741)",
+    ),
+    (|all| workers(all).brake = true, Problem::WorkerBrake, "the peer port (8741)"),
+    (|all| workers(all).unreachable = some_workers(1), Problem::UnreachableWorkers, "--state unreachable"),
+    (|all| workers(all).alarmed = some_workers(2), Problem::WorkerAlarm, "journalctl -u capstan"),
+    (|all| workers(all).other_binary = some_workers(70), Problem::WorkerBinary, "then on the workers"),
+    (|all| facts(&mut all[0]).servers_max = Some(3), Problem::ManyServers, "capstan node invite --worker"),
+    (
+        |all| {
+            let reason = "no machine matches role=bd".to_owned();
+            facts(&mut all[0]).unmatched_requests =
+                Some(Waiting { count: 1, example: "r".to_owned(), reason });
+        },
+        Problem::UnmatchedJobs,
+        "capstan node ls",
     ),
     // Its other nodes were removed.
     (|all| *all = healthy(1), Problem::TooFewVoters, "capstan node invite --uses 2"),
@@ -422,6 +448,21 @@ fn a_node_that_fails_between_two_polls_is_a_lasting_problem() {
     all[0].nodes[2].last_seen_ms = Some(6_000);
     let codes: Vec<Problem> = lasting(&first, found(&all)).iter().map(|finding| finding.code).collect();
     assert_eq!((first[0].code, codes), (Problem::UncheckedNode, vec![Problem::SilentNode]));
+}
+
+#[test]
+fn a_finding_names_ten_workers_and_counts_the_others() {
+    let cases = [
+        (1, "1 of 10000 workers is unreachable", "w1"),
+        (3, "3 of 10000 workers are unreachable", "w1, w2 and w3"),
+        (900, "900 of 10000 workers are unreachable", "w1, w2, w3, w4, w5, w6, w7, w8, w9, w10 and 890 more"),
+    ];
+    for (count, problem, evidence) in cases {
+        let mut all = healthy(3);
+        workers(&mut all).unreachable = some_workers(count);
+        let found = found(&all);
+        assert_eq!((&*found[0].problem, &*found[0].evidence), (problem, evidence));
+    }
 }
 
 #[test]

@@ -96,7 +96,16 @@ fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
         );
         Finding::new(Problem::MissedSchedule, problem, reason(missed), next)
     });
-    drained.chain(requests).chain(instances).chain(schedules).collect()
+    let unmatched = facts.unmatched_requests.as_ref().map(|waiting| {
+        let problem = format!(
+            "{} jobs that no available machine can run",
+            number(waiting, "request has", "requests have")
+        );
+        let next = "start, undrain or label a machine, or the jobs fail after ten minutes; for the labels: \
+                    capstan node ls";
+        Finding::new(Problem::UnmatchedJobs, problem, reason(waiting), next)
+    });
+    drained.chain(requests).chain(unmatched).chain(instances).chain(schedules).collect()
 }
 
 fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::{ActualLrp, ActualLrpState};
+use crate::DesiredLrpCreate;
 
 /// The numbers of instances of one LRP.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,10 +25,27 @@ pub struct Rollout {
 impl Rollout {
     /// Counts the instances of an LRP of which `wanted` are desired.
     pub fn of(wanted: u32, instances: &[ActualLrp]) -> Self {
+        Self::count(wanted, instances, |index| index >= wanted)
+    }
+
+    /// Counts the instances of a desired LRP.
+    pub fn of_lrp(lrp: &DesiredLrpCreate, instances: &[ActualLrp]) -> Self {
+        let wanted = u32::try_from(lrp.instances).unwrap_or_default();
+        if lrp.everywhere.is_none() {
+            return Self::of(wanted, instances);
+        }
+        // These indexes have gaps, so only the number of leaving instances is known. They are CLAIMED or RUNNING.
+        let all = Self::count(wanted, instances, |_| false);
+        let leaving = (all.starting + all.running + all.unplaced + all.crashed).saturating_sub(wanted);
+        let running = all.running.saturating_sub(leaving.saturating_sub(all.starting));
+        Self { leaving, running, starting: all.starting.saturating_sub(leaving), ..all }
+    }
+
+    fn count(wanted: u32, instances: &[ActualLrp], is_leaving: impl Fn(u32) -> bool) -> Self {
         let mut rollout = Self { wanted, ..Self::default() };
         for instance in instances {
             let count = match instance.state {
-                _ if instance.index >= wanted => &mut rollout.leaving,
+                _ if is_leaving(instance.index) => &mut rollout.leaving,
                 ActualLrpState::Running => &mut rollout.running,
                 ActualLrpState::Claimed => &mut rollout.starting,
                 ActualLrpState::Crashed => &mut rollout.crashed,
@@ -82,6 +100,16 @@ mod tests {
             evacuating: false,
             modification_tag: ModificationTag::default(),
         }
+    }
+
+    #[test]
+    fn the_indexes_of_a_system_lrp_may_have_gaps() {
+        let everywhere = Some(crate::Selector::default());
+        let lrp = DesiredLrpCreate { instances: 2, everywhere, ..DesiredLrpCreate::default() };
+        let mut instances = vec![instance(4, ActualLrpState::Running), instance(9, ActualLrpState::Running)];
+        assert!(Rollout::of_lrp(&lrp, &instances).is_done());
+        instances.push(instance(1, ActualLrpState::Claimed));
+        assert_eq!(Rollout::of_lrp(&lrp, &instances).to_string(), "2 of 2 running, 1 stopping");
     }
 
     #[test]

@@ -17,7 +17,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct ReturningCells {
     /// The end of the wait, on the monotonic clock.
     until: Duration,
-    /// Nodes that had a cell before the restart, or have one now.
+    /// Servers that had a cell before the restart, or have one now.
     known: BTreeSet<NodeId>,
     is_over: bool,
 }
@@ -35,7 +35,7 @@ impl ReturningCells {
         if self.is_over {
             return None;
         }
-        self.known.extend(state.lrps.cells().map(|(node, _)| node));
+        self.known.extend(state.nodes.keys().filter(|node| state.lrps.cell_on(**node).is_some()));
         let left = self.until.saturating_sub(now);
         self.is_over = left.is_zero() || !self.known.iter().any(|node| is_missing(state, seen, *node));
         (!self.is_over).then_some(left)
@@ -45,10 +45,9 @@ impl ReturningCells {
 /// Whether the leader still waits for the cell of this node.
 fn is_missing(state: &State, seen: &[SeenNode], node: NodeId) -> bool {
     let is_wanted = state.nodes.get(&node).is_some_and(|record| !record.lost && !record.draining);
-    let is_back = state
-        .lrps
-        .cells()
-        .any(|(of, cell)| of == node && seen.iter().any(|seen| seen.incarnation == cell.incarnation));
+    let is_back = seen
+        .iter()
+        .any(|seen| seen.incarnation.node == node && state.lrps.cell_of(seen.incarnation).is_some());
     is_wanted && !is_back
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the proposals of the liveness actor. A pure function.
+//! Chooses the proposals of the liveness actor about servers and requests. A pure function.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const ENDED_MAX: usize = 256;
 /// The heartbeats that this leader has received, and the limits of silence.
 pub(super) struct Silence<'a> {
     pub(super) seen: &'a [SeenNode],
+    /// Whether an incarnation of a worker has sent a heartbeat in this term.
+    pub(super) has_heard_worker: &'a dyn Fn(Incarnation) -> bool,
     /// The time since this node began to lead. A node without a report has been silent for at least this
     /// time.
     pub(super) leading_for: Duration,
@@ -50,7 +52,7 @@ impl Silence<'_> {
     }
 
     fn has_report_of(&self, incarnation: Incarnation) -> bool {
-        self.seen.iter().any(|node| node.incarnation == incarnation)
+        self.seen.iter().any(|node| node.incarnation == incarnation) || (self.has_heard_worker)(incarnation)
     }
 
     /// Whether the last report of this incarnation is recent enough for a cell.
@@ -86,7 +88,7 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<L
         .filter(|(_, record)| !record.lost && silence.is_longer(record.incarnation, silence.lost_after))
         .filter(|(node, _)| !is_replaced(node))
         .map(|(_, record)| LivenessChange::Lose(record.incarnation));
-    let is_work = state.requests.to_take_over(&state.nodes).next().is_some();
+    let is_work = state.requests.to_take_over(state).next().is_some();
     let overdue = state.requests.overdue(state.suspended_max(at), at).take(ENDED_MAX);
     let expired = state
         .requests
@@ -95,7 +97,8 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<L
         .take(ENDED_MAX);
     let ends = overdue.map(LivenessChange::End).chain(expired.map(LivenessChange::Expire));
     let owners = admitted.chain(lost).chain(is_work.then_some(LivenessChange::TakeOver)).chain(ends);
-    let cells = state.lrps.cells().filter_map(|(_, cell)| {
+    let cells = state.nodes.values().filter_map(|record| state.lrps.cell_of(record.incarnation));
+    let cells = cells.filter_map(|cell| {
         let incarnation = cell.incarnation;
         match cell.silent {
             false if silence.is_longer(incarnation, silence.cell_silent_after) => {
@@ -115,8 +118,8 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<L
 fn is_owner_reporting(silence: &Silence<'_>, state: &State, expire: &Expire) -> bool {
     let Some((job, _)) = expire.try_of else { return true };
     let Some(live) = state.requests.get(&expire.request) else { return true };
-    let runs = live.job(job).is_some_and(|(_, job)| job.phase.runs());
-    !runs || live.progress.owner.is_some_and(|owner| silence.has_report_of(owner))
+    let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };
+    live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
 }
 
 #[cfg(test)]
@@ -161,6 +164,7 @@ mod tests {
     fn old_leader(seen: &[SeenNode]) -> Silence<'_> {
         Silence {
             seen,
+            has_heard_worker: &|_| false,
             leading_for: LOST_AFTER * 2,
             receiving_for: RECEIVING_MIN,
             lost_after: LOST_AFTER,

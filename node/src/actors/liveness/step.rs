@@ -6,6 +6,7 @@ use capstan_model::{
     command::{Command, NodeJoined},
     ids::{Incarnation, JobId, RequestId, TryNo},
     lrp::command::LrpCommand,
+    workers::WorkersCommand,
     workflow::command::Expire,
 };
 
@@ -14,6 +15,8 @@ use capstan_model::{
 pub(super) enum LivenessChange {
     /// This incarnation reports, and is not in the node table.
     Admit(NodeJoined),
+    /// The same for a worker, with the newest version that it knows.
+    AdmitWorker(NodeJoined, u32),
     /// This incarnation has been silent for too long.
     Lose(Incarnation),
     /// Some requests need another owner.
@@ -62,7 +65,7 @@ impl fmt::Display for StepKey {
 impl LivenessChange {
     pub(super) fn key(&self) -> StepKey {
         match self {
-            Self::Admit(joined) => StepKey::Admit(joined.incarnation),
+            Self::Admit(joined) | Self::AdmitWorker(joined, _) => StepKey::Admit(joined.incarnation),
             Self::Lose(incarnation) => StepKey::Lose(*incarnation),
             Self::TakeOver => StepKey::TakeOver,
             Self::End(request) => StepKey::End(*request),
@@ -75,6 +78,9 @@ impl LivenessChange {
     pub(super) fn into_command(self, term: u64) -> Command {
         match self {
             Self::Admit(joined) => Command::NodeJoined(joined),
+            Self::AdmitWorker(joined, newest) => {
+                Command::Workers(WorkersCommand::Joined { joined: Box::new(joined), newest })
+            }
             Self::Lose(incarnation) => Command::NodeLost { incarnation, term },
             Self::TakeOver => Command::TakeOver,
             Self::End(request) => Command::EndSuspended { request },

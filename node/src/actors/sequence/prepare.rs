@@ -1,29 +1,29 @@
-//! Prepares the try of a step, or of a job with secrets or an image. That takes time: it may read the archive, fetch a key
-//! from another node, and call the `create` of a job type.
+//! Prepares the try of a step, or of a job with secrets or an image. That takes time: it may fetch a secret or
+//! its key from another node, and call the `create` of a job type.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use capstan_api::{build_request, draw_request_id, ports::SecretError};
+use bytes::Bytes;
+use capstan_api::ports::SecretError;
 use capstan_model::{
-    archive,
-    secrets::{JobSecrets, SecretName, SecretRefs},
-    steps::{Process, STATE, Scope, StepTry, Work},
+    assignment::{GivenJob, JobInput},
+    secrets::{JobSecrets, SecretName},
+    steps::{Process, STATE, Scope, StepRun, Work},
+    time::Timestamp,
     workflow::{
         command::{StartChild, TryEnd, TryId},
-        graph::{BuildError, Built, CreateError},
+        graph::CreateError,
         json::{JsonMap, JsonText},
-        view::RunningTry,
     },
 };
-use capstan_raft_store::{handle::View, runtime};
 use tokio::time::{Instant, sleep};
 
-use super::TRY_AGAIN;
+use super::{TRY_AGAIN, TryTools, child};
 use crate::{
-    actors::Tools,
+    actors::host::HostTools,
     executor::{Outcome, StartSpec, TryKey},
     jobs::{
-        Run, RunInput, container,
+        JobType, Run, RunInput, container,
         step::{Launch, StepOutputs},
     },
 };
@@ -37,117 +37,108 @@ pub enum Prepared {
     Child(Box<StartChild>),
 }
 
-enum Obstacle {
+pub(super) enum Obstacle {
     /// Another try would meet it too.
     Lasting(String),
     Passing(String),
 }
 
-/// Whether a try needs [`prepare`].
-pub(crate) fn is_needed(running: &RunningTry<'_>) -> bool {
-    running.live.terms.frame.is_some()
-        || secrets_of(running).is_some()
-        || &*running.spec.job_type == container::NAME
+impl Prepared {
+    /// The end of a step whose `if` is false.
+    pub(super) fn skipped(now: Timestamp) -> Self {
+        Self::Run(Run::Done(Box::new(Outcome {
+            skipped: true,
+            ..Outcome::plain(TryEnd::Complete, now, now)
+        })))
+    }
 }
 
-fn secrets_of<'a>(running: &RunningTry<'a>) -> Option<&'a JobSecrets> {
-    running.live.terms.jobs.get(&running.place)?.secrets.as_deref()
-}
-
-/// `None` if the state no longer wants the try.
-pub(super) async fn prepare(tools: &Tools, id: TryId) -> Option<Prepared> {
-    let (began, began_at) = (Instant::now(), tools.clock.wall());
+/// `None` if the cluster no longer wants the try.
+pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>) -> Option<Prepared> {
+    let (began, began_at) = (Instant::now(), tools.host.clock.wall());
     let outcome = loop {
-        let view = tools.cluster.view();
-        let running = view
-            .state()
-            .running_try(id.incarnation, id.request, id.job)
-            .filter(|running| running.id == id)?;
-        match (Preparation { tools, view: &view, running }).run().await {
+        let preparation = Preparation { tools: &tools.host, key: TryKey::from(&id), job: &job };
+        let prepared = match &job.input {
+            JobInput::Job { bytes, data, args, secrets } => {
+                preparation.job(bytes, data, args, secrets.as_deref()).await
+            }
+            JobInput::Step(step) => preparation.step(step).await,
+            JobInput::Child => child::prepare(tools.owner(), id).await?,
+        };
+        match prepared {
             Ok(prepared) => return Some(prepared),
             Err(Obstacle::Lasting(reason)) => break Outcome::refused(reason),
             Err(Obstacle::Passing(reason)) if began.elapsed() > PATIENCE => {
                 break Outcome {
                     started_at: began_at,
-                    finished_at: tools.clock.wall(),
+                    finished_at: tools.host.clock.wall(),
                     ..Outcome::refused(reason)
                 };
             }
             Err(Obstacle::Passing(reason)) => tracing::debug!(reason, "cannot prepare the try yet"),
         }
         sleep(TRY_AGAIN).await;
+        (job, _) = tools.snapshot().job(id)?;
     };
     Some(Prepared::Run(Run::Done(Box::new(outcome))))
 }
 
 struct Preparation<'a> {
-    tools: &'a Tools,
-    view: &'a View,
-    running: RunningTry<'a>,
+    tools: &'a HostTools,
+    key: TryKey,
+    job: &'a GivenJob,
 }
 
 impl Preparation<'_> {
-    async fn run(&self) -> Result<Prepared, Obstacle> {
-        let Some(step) = StepTry::of(self.view.state(), self.running.live, self.running.place) else {
-            return self.job().await;
-        };
-        if step.is_skipped()? {
-            let now = self.tools.clock.wall();
-            return Ok(Prepared::Run(Run::Done(Box::new(Outcome {
-                skipped: true,
-                ..Outcome::plain(TryEnd::Complete, now, now)
-            }))));
+    async fn step(&self, run: &StepRun) -> Result<Prepared, Obstacle> {
+        if run.skipped.clone()? {
+            return Ok(Prepared::skipped(self.tools.clock.wall()));
         }
-        let job_type = &*self.running.spec.job_type;
-        let has_secrets = !step.is_child() && job_type != "sleep" && !job_type.starts_with("lrp/");
-        let mut launch =
-            if has_secrets { self.reveal(&step.environment.secrets).await? } else { Launch::default() };
-        let (timeout, names) =
-            (step.step.timeout.clone(), step.step.outputs.iter().filter(|name| &***name != STATE).cloned());
+        let mut launch = self.reveal().await?;
         launch.step = Some(StepOutputs {
-            step: step.step.name.clone(),
-            names: names.collect(),
-            is_http: job_type == "http-request",
+            step: run.step.name.clone(),
+            names: run.step.outputs.iter().filter(|name| &***name != STATE).cloned().collect(),
+            is_http: &*self.job.job_type == "http-request",
         });
-        let (run, process) =
-            match step.work(&launch.secrets).map_err(|reason| launch.masks().text(&reason))? {
-                Work::Child(built) => return self.child(*built).await,
-                Work::Request { request_type, args } => {
-                    let mut built = self.build(&request_type, &args).await?;
-                    built.limit_time(timeout);
-                    return self.child(built).await;
-                }
-                Work::Run(words, process) => (self.program(words), process),
-                Work::Job(args, process) if self.job_type().needs_images() => {
-                    let (words, Process { image, .. }) = container::work(&args)?;
-                    (self.program(words), Process { image, ..process })
-                }
-                Work::Job(args, process) => (self.create(args, &launch).await?, process),
-            };
+        let (run, process) = match run.work(&launch.secrets).map_err(|reason| launch.masks().text(&reason))? {
+            Work::Run(words, process) => (self.program(words), process),
+            Work::Job(args, process) if self.job_type().needs_images() => {
+                let (words, Process { image, .. }) = container::work(&args)?;
+                (self.program(words), Process { image, ..process })
+            }
+            // A step gets the outputs of others only through expressions, not as job data.
+            Work::Job(args, process) => {
+                (self.run(self.create(args, &launch).await?, Arc::default()), process)
+            }
+            Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
+        };
         self.surround(run, launch, process).await
     }
 
     fn program(&self, words: Vec<String>) -> Run {
         let mut words = words.into_iter();
-        let spec = StartSpec::new(self.key(), words.next().unwrap_or_default());
+        let spec = StartSpec::new(self.key, words.next().unwrap_or_default());
         Run::Process(StartSpec { args: words.collect(), ..spec })
     }
 
     /// A job in Spin Cycle's format.
-    async fn job(&self) -> Result<Prepared, Obstacle> {
-        let none = JobSecrets { refs: SecretRefs::default(), templates: BTreeMap::new() };
-        let secrets = secrets_of(&self.running).unwrap_or(&none);
-        let launch = self.reveal(&secrets.refs).await?;
+    async fn job(
+        &self,
+        bytes: &Bytes,
+        data: &Arc<JsonMap>,
+        args: &JsonMap,
+        secrets: Option<&JobSecrets>,
+    ) -> Result<Prepared, Obstacle> {
+        let launch = self.reveal().await?;
         if self.job_type().needs_images() {
-            let (words, process) = container::work(&self.running.spec.args)?;
+            let (words, process) = container::work(args)?;
             return self.surround(self.program(words), launch, process).await;
         }
-        let run = if secrets.templates.is_empty() {
-            self.run_of(self.running.spec.bytes.clone())
-        } else {
+        let mut bytes = bytes.clone();
+        if let Some(JobSecrets { templates, .. }) = secrets.filter(|secrets| !secrets.templates.is_empty()) {
             let others = [("secrets".into(), JsonText::from(&serde_json::json!(launch.secrets)))].into();
-            let (scope, mut args) = (Scope { others, ..Scope::default() }, self.running.spec.args.clone());
-            for (name, template) in &secrets.templates {
+            let (scope, mut args) = (Scope { others, ..Scope::default() }, args.clone());
+            for (name, template) in templates {
                 let text =
                     if &**name == "url" { template.render_url(&scope) } else { template.render(&scope) };
                 args.insert(
@@ -155,17 +146,17 @@ impl Preparation<'_> {
                     JsonText::string(&text.map_err(|reason| launch.masks().text(&reason))?),
                 );
             }
-            self.create(args, &launch).await?
-        };
-        self.surround(run, launch, Process::default()).await
+            bytes = self.create(args, &launch).await?;
+        }
+        self.surround(self.run(bytes, Arc::clone(data)), launch, Process::default()).await
     }
 
-    async fn reveal(&self, refs: &SecretRefs) -> Result<Launch, Obstacle> {
-        let reveal =
-            async |name: &SecretName| match self.tools.secret_keys.reveal(self.view.state(), name).await {
-                Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Passing(error.to_string())),
-                revealed => revealed.map_err(|error| Obstacle::Lasting(error.to_string())),
-            };
+    async fn reveal(&self) -> Result<Launch, Obstacle> {
+        let Some(refs) = self.job.secret_refs() else { return Ok(Launch::default()) };
+        let reveal = async |name: &SecretName| match self.tools.link.secret(name.clone()).await {
+            Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Passing(error.to_string())),
+            revealed => revealed.map_err(|error| Obstacle::Lasting(error.to_string())),
+        };
         let (mut secrets, mut secret_files) = (BTreeMap::new(), BTreeMap::new());
         for (variable, name) in &refs.env {
             let text = String::from_utf8(reveal(name).await?).ok().filter(|text| !text.contains('\0'));
@@ -180,22 +171,16 @@ impl Preparation<'_> {
         Ok(Launch { secrets, secret_files, ..Launch::default() })
     }
 
-    async fn create(&self, args: JsonMap, launch: &Launch) -> Result<Run, Obstacle> {
+    async fn create(&self, args: JsonMap, launch: &Launch) -> Result<Bytes, Obstacle> {
         match self.job_type().create(args).await {
-            Ok(created) => Ok(self.run_of(created.bytes)),
+            Ok(created) => Ok(created.bytes),
             Err(CreateError::Unavailable(reason)) => Err(Obstacle::Passing(launch.masks().text(&reason))),
             Err(error) => Err(Obstacle::Lasting(launch.masks().text(&error.to_string()))),
         }
     }
 
-    fn run_of(&self, bytes: bytes::Bytes) -> Run {
-        // The job data of a step has the outputs of other steps, which it gets only through expressions.
-        let job_data = if self.running.live.terms.frame.is_some() {
-            Arc::default()
-        } else {
-            self.running.job.data.to_arc()
-        };
-        self.job_type().run(RunInput { key: self.key(), bytes, job_data })
+    fn run(&self, bytes: Bytes, job_data: Arc<JsonMap>) -> Run {
+        self.job_type().run(RunInput { key: self.key, bytes, job_data })
     }
 
     async fn surround(&self, run: Run, launch: Launch, process: Process) -> Result<Prepared, Obstacle> {
@@ -210,7 +195,10 @@ impl Preparation<'_> {
         };
         let container = match (image, self.tools.jobs.containers()) {
             (Some(image), Some(containers)) => {
-                Some(containers.of_job(&image, self.running.spec.id.to_string()))
+                if image.network.is_some() {
+                    containers.refresh_networks().await;
+                }
+                Some(containers.of_job(&image, self.key.job.to_string()))
             }
             (Some(_), None) => return Err(Obstacle::Lasting("this node runs no images".to_owned())),
             (None, _) => None,
@@ -221,48 +209,8 @@ impl Preparation<'_> {
         )))
     }
 
-    /// Builds a request from the specs of its parent.
-    async fn build(&self, request_type: &str, args: &JsonMap) -> Result<Built, Obstacle> {
-        let specs = self.tools.specs.version(self.view.state(), self.running.live.created.specs).await?;
-        let built =
-            build_request(&self.tools.jobs, &self.tools.entropy, specs, (request_type, args), true).await;
-        built.map_err(|error| match error {
-            BuildError::NotCreated { error: CreateError::Unavailable(_), .. } => {
-                Obstacle::Passing(error.to_string())
-            }
-            _ => Obstacle::Lasting(format!("request {request_type}: {error}")),
-        })
-    }
-
-    /// In a retried request, the first child of a job continues the one that ran for it before.
-    async fn child(&self, built: Built) -> Result<Prepared, Obstacle> {
-        let (live, job) = (self.running.live, self.running.place);
-        let mut retry = None;
-        if let Some(retried) =
-            live.terms.retry_of.as_ref().map(|of| of.request).filter(|_| self.running.job.tries_failed == 0)
-        {
-            let view = self.view.clone();
-            let earlier = runtime::spawn_blocking(move || archive::earlier_child(&view, retried, job)).await;
-            let earlier = earlier
-                .map_err(|error| Obstacle::Passing(error.to_string()))?
-                .map_err(|error| error.to_string())?;
-            retry = earlier.and_then(|earlier| earlier.retry_as(&built));
-        }
-        let (id, user) =
-            (draw_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
-        let child = match retry {
-            Some(retry) => retry.with_terms(id, user),
-            None => built.with_terms(id, user),
-        };
-        Ok(Prepared::Child(Box::new(StartChild { id: self.running.id, child })))
-    }
-
-    fn job_type(&self) -> &Arc<dyn crate::jobs::JobType> {
-        self.tools.jobs.get(&self.running.spec.job_type).expect("the actor has found the type")
-    }
-
-    fn key(&self) -> TryKey {
-        TryKey::from(&self.running.id)
+    fn job_type(&self) -> &Arc<dyn JobType> {
+        self.tools.jobs.get(&self.job.job_type).expect("the actor has found the type")
     }
 }
 

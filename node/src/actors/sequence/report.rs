@@ -4,29 +4,31 @@ use std::sync::Arc;
 
 use actix::{AsyncContext, Context};
 use capstan_model::{
+    assignment::Report,
     buggify,
     command::Command,
     failpoint,
     rejection::Rejection,
     sometimes,
-    workflow::{
-        command::{FinishTry, StartChild},
-        output::STREAM_BYTES_LEFT,
-    },
+    workflow::{command::StartChild, output::STREAM_BYTES_LEFT},
 };
 use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
-use crate::executor::{Outcome, TryKey};
+use crate::{
+    executor::{Outcome, TryKey},
+    link::Reported,
+};
 
 impl Sequence {
     /// Reports the end of a try until the report is committed or refused.
     pub(super) fn ended(&mut self, key: TryKey, outcome: impl Into<Arc<Outcome>>, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
-        let (id, mut stream_bytes_max, outcome) = (held.id, held.stream_bytes_max, outcome.into());
-        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
+        let (mut stream_bytes_max, outcome) = (held.stream_bytes_max, outcome.into());
+        let (link, actor, alarm) = (Arc::clone(&self.tools.host.link), ctx.address(), self.alarm.clone());
+        let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
         let report = async move {
             let _alarm = alarm;
@@ -36,13 +38,15 @@ impl Sequence {
             }
             let mut report = outcome.to_report(stream_bytes_max);
             loop {
-                let command = Command::FinishTry(Box::new(FinishTry { id, report: report.clone() }));
-                match cluster.propose(command, ProposeOptions::progress()).await {
-                    Ok(committed) => {
+                let ended =
+                    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
+                match link.report(ended).await {
+                    Ok(reported) => {
                         failpoint!("try: reported, not forgotten");
-                        let Err(rejection) = committed.reply else { break };
+                        let Some(rejection) = reported.refusal() else { break };
                         sometimes!("the report of a try is refused");
                         tracing::info!(%rejection, "the report of a try was refused");
+                        let Reported::Rejected(rejection) = reported else { break };
                         let Some(less) = cut_after(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = less;
                         report = outcome.to_report(stream_bytes_max);
@@ -68,7 +72,8 @@ impl Sequence {
     pub(super) fn delegate(&mut self, key: TryKey, start: Box<StartChild>, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
-        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
+        let cluster = self.tools.owner().expect("only an owner starts children").cluster.clone();
+        let (actor, alarm) = (ctx.address(), self.alarm.clone());
         let delegate = async move {
             let _alarm = alarm;
             failpoint!("child: built, not started");

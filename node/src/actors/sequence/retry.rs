@@ -1,15 +1,9 @@
 //! Proposes the retries that this node starts, each after its wait.
 
-use std::time::Duration;
+use std::{rc::Rc, time::Duration};
 
 use actix::{AsyncContext, Context};
-use capstan_model::{
-    buggify,
-    command::Command,
-    failpoint,
-    ids::TryNo,
-    workflow::command::{StartRetry, TryId},
-};
+use capstan_model::{buggify, command::Command, failpoint, ids::TryNo, workflow::command::StartRetry};
 use capstan_raft_store::handle::ProposeOptions;
 use tracing::Instrument;
 
@@ -31,11 +25,11 @@ impl Sequence {
 
     pub(super) fn wake(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         self.waking.insert(key, None);
-        let TryKey { request, job, try_no, epoch } = key;
-        let id = TryId { request, job, try_no, epoch, incarnation: self.tools.cluster.incarnation() };
-        let (tools, actor, alarm) = (self.tools.clone(), ctx.address(), self.tools.alarm.clone());
+        let (id, tools) = (self.tools.id(key), Rc::clone(&self.tools));
+        let (actor, alarm) = (ctx.address(), self.alarm.clone());
         let retry = async move {
             let _alarm = alarm;
+            let tools = tools.owner().expect("only an owner has retries");
             if capstan_model::mutant!("retry-started-before-commit") {
                 let next = TryKey { try_no: TryNo(key.try_no.0 + 1), ..key };
                 drop(tools.executor.start(StartSpec::new(next, "work")).await);

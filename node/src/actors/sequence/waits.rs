@@ -77,7 +77,7 @@ impl Sequence {
 
     fn wait_ended(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         if let Some(Held { stage: Stage::Timer { began, .. }, .. }) = self.held.get(&key) {
-            let outcome = Outcome::plain(TryEnd::Complete, *began, self.tools.clock.wall());
+            let outcome = Outcome::plain(TryEnd::Complete, *began, self.tools.host.clock.wall());
             self.ended(key, outcome, ctx);
         }
     }

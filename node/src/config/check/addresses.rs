@@ -133,6 +133,11 @@ pub(super) fn own_host(
     match (listens_at, start) {
         (Some(ip), _) => Ok(Some(ip.to_string())),
         (None, Some(Start::Node(_) | Start::Found | Start::Restore(_))) => host::choose(last).map(Some),
+        // A worker whose servers are on its own machine keeps its loopback address.
+        (None, Some(Start::Worker(_))) => match last.filter(|last| is_loopback(last)) {
+            Some(last) => Ok(Some(last.to_owned())),
+            None => host::choose(last).map(Some),
+        },
         (None, Some(Start::Join(_)) | None) => Ok(None),
     }
 }
@@ -187,6 +192,10 @@ pub(super) fn dial(
             problems.push(format!("voter {}: peer = {} is where this node listens", voter.id, voter.peer));
         }
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Whether `host` is a name or the IP address of one machine, without a port.

@@ -1,8 +1,9 @@
 //! Checks the settings of a node, each one and all together.
 //!
-//! The module `addresses` checks the addresses of this node and of others.
+//! The module `addresses` checks the addresses of this node and of others, and `worker` the settings of a worker.
 
 mod addresses;
+mod worker;
 
 use std::{
     io::{self, IsTerminal},
@@ -27,6 +28,7 @@ use super::{
     settings::{BackupSettings, CellSettings, LogSettings, ReceptorSettings, Settings, TelemetrySettings},
     start::{Restoration, Start, Wishes},
 };
+use crate::worker::identity;
 
 /// The default of `jobs.slots` for each core.
 const SLOTS_PER_CORE: usize = 16;
@@ -42,13 +44,19 @@ const LOG_KEPT_FOR_BACKUPS: u64 = 16 * 1024;
 pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, Vec<String>> {
     let mut problems = Vec::new();
     directories(&mut settings, &mut problems);
+    let mut voters = voters(&settings.voter, &mut problems);
+    let (start, directory) = start(&settings, &voters, wishes, &mut problems);
+    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| wishes.unmet(start)).map(str::to_owned));
+    let is_worker = start.as_ref().is_some_and(Start::is_worker);
+    if is_worker {
+        doubts.extend(worker::drop_server_settings(&mut settings, wishes));
+        voters.clear();
+    }
     for (name, value, least) in settings.numbers() {
         if let Some(value) = value.filter(|value| *value < least) {
             problems.push(format!("{name} = {value}: it must be at least {least}"));
         }
     }
-    let voters = voters(&settings.voter, &mut problems);
-    let (start, directory) = start(&settings, &voters, wishes, &mut problems);
     restoration(start.as_ref(), &mut problems);
     let me = start.as_ref().and_then(|start| voters.iter().find(|voter| Some(voter.id) == start.node()));
     // Only configured voters need a secret. The cluster recognises all other nodes by their keys.
@@ -68,7 +76,11 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
     peer(&settings.peer, &mut problems);
     certificate(&mut settings, &mut problems);
     telemetry(&settings.telemetry, &mut problems);
-    let own_host = own_host(&settings.peer, start.as_ref(), me, peer_listen, directory.host.as_deref());
+    let own_host = match &settings.cell.address {
+        // Only the instances of a worker have an address.
+        Some(address) if is_worker => Ok(Some(address.clone())),
+        _ => own_host(&settings.peer, start.as_ref(), me, peer_listen, directory.host.as_deref()),
+    };
     let own_host = own_host.map_err(|problem| problems.push(problem)).ok().flatten();
     let unlisted = own_host.clone().filter(|_| me.is_none());
     let http_names = http_names(&settings.http.names, &voters, unlisted, &mut problems);
@@ -89,10 +101,12 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
     if let Err(error) = timing.check() {
         problems.push(format!("timing: {error}"));
     }
-    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| wishes.unmet(start)).map(str::to_owned));
     backup(&mut settings.backup, &mut problems, &mut doubts);
     if settings.node.data.is_none() {
         problems.push("node.data is missing: set the directory for the data of this node".to_owned());
+    }
+    if let Some(Err(reason)) = settings.node.name.as_deref().map(capstan_model::labels::check_name) {
+        problems.push(format!("node.name: {reason}"));
     }
     if settings.jobs.token.as_ref().is_some_and(|token| !is_token(token)) {
         problems.push("jobs.token is not ID.SECRET, as capstan token create prints it".to_owned());
@@ -105,6 +119,8 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
         return Err([problems, doubts].concat());
     };
     let invitation = wishes.join.clone().or(directory.join);
+    // A server must not trust whoever knows the token of workers.
+    let invitation = invitation.filter(|token| token.is_worker == is_worker);
     let of_token = invitation.iter().flat_map(|token| token.addresses.clone());
     Ok(Config {
         start,
@@ -154,7 +170,8 @@ fn start(
     let is_voter = voters.iter().any(|voter| Some(voter.id) == id);
     let has_token = wishes.join.is_some()
         || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
-    let is_decided = is_voter && !wishes.found && !has_token && wishes.restore.is_none();
+    let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(identity::FILE).exists());
+    let is_decided = is_voter && !is_worker && !wishes.found && !has_token && wishes.restore.is_none();
     let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
     let started = read.unwrap_or_else(|| Ok(Directory::default())).and_then(|directory| {
         let start = Start::choose(id, voters, &directory, wishes)?;

@@ -17,7 +17,7 @@ use capstan_model::{
 use tokio::time::{Instant, sleep};
 
 use super::driver::OpenError;
-use crate::actors::Tools;
+use crate::link::Link;
 
 /// The longest wait for a key. Then an instance goes to another node, and a task fails.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -35,8 +35,12 @@ pub struct Secrets {
 
 impl Secrets {
     /// `continues`: whether the guardian has kept the instance.
-    pub(crate) async fn reveal(refs: &SecretRefs, tools: &Tools, continues: bool) -> Result<Self, OpenError> {
-        match Self::reveal_all(refs, tools).await {
+    pub(crate) async fn reveal(
+        refs: &SecretRefs,
+        link: &dyn Link,
+        continues: bool,
+    ) -> Result<Self, OpenError> {
+        match Self::reveal_all(refs, link).await {
             Err(error) if continues => {
                 tracing::warn!(%error, "cannot read the secrets of an instance");
                 Ok(Self { are_lost: true, ..Self::default() })
@@ -45,16 +49,16 @@ impl Secrets {
         }
     }
 
-    async fn reveal_all(refs: &SecretRefs, tools: &Tools) -> Result<Self, OpenError> {
+    async fn reveal_all(refs: &SecretRefs, link: &dyn Link) -> Result<Self, OpenError> {
         let mut secrets = Self::default();
         for (variable, name) in &refs.env {
-            let text = String::from_utf8(reveal(name, tools).await?).ok().filter(|text| !text.contains('\0'));
+            let text = String::from_utf8(reveal(name, link).await?).ok().filter(|text| !text.contains('\0'));
             let no_text =
                 || OpenError::Failed(format!("secret {name} is not text; pass it with secret_files"));
             secrets.variables.insert(Arc::clone(variable), text.ok_or_else(no_text)?);
         }
         for (file, name) in &refs.files {
-            secrets.files.insert(Arc::clone(file), reveal(name, tools).await?);
+            secrets.files.insert(Arc::clone(file), reveal(name, link).await?);
         }
         Ok(secrets)
     }
@@ -99,16 +103,15 @@ impl fmt::Debug for Secrets {
     }
 }
 
-async fn reveal(name: &SecretName, tools: &Tools) -> Result<Vec<u8>, OpenError> {
+async fn reveal(name: &SecretName, link: &dyn Link) -> Result<Vec<u8>, OpenError> {
     let began = Instant::now();
     loop {
-        let view = tools.cluster.view();
-        match tools.secret_keys.reveal(view.state(), name).await {
+        match link.secret(name.clone()).await {
             Ok(value) => return Ok(value),
             Err(SecretError::NoKey(_)) if began.elapsed() < KEY_WAIT_MAX => sleep(TRY_AGAIN).await,
             Err(error @ SecretError::NoKey(_)) => {
                 let cause = format!("secret {name}: {error}");
-                return Err(OpenError::Refused(crash::reason_without_key(tools.cluster.node_id(), &cause)));
+                return Err(OpenError::Refused(crash::reason_without_key(link.incarnation().node, &cause)));
             }
             Err(error) => return Err(OpenError::Failed(error.to_string())),
         }

@@ -87,7 +87,7 @@ async fn desire(client: &Client, create: &DesiredLrpCreate, report: &mut impl Re
                 return Err(format!("another LRP has the process_guid {guid}: choose a new one"));
             }
             let update = DesiredLrpUpdate {
-                instances: Some(create.instances),
+                instances: create.everywhere.is_none().then_some(create.instances),
                 routes: Some(create.routes.clone()),
                 annotation: Some(create.annotation.clone()),
             };
@@ -149,7 +149,7 @@ async fn wait_running(
 async fn look(client: &Client, guid: &str) -> Result<(Rollout, (DesiredLrp, Vec<ActualLrp>)), CallError> {
     let desired = client.desired_lrp(guid).await?;
     let instances = client.instances_of(guid).await?;
-    Ok((Rollout::of(desired.instances(), &instances), (desired, instances)))
+    Ok((Rollout::of_lrp(&desired.manifest, &instances), (desired, instances)))
 }
 
 async fn delete(

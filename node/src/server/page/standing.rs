@@ -1,7 +1,10 @@
 //! The metrics of the members, and of this node among them. The alerts in `deploy/monitoring` use them.
 
+use std::collections::BTreeSet;
+
 use capstan_api::{lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
-use capstan_model::{budget::Part, state::State, workflow::request::RequestState};
+use capstan_client::cluster::WorkerHealth;
+use capstan_model::{budget::Part, members::SERVERS_MAX, state::State, workflow::request::RequestState};
 use capstan_raft_store::handle::{ClusterHandle, RaftStatus, Role};
 
 use crate::server::health::Health;
@@ -11,7 +14,11 @@ const HELD: Metric =
     Metric::gauge("capstan_cluster_held", &[], "1 while a restored cluster waits for its release, else 0");
 const AUTH: Metric = Metric::gauge("capstan_auth_required", &[], "1 if every API call needs a token, else 0");
 const MEMBERS: Metric = Metric::gauge("capstan_members", &["role"], "Members of the cluster: voter, learner");
-const NODES: Metric = Metric::gauge("capstan_nodes", &["state"], "Nodes: up, draining, lost");
+const NODES: Metric = Metric::gauge("capstan_nodes", &["state"], "Servers: up, draining, lost");
+const SERVERS: Metric = Metric::gauge("capstan_servers_max", &[], "Most servers that the cluster admits");
+const WORKERS: Metric = Metric::gauge("capstan_workers", &[], "Workers of the cluster");
+const UNMATCHED: Metric =
+    Metric::gauge("capstan_requests_unmatched", &[], "Requests with jobs that no available machine can run");
 const WAITING: Metric =
     Metric::gauge("capstan_requests_waiting", &[], "Requests that wait for a node that can run them");
 const MISSED: Metric = Metric::gauge(
@@ -50,6 +57,9 @@ pub(super) const OF_CLUSTER: &[Metric] = &[
     AUTH,
     MEMBERS,
     NODES,
+    SERVERS,
+    WORKERS,
+    UNMATCHED,
     WAITING,
     MISSED,
     STRANDED,
@@ -97,7 +107,23 @@ const ALARMS: Metric = Metric::gauge("capstan_alarms", &[], "Alarms of this node
 const PULLS_FAILING: Metric =
     Metric::gauge("capstan_image_pulls_failing", &[], "Running pulls of images that had a failed attempt");
 
+const CONNECTIONS: Metric =
+    Metric::gauge("capstan_worker_connections", &[], "Workers that are connected to this server");
+const UNHEALTHY: Metric = Metric::gauge(
+    "capstan_workers_unhealthy",
+    &["reason"],
+    "Workers with a problem if this node leads, else 0: unreachable, alarm, other_binary",
+);
+const BRAKE: Metric = Metric::gauge(
+    "capstan_workers_brake",
+    &[],
+    "1 if this node leads and moves no work because most workers are unreachable, else 0",
+);
+
 pub(super) const OF_NODE: &[Metric] = &[
+    CONNECTIONS,
+    UNHEALTHY,
+    BRAKE,
     PULLS_FAILING,
     IS_LEADER,
     IS_VOTER,
@@ -142,6 +168,10 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     for (state, count) in [("up", up), ("draining", draining), ("lost", lost)] {
         NODES.as_gauge(&[state]).set(f64::from(count));
     }
+    SERVERS.as_gauge(&[]).set(SERVERS_MAX as f64);
+    WORKERS.as_gauge(&[]).set(state.workers.len() as f64);
+    let unmatched: BTreeSet<_> = state.unmatched_parts().map(|(request, _)| request).collect();
+    UNMATCHED.as_gauge(&[]).set(unmatched.len() as f64);
     let unowned = [RequestState::Pending, RequestState::Suspended];
     let unowned = unowned.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
     WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
@@ -185,4 +215,12 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     WORK_IS_ADMIN.as_gauge(&[]).set(f64::from(u8::from(machine.work_is_admin)));
     PULLS_FAILING.as_gauge(&[]).set(machine.pulls.iter().filter(|pull| pull.error.is_some()).count() as f64);
     ALARMS.as_gauge(&[]).set(health.alarms().len() as f64);
+    CONNECTIONS.as_gauge(&[]).set(health.gateway.connections() as f64);
+    let WorkerHealth { unreachable, alarmed, other_binary, brake } = machine.workers.unwrap_or_default();
+    for (reason, workers) in
+        [("unreachable", unreachable), ("alarm", alarmed), ("other_binary", other_binary)]
+    {
+        UNHEALTHY.as_gauge(&[reason]).set(workers.count as f64);
+    }
+    BRAKE.as_gauge(&[]).set(f64::from(u8::from(brake)));
 }

@@ -5,7 +5,7 @@
 //! * [`nodes`]: kills nodes with many instances.
 //! * [`follower`]: reports instances that start to run.
 
-mod follower;
+pub(crate) mod follower;
 mod nodes;
 mod single;
 

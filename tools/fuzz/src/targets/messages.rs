@@ -89,7 +89,12 @@ fn identity() -> PeerIdentity {
 
 /// The token of a machine that joins.
 pub(crate) fn join_token() -> JoinToken {
-    JoinToken { id: InvitationId([1; 8]), secret: [2; 16], addresses: vec!["10.0.0.1:8741".to_owned()] }
+    JoinToken {
+        id: InvitationId([1; 8]),
+        secret: [2; 16],
+        addresses: vec!["10.0.0.1:8741".to_owned()],
+        is_worker: false,
+    }
 }
 
 /// The first message of that machine.

@@ -1,6 +1,7 @@
 //! The targets, one in each file. Several of them start from the values in `messages` and `world`.
 
 mod messages;
+mod worker_wire;
 mod world;
 
 pub(crate) mod backup;
@@ -11,6 +12,7 @@ pub(crate) mod dns_query;
 pub(crate) mod event_stream;
 pub(crate) mod exec_message;
 pub(crate) mod expression;
+pub(crate) mod from_worker;
 pub(crate) mod guardian_frame;
 pub(crate) mod http_api;
 pub(crate) mod layer;
@@ -28,3 +30,4 @@ pub(crate) mod step_outputs;
 pub(crate) mod steps_yaml;
 pub(crate) mod stored_rows;
 pub(crate) mod texts;
+pub(crate) mod to_worker;

@@ -2,7 +2,10 @@
 
 use bytes::BytesMut;
 use capstan_node::{
-    peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
+    peer_calls::{
+        CALL_WORKER, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
+        WORKER_HEARTBEATS,
+    },
     peer_net::{
         frame::{self, Frames, ReadError},
         message::{Message, PeerMessage},
@@ -46,11 +49,13 @@ fn open(PeerMessage::V1(message): &PeerMessage) {
             drop((LIVE_STATUS.read_request(call), READ_OUTPUT.read_request(call)));
             let _ = (READ_JOB_OUTPUT.read_request(call), NODE_STATUS.read_request(call));
             drop(MEASURE_INSTANCES.read_request(call));
+            drop((WORKER_HEARTBEATS.read_request(call), CALL_WORKER.read_request(call)));
         }
         Message::Reply { reply, .. } => {
             drop((LIVE_STATUS.read_reply(reply.clone()), READ_OUTPUT.read_reply(reply.clone())));
             drop((READ_JOB_OUTPUT.read_reply(reply.clone()), NODE_STATUS.read_reply(reply.clone())));
             drop(MEASURE_INSTANCES.read_reply(reply.clone()));
+            drop((WORKER_HEARTBEATS.read_reply(reply.clone()), CALL_WORKER.read_reply(reply.clone())));
         }
         Message::Hello(_)
         | Message::Refused { .. }
@@ -61,6 +66,7 @@ fn open(PeerMessage::V1(message): &PeerMessage) {
         | Message::JoinRequest(_)
         | Message::Joined(_)
         | Message::Removed { .. }
+        | Message::WorkerRequest(_)
         | Message::NotNow { .. } => {}
     }
 }

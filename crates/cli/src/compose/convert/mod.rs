@@ -245,7 +245,7 @@ impl Service {
     }
 
     pub(super) fn has_replicas(&self) -> bool {
-        self.manifest.own.instances > Some(1)
+        self.manifest.own.instances > Some(1) || self.manifest.lrp.everywhere.is_some()
     }
 
     pub(super) fn task(&self) -> TaskCreate {
@@ -263,6 +263,7 @@ impl Service {
             volumes: lrp.volumes,
             files: lrp.files,
             cell: lrp.cell,
+            selector: lrp.selector,
             ..TaskCreate::default()
         }
     }
@@ -287,7 +288,12 @@ impl Service {
             );
         }
         if self.is_task && self.manifest.own.instances != Some(1) {
-            return Err(at.error("a service that runs to completion runs once", "remove replicas"));
+            let next = if self.manifest.lrp.everywhere.is_some() { "remove mode" } else { "remove replicas" };
+            return Err(at.error("a service that runs to completion runs once", next));
+        }
+        if let Some(volume) = self.volumes().next().filter(|_| !self.manifest.lrp.selector.is_empty()) {
+            let text = format!("mounts the volume {volume}, so it runs on the volume's cell");
+            return Err(at.error(text, "replace placement.constraints by x-capstan.cell"));
         }
         if let Some(volume) = self.volumes().next().filter(|_| self.has_replicas() || self.pin == Pin::Any) {
             let text = format!("mounts the volume {volume}, so it has one instance, on the volume's cell");
@@ -295,7 +301,9 @@ impl Service {
         }
         let ports = |service: &Self| -> Vec<Publish> {
             // Services with other pins may run on other cells.
-            let is_near = service.pin == self.pin && self.pin != Pin::Any;
+            let has_selector =
+                [self, service].iter().any(|service| !service.manifest.lrp.selector.is_empty());
+            let is_near = service.pin == self.pin && self.pin != Pin::Any && !has_selector;
             service
                 .manifest
                 .lrp

@@ -1,7 +1,7 @@
 //! The keys of one service, as fields of its manifest.
 
 use capstan_client::{
-    Container, Image, Ulimit,
+    Container, Image, Selector, Ulimit,
     cluster::{Health, LrpManifest, StopRules},
     receptor::EnvironmentVariable,
 };
@@ -236,7 +236,17 @@ impl Converter<'_> {
         self.fields(node, |key, field| {
             match key {
                 "replicas" => manifest.own.instances = Some(field.number()?),
-                "mode" if field.text()? == "replicated" => {}
+                "mode" if matches!(field.text()?, "replicated" | "global") => {}
+                "placement" => self.fields(field, |key, rules| match key {
+                    "constraints" => rules
+                        .items()?
+                        .iter()
+                        .try_for_each(|rule| add_constraint(&mut manifest.lrp.selector, rule)),
+                    "max_replicas_per_node" => {
+                        rules.number().map(|count| manifest.lrp.per_cell = Some(count))
+                    }
+                    _ => Err(unsupported(rules)),
+                })?,
                 "labels" => return Err(no_effect(field)),
                 "resources" => self.fields(field, |kind, amounts| match kind {
                     "limits" | "reservations" => self.fields(amounts, |resource, amount| {
@@ -252,7 +262,31 @@ impl Converter<'_> {
                 _ => return Err(unsupported(field)),
             }
             Ok(())
-        })
+        })?;
+        if node.get("mode").is_some_and(|mode| matches!(mode.text(), Ok("global"))) {
+            manifest.lrp.everywhere = Some(std::mem::take(&mut manifest.lrp.selector));
+            manifest.own.instances = manifest.own.instances.filter(|_| node.get("replicas").is_some());
+        }
+        Ok(())
+    }
+}
+
+/// Reads one of Swarm's placement constraints as a label.
+fn add_constraint(selector: &mut Selector, rule: &Node) -> Checked {
+    let sides = rule.text()?.split_once("==").map(|(key, value)| (key.trim(), value.trim()));
+    let label = sides.and_then(|sides| match sides {
+        ("node.hostname", name) => Some(("name", name)),
+        ("node.role", "manager") => Some(("kind", "server")),
+        ("node.role", role) => Some(("kind", role)),
+        (key, value) => Some((key.strip_prefix("node.labels.")?, value)),
+    });
+    let (key, value) =
+        label.ok_or_else(|| rule.must_be("node.labels.KEY, node.hostname or node.role == VALUE"))?;
+    match selector.0.insert(key.to_owned(), vec![value.to_owned()]) {
+        Some(other) if other != [value] => {
+            Err(rule.at.error("contradicts an earlier constraint", "remove one"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -29,6 +29,18 @@ fn keys_become_fields() {
         ("mem_limit: 1048577", "/memory_mb", json!(2)),
         ("deploy: {resources: {limits: {memory: 64M}}}", "/memory_mb", json!(64)),
         ("deploy: {replicas: 3}", "/instances", json!(3)),
+        ("deploy: {mode: global}", "/everywhere", json!({})),
+        (
+            "deploy: {placement: {constraints: [node.role == manager]}, mode: global}",
+            "/everywhere",
+            json!({ "kind": "server" }),
+        ),
+        (
+            "deploy: {placement: {constraints: [node.labels.disk==ssd, node.hostname == db-7]}}",
+            "/where",
+            json!({ "disk": "ssd", "name": "db-7" }),
+        ),
+        ("deploy: {placement: {max_replicas_per_node: 1}}", "/per_cell", json!(1)),
         ("ulimits: {core: -1}", "/container/ulimits/core", json!({ "soft": -1, "hard": -1 })),
         (
             "ulimits: {nofile: {soft: 1, hard: 2}}",
@@ -107,7 +119,12 @@ fn no_key_is_dropped_silently() {
             "error",
             ".enviroment: Capstan does not support this; did you mean environment?",
         ),
-        ("deploy: {mode: global}", "error", ".deploy.mode: Capstan does not support this"),
+        ("deploy: {mode: global-job}", "error", ".deploy.mode: Capstan does not support this"),
+        (
+            "deploy: {placement: {constraints: [node.role != manager]}}",
+            "error",
+            ".deploy.placement.constraints[0]: must be",
+        ),
         (
             "healthcheck: {test: a, intervall: 1s}",
             "error",

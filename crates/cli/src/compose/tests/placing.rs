@@ -43,6 +43,7 @@ fn with_volume(cell: &str, state: VolumeState) -> Survey {
     let volume = VolumeEntry {
         name: "shop-data".to_owned(),
         cell: cell.to_owned(),
+        cell_name: None,
         state,
         lrps: vec![],
         tasks: vec![],

@@ -2,6 +2,7 @@
 
 mod changes;
 mod manifests;
+mod placement;
 mod reading;
 mod streams;
 mod updates;

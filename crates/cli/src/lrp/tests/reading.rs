@@ -146,7 +146,7 @@ async fn explain_prints_a_sentence_for_each_instance() {
             verdict("cell-3", "z2", 0, "full", None), verdict("cell-4", "z2", 0, "silent", None),
         ]},
     });
-    let node = node(vec![ok("GET /cluster/v1/lrps/web/explain ", body.to_string())]).await;
+    let node = node(vec![ok("GET /cluster/v1/lrps/web/explain", body.to_string())]).await;
     let ran = run(&node, &["lrp", "explain", "web"]).await;
     let expected = "\
 web has 6 desired instances, each with a container and 128 MiB of memory, from preloaded:host
@@ -159,7 +159,7 @@ index 3 has crashed 3 times in a row, last: Exited with status 1; it does not re
 index 4 still runs on cell-1 in zone z1, until another cell runs it
 index 5 on cell-1 in zone z1 gets no traffic; its cell is stopping it
 
-One more instance would go to cell-2: zone z2 has the fewest instances. Running instances are never moved.
+One more instance would go to cell-2: zone z2 has the fewest instances. Running instances move only with capstan lrp rebalance.
 CELL    ZONE  IN ZONE  ON CELL  VERDICT
 cell-1  z1          1        1  would take it, score 3.50
 cell-2  z2          0        0  would take it, score 0.25

@@ -53,7 +53,7 @@ impl Invariant for CapacityIsKept {
             let Some(incarnation) = placed else { continue };
             has_placed = true;
             let is_drained = [&committed.before, &committed.after].iter().all(|state| {
-                let node = state.nodes.get(&incarnation.node);
+                let node = state.record(incarnation.node);
                 node.is_none_or(|node| node.draining || node.leaving)
             });
             if is_drained

@@ -9,6 +9,7 @@ use crate::{
         chain::{JobPlace, JobSpec},
         command::{CreateRequest, TryEnd},
         event::{AfterTry, EndedTry, WorkflowEvent},
+        hosts::{Host, HostOf},
         terms::Terms,
     },
 };
@@ -19,9 +20,9 @@ pub type Try = (RequestId, JobId, TryNo);
 /// A try that was recorded as running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// The node that has to run it.
+    /// The node that has to run it: the owner of its request, or its host.
     pub owner: Incarnation,
-    /// The epoch of that owner.
+    /// The epoch of that owner or host.
     pub epoch: Epoch,
     /// The index of the claim.
     pub index: u64,
@@ -41,6 +42,8 @@ struct Known {
     terms: Arc<Terms>,
     owner: Option<Incarnation>,
     epoch: Epoch,
+    /// The hosts for the next tries of placed jobs.
+    hosts: BTreeMap<JobPlace, Host>,
 }
 
 impl Claims {
@@ -50,7 +53,10 @@ impl Claims {
         match event {
             WorkflowEvent::RequestCreated { request, terms, .. } => {
                 let (created, terms) = (Arc::clone(request), Arc::clone(terms));
-                self.requests.insert(request.id, Known { created, terms, owner: None, epoch: Epoch(0) });
+                self.requests.insert(
+                    request.id,
+                    Known { created, terms, owner: None, epoch: Epoch(0), hosts: BTreeMap::new() },
+                );
             }
             WorkflowEvent::RequestOwned { request, owner, .. } => {
                 if let Some(known) = self.requests.get_mut(request) {
@@ -60,7 +66,7 @@ impl Claims {
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } => {
                 let name = self.name(*request, *job, *try_no);
-                let Some(claim) = self.new_claim(*request, index) else { return Ok(()) };
+                let Some(claim) = self.new_claim(*request, *job, index) else { return Ok(()) };
                 if let Some(known) = self.tries.insert(name, claim) {
                     return Err(format!("index {index} claims {name:?}, which has been claimed: {known:?}"));
                 }
@@ -68,7 +74,8 @@ impl Claims {
             WorkflowEvent::TryEnded(ended) => {
                 let name = self.name(ended.request, ended.job, ended.try_no);
                 // A noop ends without a claim.
-                let claim = self.new_claim(ended.request, index);
+                let claim = self.new_claim(ended.request, ended.job, index);
+                self.set_host(ended.request, ended.job, None);
                 match (self.tries.get_mut(&name), claim) {
                     (Some(known), _) => {
                         if let Some(before) = known.ended.replace(index) {
@@ -82,7 +89,19 @@ impl Claims {
                     }
                 }
             }
+            WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host } => {
+                self.set_host(*request, *job, *host);
+            }
+            WorkflowEvent::JobWithdrawn { request, job } => self.set_host(*request, *job, None),
+            WorkflowEvent::SequenceFailed { request, sequence } => {
+                if let Some(Known { created, hosts, .. }) = self.requests.get_mut(request) {
+                    hosts.retain(|job, _| {
+                        !created.chain.encloses(*sequence, created.chain.job(*job).sequence)
+                    });
+                }
+            }
             WorkflowEvent::RequestSuspended { .. }
+            | WorkflowEvent::HostChanged { .. }
             | WorkflowEvent::RequestDue { .. }
             | WorkflowEvent::RequestAdmitted { .. }
             | WorkflowEvent::RequestClosing { .. }
@@ -92,9 +111,7 @@ impl Claims {
             | WorkflowEvent::JobReady { .. }
             | WorkflowEvent::ExpansionsAdmitted { .. }
             | WorkflowEvent::ParallelClosed { .. }
-            | WorkflowEvent::SequenceFailed { .. }
             | WorkflowEvent::SequenceReset { .. }
-            | WorkflowEvent::JobWithdrawn { .. }
             | WorkflowEvent::RequestStopped { .. }
             | WorkflowEvent::RequestPaused { .. }
             | WorkflowEvent::RequestResumed { .. }
@@ -158,8 +175,25 @@ impl Claims {
         (request, self.spec(request, job).id, try_no)
     }
 
-    fn new_claim(&self, request: RequestId, index: u64) -> Option<Claim> {
+    /// The host on which the next try of a placed job starts.
+    pub fn host(&self, request: RequestId, job: JobPlace) -> Option<Host> {
+        self.requests.get(&request)?.hosts.get(&job).copied()
+    }
+
+    fn set_host(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
+        if let Some(known) = self.requests.get_mut(&request) {
+            known.hosts.remove(&job);
+            known.hosts.extend(host.map(|host| (job, host)));
+        }
+    }
+
+    /// `None` for a placed try that fails without a host.
+    fn new_claim(&self, request: RequestId, job: JobPlace, index: u64) -> Option<Claim> {
         let known = self.requests.get(&request)?;
+        if known.terms.part(job).is_some() {
+            let Host { incarnation, epoch, .. } = self.host(request, job)?;
+            return Some(Claim { owner: incarnation, epoch, index, ended: None });
+        }
         Some(Claim { owner: known.owner?, epoch: known.epoch, index, ended: None })
     }
 }

@@ -39,6 +39,11 @@ impl Invariant for DomainsFollowLogTime {
                     self.until.insert(Arc::clone(domain), *until);
                     renewed.insert(Arc::clone(domain));
                 }
+                // System instances follow their cells, which another invariant checks.
+                Event::Lrp(LrpEvent::StopAsked { key, .. })
+                    if [&committed.before, &committed.after]
+                        .iter()
+                        .any(|state| state.lrps.is_system(&key.guid)) => {}
                 // An update stops instances without a further command of its owner.
                 Event::Lrp(LrpEvent::StopAsked { key, cause, .. })
                     if *cause != StopCause::Renewed && !has_owner_command(committed, &key.guid) =>

@@ -1,7 +1,7 @@
 //! Each new owner of a request gets a later epoch, and commands under an earlier one change nothing.
 
 use super::{Committed, Invariant};
-use crate::{command::Command, ids::Epoch, ids::RequestId, state::State, workflow::command::TryId};
+use crate::{command::Command, state::State, workflow::command::TryId};
 
 #[derive(Default)]
 pub(crate) struct EpochsFence;
@@ -31,16 +31,16 @@ impl Invariant for EpochsFence {
                 Command::StartChild(start) => start.id,
                 _ => continue,
             };
-            let TryId { request, epoch, .. } = id;
-            let current = epoch_of(&committed.before, request);
+            let TryId { request, job, epoch, .. } = id;
+            let current = committed.before.requests.get(&request).and_then(|live| {
+                let job = live.chain().place(job)?;
+                let is_of_host = live.is_placed(job) && matches!(command, Command::FinishTry(_));
+                if is_of_host { live.host(job).map(|host| host.epoch) } else { Some(live.progress.epoch) }
+            });
             if reply.is_ok() && current.is_some_and(|current| epoch < current) {
                 return Err(format!("index {index} accepts {id:?} although the epoch is {current:?}"));
             }
         }
         Ok(())
     }
-}
-
-fn epoch_of(state: &State, request: RequestId) -> Option<Epoch> {
-    state.requests.get(&request).map(|live| live.progress.epoch)
 }

@@ -1,5 +1,6 @@
 //! An index goes to a cell in the zone with the fewest instances of its LRP, and there to the cell with the
-//! fewest. Only cells with room count.
+//! fewest. Only cells with room count. While the leader's brake holds, only servers count; the log does not show
+//! the brake.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::{
 };
 
 /// Checks only placements that were planned from the same state in which they are applied: no event of an
-/// LRP, cell or task lies between the last change of the index and its placement, and the same entry places
+/// LRP, cell, label or task lies between the last change of the index and its placement, and the same entry places
 /// nothing else.
 #[derive(Default)]
 pub(crate) struct InstancesAreSpread {
@@ -32,7 +33,9 @@ impl Invariant for InstancesAreSpread {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let judged = self.judge(committed);
+        let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
+        let judged = self.judge(committed, |_| true);
+        let judged = judged.or_else(|found| self.judge(committed, is_server).map_err(|_| found));
         for event in &committed.events {
             if let Event::Lrp(
                 LrpEvent::ActualCreated { key, presence: Presence::Ordinary, .. }
@@ -41,7 +44,7 @@ impl Invariant for InstancesAreSpread {
             {
                 self.formed.insert(key.clone(), committed.index);
             }
-            if matches!(event, Event::Lrp(_) | Event::Task(_)) {
+            if matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }) {
                 self.changed = committed.index;
             }
         }
@@ -50,9 +53,11 @@ impl Invariant for InstancesAreSpread {
 }
 
 impl InstancesAreSpread {
-    fn judge(&self, committed: &Committed) -> Result<(), String> {
-        let mut happened =
-            committed.events.iter().filter(|event| matches!(event, Event::Lrp(_) | Event::Task(_)));
+    fn judge(&self, committed: &Committed, counts: impl Fn(&Cell) -> bool) -> Result<(), String> {
+        let mut happened = committed
+            .events
+            .iter()
+            .filter(|event| matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }));
         let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
         let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
         let (Phase::Unclaimed { .. }, Phase::Claimed { instance, .. }) = (&before.phase, &after.phase) else {
@@ -64,12 +69,12 @@ impl InstancesAreSpread {
         let state = &committed.before;
         let mates = mates(state, key);
         let on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);
-        let open: Vec<&Cell> = open(state, key, before);
+        let open: Vec<&Cell> = open(state, key, before).into_iter().filter(|cell| counts(cell)).collect();
         let in_zone = |zone: &str| {
             let cells = state
                 .lrps
                 .cells()
-                .filter(|(_, cell)| !cell.silent && !cell.evacuating && *cell.zone == *zone);
+                .filter(|(_, cell)| !cell.silent && !cell.evacuating && *cell.zone == *zone && counts(cell));
             cells.map(|(_, cell)| on(cell.incarnation)).sum::<usize>()
         };
         let Some(chosen) = open.iter().find(|cell| cell.incarnation == instance.cell) else {

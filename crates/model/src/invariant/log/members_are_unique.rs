@@ -1,5 +1,6 @@
-//! A node id and a key belong to one node for ever, a join token admits no more nodes than it has uses, and a
-//! caller changes members only if they are still as it saw them.
+//! A node id belongs to one server or worker for ever, and so does the key of a server. A join token admits
+//! only its kind of machine, and no more than it has uses. A caller changes members only if they are still as
+//! it saw them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use crate::{
     ids::{CommandId, NodeId},
     members::{Admit, InvitationId, KeyHash, Member, MembersCommand, MembersEvent},
     reply::CommandOutput,
+    workers::WorkersCommand,
 };
 
 #[derive(Default)]
@@ -19,11 +21,20 @@ pub(crate) struct MembersAreUnique {
     /// Every node that ever joined or was a member.
     nodes: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
-    uses_left: BTreeMap<InvitationId, u32>,
+    /// Every worker that was ever admitted. Its key may return under another id after it was forgotten.
+    workers: BTreeMap<NodeId, KeyHash>,
+    forgotten: BTreeSet<NodeId>,
+    uses_left: BTreeMap<InvitationId, (Kind, u32)>,
     /// The log index at which a member was last added or removed.
     changed: u64,
     /// The commands that are not repeats.
     executed: BTreeSet<CommandId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Server,
+    Worker,
 }
 
 impl Invariant for MembersAreUnique {
@@ -37,9 +48,19 @@ impl Invariant for MembersAreUnique {
             let found = match (command, reply) {
                 (Command::NodeJoined(joined), Ok(_)) => self.joined(joined.node()),
                 (Command::Members(command), Ok(answer)) => self.accepted(index, sent, command, answer),
+                (Command::Workers(command), Ok(output)) => self.of_workers(sent, command, output),
                 _ => Ok(()),
             };
             found.map_err(|found| format!("at {index}: {found}: {command:?}"))?;
+        }
+        for event in &committed.events {
+            match event {
+                Event::WorkerChanged { node, now: None } => _ = self.forgotten.insert(*node),
+                Event::NodeJoined(joined) if self.forgotten.contains(&joined.node()) => {
+                    return Err(format!("at {index}: a forgotten worker has joined: {event:?}"));
+                }
+                _ => {}
+            }
         }
         if committed.commands.is_empty() {
             for event in &committed.events {
@@ -90,11 +111,7 @@ impl MembersAreUnique {
     ) -> Result<(), &'static str> {
         match (command, answer) {
             (MembersCommand::Invite(invite), CommandOutput::Invited { id }) => {
-                if self.is_first(sent) {
-                    self.uses_left.insert(*id, invite.uses);
-                } else {
-                    self.uses_left.entry(*id).or_insert(invite.uses);
-                }
+                self.invited(sent, *id, Kind::Server, invite.uses);
             }
             (MembersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
                 return self.admitted(index, admit, *node);
@@ -125,8 +142,46 @@ impl MembersAreUnique {
             return Err("another node had this id");
         }
         self.changed = index;
-        match self.uses_left.get_mut(&admit.invitation) {
-            Some(left) if *left > 0 => {
+        self.used(admit.invitation, Kind::Server)
+    }
+
+    fn of_workers(
+        &mut self,
+        sent: &Sent,
+        command: &WorkersCommand,
+        output: &CommandOutput,
+    ) -> Result<(), &'static str> {
+        match (command, output) {
+            (WorkersCommand::Invite(invite), CommandOutput::Invited { id }) => {
+                self.invited(sent, *id, Kind::Worker, invite.uses);
+                Ok(())
+            }
+            (WorkersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
+                let is_repeat = self.workers.insert(*node, admit.key) == Some(admit.key);
+                if is_repeat && !self.forgotten.contains(node) {
+                    return Ok(());
+                }
+                if !self.nodes.insert(*node) {
+                    return Err("another node had this id");
+                }
+                self.used(admit.invitation, Kind::Worker)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn invited(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
+        if self.is_first(sent) {
+            self.uses_left.insert(id, (kind, uses));
+        } else {
+            self.uses_left.entry(id).or_insert((kind, uses));
+        }
+    }
+
+    fn used(&mut self, invitation: InvitationId, by: Kind) -> Result<(), &'static str> {
+        match self.uses_left.get_mut(&invitation) {
+            Some((kind, _)) if *kind != by => Err("the join token is for the other kind of machine"),
+            Some((_, left)) if *left > 0 => {
                 *left -= 1;
                 Ok(())
             }

@@ -15,6 +15,7 @@ use crate::{
         restart::Restart,
     },
     time::Timestamp,
+    workers::WorkersCommand,
 };
 
 const AFTER_ANNOUNCEMENT: Duration = Duration::from_secs(80);
@@ -82,8 +83,10 @@ impl RestartsAreAwaited {
 
 /// Whether the node was removed, or the cluster is a new one.
 fn is_for_good(committed: &Committed) -> bool {
-    let is_about_members = |(command, _): &(Command, _)| matches!(command, Command::Members(_));
-    committed.commands.is_empty() || committed.commands.iter().any(is_about_members)
+    let may_remove = |(command, _): &(Command, _)| {
+        matches!(command, Command::Members(_) | Command::Workers(WorkersCommand::Forget))
+    };
+    committed.commands.is_empty() || committed.commands.iter().any(may_remove)
 }
 
 /// Whether the cell itself reported the end of the instance, before its node ended.

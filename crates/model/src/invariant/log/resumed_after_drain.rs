@@ -35,7 +35,7 @@ impl Invariant for ResumedAfterDrain {
                 }
                 Event::NodeJoined(joined) => {
                     let node = joined.incarnation.node;
-                    let is_drained = committed.after.nodes.get(&node).is_some_and(|record| record.draining);
+                    let is_drained = committed.after.record(node).is_some_and(|record| record.draining);
                     if let Some(unavailable_until) =
                         self.unavailable_until.get_mut(&node).filter(|_| !is_drained)
                     {

@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Committed, Invariant};
+use super::{Committed, Invariant, claims::Claims};
 use crate::{
     event::Event,
     ids::{Incarnation, NodeId, RequestId},
     steps::Workspace,
-    workflow::event::WorkflowEvent,
+    workflow::{event::WorkflowEvent, hosts::HostOf},
 };
 
 #[derive(Default)]
 pub(crate) struct UnavailableGetNothing {
+    claims: Claims,
     nodes: BTreeMap<NodeId, Availability>,
     owners: BTreeMap<RequestId, Incarnation>,
     in_workspace: BTreeSet<RequestId>,
@@ -36,6 +37,10 @@ impl Invariant for UnavailableGetNothing {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
+            if let Event::Workflow(event) = event {
+                // Other invariants judge the claims themselves.
+                drop(self.claims.record(committed.index, event));
+            }
             match event {
                 Event::NodeJoined(joined) => {
                     let newest = joined.incarnation;
@@ -62,11 +67,26 @@ impl Invariant for UnavailableGetNothing {
                     let of_parent = self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
                     let is_bound = of_parent == Some(owner);
                     self.owners.insert(*request, *owner);
-                    self.given(committed.index, *request, is_bound)?;
+                    self.given(committed.index, *request, Some(owner), is_bound)?;
                 }
                 Event::Workflow(
-                    WorkflowEvent::TryStarted { request, .. } | WorkflowEvent::JobReady { request, .. },
-                ) => self.given(committed.index, *request, self.in_workspace.contains(request))?,
+                    WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
+                ) => {
+                    let is_bound = self.in_workspace.contains(request);
+                    if self.claims.terms(*request).part(*job).is_none() {
+                        self.given(committed.index, *request, self.owners.get(request), is_bound)?;
+                    } else if let Some(host) = self.claims.host(*request, *job) {
+                        self.given(committed.index, *request, Some(&host.incarnation), host.has_workspace)?;
+                    }
+                }
+                Event::Workflow(WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host }) => {
+                    self.given(
+                        committed.index,
+                        *request,
+                        host.as_ref().map(|host| &host.incarnation),
+                        false,
+                    )?;
+                }
                 _ => {}
             }
         }
@@ -82,8 +102,13 @@ impl UnavailableGetNothing {
     }
 
     /// `is_bound` says that the work belongs to a workspace on that node.
-    fn given(&self, index: u64, request: RequestId, is_bound: bool) -> Result<(), String> {
-        let owner = self.owners.get(&request);
+    fn given(
+        &self,
+        index: u64,
+        request: RequestId,
+        owner: Option<&Incarnation>,
+        is_bound: bool,
+    ) -> Result<(), String> {
         let node = owner.and_then(|owner| self.nodes.get(&owner.node));
         let is_available = node.is_some_and(|node| {
             Some(&node.newest) == owner && (!node.is_drained || is_bound) && !node.is_leaving

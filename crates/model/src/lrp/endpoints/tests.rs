@@ -262,3 +262,27 @@ fn dns_takes_short_names_without_dots() {
         assert!(!is_label(name), "{name}");
     }
 }
+
+#[test]
+fn windows_are_bounded_and_spread_evenly_over_all_lrps_of_a_name() {
+    let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+    // The first two LRPs are named `x`. The last one has its guid as its name.
+    for (lrp, routes) in [(0, 1), (1, 1), (2, 0)] {
+        change(&mut state.lrps, &Op::Desire { lrp, routes, instances: INDEXES });
+        for index in 10..INDEXES {
+            let ordinary = Some(Kind::Healthy { port: 1 });
+            change(&mut state.lrps, &Op::Records { lrp, index, ordinary, evacuating: None });
+        }
+    }
+    endpoints.follow(&state);
+    let table = endpoints.table();
+    let mut counts = BTreeMap::new();
+    for seed in 0..60 {
+        let window = shown(&table.window("X", seed, 7));
+        assert_eq!(window.keys().collect::<Vec<_>>(), ["x"]);
+        window["x"].1.iter().for_each(|endpoint| *counts.entry(endpoint.clone()).or_insert(0) += 1);
+    }
+    assert_eq!(counts, shown(table)["x"].1.iter().map(|endpoint| (endpoint.clone(), 7)).collect());
+    assert_eq!(shown(&table.window("c", 5, 100))["c"], shown(table)["c"]);
+    assert!(shown(&table.window("none", 5, 100)).is_empty());
+}

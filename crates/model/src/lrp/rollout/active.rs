@@ -50,10 +50,14 @@ impl<'a> Active<'a> {
         if let Some(turn) = self.turn() {
             return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
         }
-        let mut steps: Vec<RolloutStep> =
-            self.moving().filter_map(|(motion, index)| self.step_of(motion, index)).take(STEPS_MAX).collect();
-        let in_progress = self.moving().count() + self.recent().count();
-        let free = (self.rollout.rules.at_once as usize).saturating_sub(in_progress);
+        let mut steps: Vec<RolloutStep> = self
+            .doubled()
+            .filter_map(|(motion, index)| self.step_of(motion, index))
+            .take(STEPS_MAX)
+            .collect();
+        let at_once = self.rollout.rules.at_once as usize;
+        let free =
+            at_once.saturating_sub(self.moving().take(at_once).count() + self.recent().take(at_once).count());
         self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
         if steps.is_empty() && self.abandoned().next().is_some() {
             // With `stop-first`, an index that has got the good version is down until that has started.
@@ -91,11 +95,11 @@ impl<'a> Active<'a> {
     /// The next time at which a step is due, if nothing else happens.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         let Rollout { rules, stage, waits_since, progress_at, .. } = self.rollout;
-        let since = self.moving().filter_map(|(motion, _)| match motion {
+        let since = self.doubled().filter_map(|(motion, _)| match motion {
             Motion::Paired { since } | Motion::Torn { since } => Some(since),
             Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
         });
-        let healthy = since.chain(self.recent()).map(|since| since.after(rules.healthy_for()));
+        let healthy = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
         let limit = match (stage, waits_since) {
             (Stage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
             _ => self.rollout.good.map(|_| (*progress_at, rules.within())),
@@ -111,17 +115,30 @@ impl<'a> Active<'a> {
         self.progress.updated()
     }
 
-    /// The desired indexes that are neither done nor outdated.
+    /// The desired indexes that are neither done nor outdated, the crashed ones first.
     pub(super) fn moving(&self) -> impl Iterator<Item = (Motion, u32)> {
-        let instances = self.desired.instances();
-        self.progress.moving.iter().copied().filter(move |(_, index)| *index < instances)
+        self.progress.moving.iter().copied().filter(move |(_, index)| self.is_desired(*index))
     }
 
-    /// For indexes that have not been healthy for long enough: the times at which they became healthy, newest
+    /// The desired indexes with copies of two versions.
+    fn doubled(&self) -> impl Iterator<Item = (Motion, u32)> {
+        self.progress.doubled().filter(move |(_, index)| self.is_desired(*index))
+    }
+
+    fn is_desired(&self, index: u32) -> bool {
+        if self.desired.is_system() {
+            self.lrps().is_desired(&self.key(index))
+        } else {
+            index < self.desired.instances()
+        }
+    }
+
+    /// For indexes that have not been healthy for long enough: the times at which they became healthy, oldest
     /// first.
     fn recent(&self) -> impl Iterator<Item = Timestamp> {
-        let since = self.progress.healthy.iter().rev().map(|(since, _)| *since);
-        since.take_while(move |since| !self.is_settled(*since))
+        let from = self.at.before(self.rollout.rules.healthy_for());
+        let since = self.progress.healthy.range((from, 0)..).map(|(since, _)| *since);
+        since.skip_while(move |since| self.is_settled(*since))
     }
 
     fn is_settled(&self, since: Timestamp) -> bool {
@@ -132,7 +149,7 @@ impl<'a> Active<'a> {
         let Rollout { rules, stage, waits_since, term, .. } = self.rollout;
         // Without a good version to return to, the update keeps trying.
         let may_fail = self.rollout.good.is_some();
-        if may_fail && self.moving().any(|(motion, _)| motion == Motion::Crashed) {
+        if may_fail && self.moving().next().is_some_and(|(motion, _)| motion == Motion::Crashed) {
             return Some(Turn::Failed { reason: self.reason() });
         }
         if *stage == Stage::Canaries && rules.canaries == 0 {

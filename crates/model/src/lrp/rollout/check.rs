@@ -36,7 +36,7 @@ fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(
     if waits_since.is_some() && *stage != Stage::Canaries {
         return Err("it waits for a promotion without canaries".to_owned());
     }
-    for (key, group) in lrps.groups_of(guid).take_while(|(key, _)| key.index < desired.instances()) {
+    for (key, group) in lrps.desired_groups(desired) {
         for (_, actual) in group.records().filter(|(_, actual)| actual.stopping().is_none()) {
             if stored(actual.version).is_none() {
                 return Err(format!("{key} has version {}, which is not stored", actual.version));

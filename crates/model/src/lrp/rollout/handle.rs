@@ -33,7 +33,10 @@ pub(in crate::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Deci
     }
     let had = desired.instances();
     let has = changeable.instances.unwrap_or(had);
-    handle::check_instances(state, had, has)?;
+    if desired.is_system() != definition.everywhere.is_some() {
+        return Err(Rejection::LrpKindChanged { guid: guid.clone() });
+    }
+    handle::check_instances(state, guid, definition, had, has)?;
     handle::check_definition(state, guid, definition, has)?;
     let mut draft = Draft::new(state, at);
     let mut change = changed(state, &mut draft, desired, *draw);
@@ -67,7 +70,7 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
     if if_version.is_some() {
         return Err(Rejection::NoSuchLrp { guid: guid.clone() });
     }
-    let changeable = Changeable::of_new().updated(changeable);
+    let changeable = Changeable::of_new(definition).updated(changeable);
     let desire = Desire { guid: guid.clone(), definition: definition.clone(), changeable, draw: *draw };
     let mut draft = handle::add(state, at, &desire)?;
     // `add_version` takes the next number, which is that of the first version.

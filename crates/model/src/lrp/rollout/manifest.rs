@@ -30,7 +30,7 @@ pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<LrpMa
 pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
     let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
-    let before = before.unwrap_or_else(Changeable::of_new);
+    let before = before.unwrap_or_else(|| Changeable::of_new(definition));
     let desired = Desired {
         guid: guid.clone(),
         definition: definition.clone(),
@@ -43,7 +43,7 @@ pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
 fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> LrpManifest {
     let lrp = Desired { definition: program.definition.clone(), ..desired.clone() }.manifest();
     let own = OwnMembers {
-        instances: Some(desired.instances().into()),
+        instances: (!desired.is_system()).then(|| desired.instances().into()),
         health: program.health.as_ref().map(health),
         stop: stop(rules),
         update: update(rules),

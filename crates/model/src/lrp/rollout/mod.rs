@@ -113,6 +113,13 @@ pub struct Rules {
     pub on_failure: OnFailure,
 }
 
+impl Rules {
+    /// `stop.after` and `stop.within`, in milliseconds. A cell needs no other rules.
+    pub fn stop_ms(&self) -> (u64, u64) {
+        (self.stop_after_ms, self.stop_within_ms)
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// A new instance starts beside the old one.

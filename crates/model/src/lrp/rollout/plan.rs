@@ -6,7 +6,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     active::Active,
-    handle::apply as apply_to,
     steps::{self, RolloutStep, Turn},
 };
 use crate::{
@@ -15,9 +14,8 @@ use crate::{
     ids::Incarnation,
     lrp::{
         actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
-        command::Apply,
+        command::{Apply, LrpCommand},
         convergence::STEPS_MAX,
-        desired::INSTANCES_MAX,
         draft::Draft,
         event::LrpEvent,
         guid::ProcessGuid,
@@ -29,8 +27,10 @@ use crate::{
 };
 
 /// An index takes at most five rounds: its old copy stops, it is placed, it starts, it is healthy for long
-/// enough, and its old copy ends. The rest is for the update as a whole.
-const ROUNDS_MAX: u32 = 5 * INSTANCES_MAX + 100;
+/// enough, and its old copy ends.
+const INDEX_ROUNDS: u32 = 5;
+/// The rounds for the update as a whole, and for indexes that it retires or finds between two versions.
+const OTHER_ROUNDS: u32 = 25_000;
 
 /// The effect that a manifest would have now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct Plan {
 }
 
 /// Plans the effect of `apply` at this log time. Each group of instances that are replaced together takes an
-/// auction, and so less than a microsecond for each instance and each cell.
+/// auction.
 ///
 /// # Errors
 /// The manifest would be refused.
@@ -63,7 +63,7 @@ pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<Plan, Rejecti
     let is_known = state.lrps.desired(guid.as_str()).is_some();
     let present = state.lrps.rollout(guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted);
     let mut trial = Trial::new(state, at, guid);
-    let events = apply_to(state, at, apply)?;
+    let events = handle(state, at, &LrpCommand::Apply(Arc::new(apply.clone())))?;
     trial.take(events);
     trial.run();
     let rollout = trial.state.lrps.rollout(guid.as_str());
@@ -83,6 +83,7 @@ pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<Plan, Rejecti
 struct Trial<'a> {
     guid: &'a ProcessGuid,
     state: State,
+    auction: Auction,
     at: Timestamp,
     /// The time of the last change.
     changed_at: Timestamp,
@@ -110,6 +111,7 @@ impl<'a> Trial<'a> {
         let mut trial = Self {
             guid,
             state: state.clone(),
+            auction: Auction::default(),
             at,
             changed_at: at,
             drawn: 0,
@@ -141,7 +143,7 @@ impl<'a> Trial<'a> {
 
     /// Runs the update until it is over, waits for a promotion, or finds no cell for an index.
     fn run(&mut self) {
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..INDEX_ROUNDS * self.state.lrps.instances(self.guid) + OTHER_ROUNDS {
             // The leader places instances and takes the next steps long before cells have ended others.
             self.place();
             if !self.unplaced.is_empty() && self.stopping.is_empty() {
@@ -209,7 +211,8 @@ impl<'a> Trial<'a> {
         if work.is_empty() {
             return;
         }
-        let outcomes = auction::plan(&mut Auction::about(&self.state, &work), work);
+        self.auction.follow(&self.state, false);
+        let outcomes = auction::plan(&mut self.auction, work);
         for command in auction::commands(outcomes, || self.draw()) {
             if let Command::Lrp(command) = command {
                 self.take(handle(&self.state, self.at, &command).unwrap_or_default());

@@ -119,8 +119,12 @@ impl Progress {
 
     /// The number of indexes with a healthy copy of the wanted version.
     pub(super) fn updated(&self) -> usize {
-        let is_paired = |(motion, _): &&(Motion, u32)| matches!(motion, Motion::Paired { .. });
-        self.healthy.len() + self.moving.iter().filter(is_paired).count()
+        self.healthy.len() + self.doubled().take_while(|(motion, _)| motion.is_wanted()).count()
+    }
+
+    /// The indexes with copies of two versions: the paired ones, then the torn ones.
+    pub(super) fn doubled(&self) -> impl Iterator<Item = (Motion, u32)> {
+        self.moving.range((Motion::Paired { since: Timestamp::ZERO }, 0)..(Motion::Renewing, 0)).copied()
     }
 }
 

@@ -56,7 +56,7 @@ pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status>
 /// Counts the healthy indexes of a version if no update is active.
 fn updated(state: &State, desired: &Desired, version: u32) -> u32 {
     let is_healthy = |actual: &Actual| actual.version == version && actual.is_running();
-    let groups = state.lrps.groups_of(&desired.guid).take_while(|(key, _)| key.index < desired.instances());
+    let groups = state.lrps.desired_groups(desired);
     count(groups.filter(|(_, group)| group.records().any(|(_, actual)| is_healthy(actual))).count())
 }
 

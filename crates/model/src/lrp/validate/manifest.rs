@@ -72,7 +72,7 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
         desired.expect("an LRP without faults has a guid");
     let Changeable { instances, routes, annotation } = changeable;
     let changeable = Update {
-        instances: own.instances.map(|_| instances),
+        instances: own.instances.filter(|_| definition.everywhere.is_none()).map(|_| instances),
         routes: Some(routes),
         annotation: Some(annotation),
     };

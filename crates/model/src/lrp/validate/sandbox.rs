@@ -1,5 +1,5 @@
-//! Checks the fields for containers, volumes, files and fixed ports. Diego has none of them, so all faults
-//! have the wording of manifests.
+//! Checks the fields for containers, volumes, files, fixed ports and labels. Diego has none of them, so all
+//! faults have the wording of manifests.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,12 @@ use serde::Serialize;
 use super::faults::{Faults, Wording, shown};
 use crate::{
     encoding,
+    labels::Selector,
     lrp::{
         cell::parse_cell_id,
         convert::Convert,
         definition::{Definition, RestartPolicy},
+        desired::INSTANCES_MAX,
         endpoints::is_label,
         network::NAMES_MAX,
         publish::Publish,
@@ -65,6 +67,7 @@ impl Faults {
         found.must(is_known, "restart", "always or on-failure", shown(&lrp.restart));
         let fits = lrp.instances <= 1 || !definition.sandbox.has_volumes();
         found.must(fits, "instances", "0 or 1 with a volume", lrp.instances);
+        found.placement(lrp, definition);
         self.messages.append(&mut found.messages);
     }
 
@@ -73,6 +76,7 @@ impl Faults {
         found.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
         let has_names = task.network.as_ref().is_some_and(|network| !network.names.is_empty());
         found.must(!has_names, "network.names", "left out in a task", "set");
+        found.selector("where", &task.selector);
         self.messages.append(&mut found.messages);
     }
 
@@ -115,6 +119,32 @@ impl Faults {
         let size = format!("{bytes} bytes: put large files into the image or a volume");
         found.must(bytes <= MANIFEST_BYTES_MAX, "the manifest with its files", &form, size);
         found
+    }
+
+    fn placement(&mut self, lrp: &DesiredLrpCreate, definition: &Definition) {
+        self.selector("where", &lrp.selector);
+        if let Some(per_cell) = lrp.per_cell {
+            self.number("per_cell", per_cell, 1..=INSTANCES_MAX);
+        }
+        let Some(everywhere) = &lrp.everywhere else { return };
+        self.selector("everywhere", everywhere);
+        let others = [
+            ("instances", lrp.instances != 0),
+            ("where", !lrp.selector.is_empty()),
+            ("per_cell", lrp.per_cell.is_some()),
+            ("cell", !lrp.cell.is_empty()),
+        ];
+        for (field, is_set) in others {
+            self.must(!is_set, field, "left out with everywhere", "set");
+        }
+        let has_volumes = definition.sandbox.has_volumes();
+        self.must(!has_volumes, "volumes", "a list of host paths with everywhere", "one with a named volume");
+    }
+
+    fn selector(&mut self, field: &str, selector: &wire::Selector) {
+        if let Err(fault) = Selector::try_from(selector) {
+            self.messages.push(format!("{field}: {fault}"));
+        }
     }
 
     /// The command of an image is process 1, so nothing in its container can run before or after it.

@@ -69,9 +69,10 @@ impl StepsReader<'_, '_> {
             "apply" => self.apply(tree, visible),
             "uses" | "request" => self.call(key, tree, fields.get("with"), visible),
             _ => {
-                let (steps, ended) =
-                    self.group(tree, key, &Visible { depth: visible.depth + 1, ..visible.clone() });
                 let has_workspace = self.reader.flag(fields.get("workspace"), "workspace");
+                let mut inside = Visible { depth: visible.depth + 1, ..visible.clone() };
+                inside.has_workspace |= has_workspace;
+                let (steps, ended) = self.group(tree, key, &inside);
                 return (Action::Group { steps, has_workspace }, ended);
             }
         };

@@ -26,10 +26,10 @@ use super::{
     decode::Reader,
     yaml::{Tree, Value},
 };
-use crate::steps::{Action, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace};
+use crate::steps::{Action, Data, Expression, FINALLY, Frame, GUARDED, STATE, Shape, Step, Workspace};
 
 /// The keys of a file.
-pub const FILE_KEYS: [&str; 20] = [
+pub const FILE_KEYS: [&str; 21] = [
     "steps",
     "name",
     "description",
@@ -43,6 +43,7 @@ pub const FILE_KEYS: [&str; 20] = [
     "network",
     "files",
     "workspace",
+    "where",
     "timeout",
     "limit",
     "priority",
@@ -51,7 +52,8 @@ pub const FILE_KEYS: [&str; 20] = [
     "schedule",
     "finally",
 ];
-const HABITS: [(&[&str], &str); 9] = [
+const HABITS: [(&[&str], &str); 10] = [
+    (&["everywhere"], "put it on a step, or on a group with all steps"),
     (
         &["jobs", "stages", "tasks", "templates"],
         "write 'steps', a mapping from names to steps; a step with 'steps' is a group",
@@ -123,8 +125,13 @@ pub(super) fn read(reader: &mut Reader<'_>, file: &Tree, path: &str, texts: &Tex
         fields.get("files").map(|listed| files::read(reader, listed, path, texts)).unwrap_or_default();
     let (names, read) = Default::default();
     let mut steps = StepsReader { reader, request_type: name, path, texts, names, read };
-    let mut visible = Visible::new(&sequence.args);
+    let mut visible = Visible { has_workspace: workspace == Workspace::Own, ..Visible::new(&sequence.args) };
     let environment = steps.environment(&fields, &mut visible);
+    let mut read = environment.selector.iter().flat_map(Data::expressions).flat_map(Expression::references);
+    if let Some(tree) = fields.get("where").filter(|_| read.any(|path| path[0] == "request")) {
+        steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
+    }
+    drop(read);
     let mut frame = Frame { environment, workspace, files, ..Frame::default() };
     let (main, ended) =
         fields.get("steps").map(|tree| steps.group(tree, "steps", &visible)).unwrap_or_default();

@@ -28,7 +28,7 @@ const GROUP_DEPTH_MAX: usize = 8;
 const RETRIES_MAX: u32 = 10_000;
 
 /// The keys of a step beside its action.
-pub const OPTION_KEYS: [&str; 19] = [
+pub const OPTION_KEYS: [&str; 22] = [
     "with",
     "needs",
     "if",
@@ -48,6 +48,9 @@ pub const OPTION_KEYS: [&str; 19] = [
     "image",
     "network",
     "workspace",
+    "where",
+    "everywhere",
+    "skip_down",
 ];
 const HABITS: [(&[&str], &str); 15] = [
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
@@ -68,7 +71,7 @@ const HABITS: [(&[&str], &str); 15] = [
     (&["environment", "variables"], "write 'env'"),
     (&["name", "id", "description"], "the key of a step is its name; use a comment for more"),
     (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
-    (&["runs-on", "where", "everywhere"], "steps run on any node; remove it"),
+    (&["runs-on", "tags", "nodeSelector", "agent", "hosts"], "write where: {LABEL: VALUE}, or 'everywhere'"),
     (&["container"], "write image: NAME:TAG"),
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
 ];
@@ -149,7 +152,10 @@ impl StepsReader<'_, '_> {
             Value::Mapping(_) => self.reader.fields(tree, &own, &keys, &HABITS),
             _ => Fields::default(),
         };
-        let items = fields.get("each").map(|each| self.items(each, &visible));
+        let machines = fields.get("everywhere").map(|tree| self.selector(tree, "everywhere", &visible));
+        let is_everywhere = machines.is_some();
+        let items = machines.or_else(|| fields.get("each").map(|each| self.items(each, &visible)));
+        let skip_down = self.reader.flag(fields.get("skip_down"), "skip_down");
         visible.has_item |= items.is_some();
         let mut condition = fields.get("if").and_then(|condition| self.condition(condition, &visible));
         visible.conditions.extend(condition.clone());
@@ -159,7 +165,14 @@ impl StepsReader<'_, '_> {
         let each = items.map(|items| {
             let reads_item =
                 |condition: &mut Expression| condition.references().iter().any(|path| path[0] == "item");
-            Each { items, parallel, condition: condition.take_if(reads_item), runs_all }
+            Each {
+                items,
+                parallel,
+                condition: condition.take_if(reads_item),
+                runs_all,
+                is_everywhere,
+                skip_down,
+            }
         });
         let environment = self.environment(&fields, &mut visible);
         let (action, inner) = self.action(name, tree, &fields, &visible);
@@ -177,6 +190,7 @@ impl StepsReader<'_, '_> {
             ..Step::new(own, action)
         };
         self.refuse_idle_options(&step, &fields);
+        self.check_machines(&step, &fields, &visible);
         let ended = ended(&step, inner);
         (step, ended)
     }
@@ -192,7 +206,9 @@ impl StepsReader<'_, '_> {
         for key in fields.keys() {
             let is_for = match &*key.value {
                 "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
-                "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each'",
+                "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each' or 'everywhere'",
+                "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",
+                "where" | "everywhere" if !has_secrets => "'run', 'http', plugins and groups",
                 "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
                 "workspace" if !is_group => "a group, or the whole file",
                 "shell" if !is_script && !is_group => "a script",
@@ -212,6 +228,32 @@ impl StepsReader<'_, '_> {
                 );
             }
         }
+    }
+
+    /// Refuses keys that contradict each other about the machine of a step.
+    fn check_machines(&mut self, step: &Step, fields: &Fields<'_>, visible: &Visible) {
+        let has_own = matches!(step.action, Action::Group { has_workspace: true, .. });
+        for key in fields.keys() {
+            let message = match &*key.value {
+                "where" | "everywhere" if visible.has_workspace && !has_own => format!(
+                    "the steps of a workspace share one machine; put '{}' beside 'workspace'",
+                    key.value
+                ),
+                "where" if fields.get("everywhere").is_some() => {
+                    "'everywhere' chooses the machines; add the labels of 'where' to it".to_owned()
+                }
+                "each" if fields.get("everywhere").is_some() => {
+                    "a step has 'each' or 'everywhere'; put one of them on a group around it".to_owned()
+                }
+                _ => continue,
+            };
+            self.reader.fail(Rule::P1, key.at, message);
+        }
+    }
+
+    fn selector(&mut self, tree: &Tree, field: &str, visible: &Visible) -> Data {
+        let mut check = |expression: &Expression| visible.check(expression, &self.names, &mut self.read);
+        self.reader.selector(tree, field, &mut check)
     }
 
     /// Reads the keys that the file, groups and steps share, and adds the secrets to `visible`.
@@ -275,6 +317,7 @@ impl StepsReader<'_, '_> {
             shell,
             image,
             network,
+            selector: fields.get("where").map(|tree| self.selector(tree, "where", visible)),
             dir: fields.get("dir").map(|dir| self.template(dir, "dir", visible)),
         }
     }

@@ -34,6 +34,7 @@ pub(super) struct Visible {
     pub(super) steps: EndedSteps,
     pub(super) has_item: bool,
     pub(super) has_image: bool,
+    pub(super) has_workspace: bool,
     /// The variables of the secrets at this place.
     pub(super) secrets: BTreeSet<Arc<str>>,
     /// Whether `secrets.NAME` is allowed.
@@ -118,7 +119,7 @@ impl Visible {
                 )
             }
             ["item", ..] if self.has_item => return None,
-            ["item", ..] => "'item' exists only in a step with 'each'".to_owned(),
+            ["item", ..] => "'item' exists only in a step with 'each' or 'everywhere'".to_owned(),
             ["request", field, ..] if REQUEST_FIELDS.contains(&field) => return None,
             ["request", "state" | "error", ..] if self.is_finally => return None,
             ["request", field @ ("state" | "error"), ..] => {

@@ -10,15 +10,18 @@ use super::{
     args::{fill_in, record_args},
     calls::{Around, Calls, ExpansionAt, NodeAt, NodeProgress, SequenceCall, work_name},
     plan::{Plan, Span, unordered},
+    spread::{self, EqualJobs, Machine},
 };
 use crate::{
     ids::JobId,
-    spec::{Backoff, Node, RequestOptions, Sequence, Specs, Wait, Work},
+    labels::Selector,
+    spec::{Backoff, Node, Placement, RequestOptions, Sequence, Specs, Wait, Work},
+    state::State,
     steps::StepsBuilder,
     workflow::{
         chain::{SequencePlace, SequenceSpec},
         command::RequestArg,
-        job::is_noop,
+        job::{is_noop, takes_slot},
         json::{self, JsonMap, JsonText},
         label::{Label, is_name},
         locks::Lock,
@@ -47,6 +50,9 @@ pub struct Builder<D> {
     steps: Option<StepsBuilder>,
     limit: Option<Lock>,
     priority: Option<u8>,
+    /// The cluster whose machines `everywhere` finds.
+    machines: Option<State>,
+    equal_jobs: EqualJobs,
 }
 
 struct Creating {
@@ -62,6 +68,8 @@ struct CallAs<'a> {
     wait: Option<Wait>,
     backoff: Option<Backoff>,
     caller: Option<ExpansionAt>,
+    /// The `where` of the calling node.
+    selector: Option<Selector>,
 }
 
 impl<D: FnMut() -> JobId> Builder<D> {
@@ -80,6 +88,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
             steps: None,
             limit: None,
             priority: None,
+            machines: None,
+            equal_jobs: EqualJobs::default(),
         };
         builder.refused = builder.begin(request_type, args).err();
         builder
@@ -90,6 +100,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
     #[must_use]
     pub fn with_outline(self) -> Self {
         Self { has_outline: true, ..self }
+    }
+
+    /// Expands `everywhere` over the machines of a cluster. Without this, one expansion stands for all, which is
+    /// only good for showing a graph.
+    #[must_use]
+    pub fn with_machines(self, state: &State) -> Self {
+        Self { machines: Some(state.clone()), ..self }
     }
 
     /// Takes the created jobs, and continues as far as it can. Jobs that it does not wait for are ignored.
@@ -141,22 +158,33 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
         // A request's own sequence has no retries.
         let graph_name = &format!("request_{request_type}");
-        let call = CallAs { graph_name, retry: 0, wait: Some(Wait::zero()), backoff: None, caller: None };
+        let call = CallAs {
+            graph_name,
+            retry: 0,
+            wait: Some(Wait::zero()),
+            backoff: None,
+            caller: None,
+            selector: None,
+        };
         self.begin_call(&sequence.name, given.clone(), call)
     }
 
-    fn advance(&mut self, created: Vec<Created>) -> Result<Vec<CreateCall>, BuildError> {
+    fn advance(&mut self, mut created: Vec<Created>) -> Result<Vec<CreateCall>, BuildError> {
         if let Some(refused) = &self.refused {
             return Err(refused.clone());
         }
-        for answer in created {
-            self.take(answer)?;
-        }
+        created.iter().for_each(|created| self.equal_jobs.note(created));
         let mut calls = Vec::new();
-        while let Some(at) = self.ready.pop_front() {
-            self.build_node(at, &mut calls)?;
+        loop {
+            created.into_iter().try_for_each(|created| self.take(created))?;
+            while let Some(at) = self.ready.pop_front() {
+                self.build_node(at, &mut calls)?;
+            }
+            created = self.equal_jobs.take_created();
+            if created.is_empty() {
+                return Ok(calls);
+            }
         }
-        Ok(calls)
     }
 
     fn plan(&mut self) -> &mut Plan<D> {
@@ -188,11 +216,17 @@ impl<D: FnMut() -> JobId> Builder<D> {
         &mut self,
         name: &Arc<str>,
         mut args: JsonMap,
-        CallAs { graph_name, retry, wait, backoff, caller }: CallAs<'_>,
+        CallAs { graph_name, retry, wait, backoff, caller, selector }: CallAs<'_>,
     ) -> Result<(), BuildError> {
         let specs = self.calls.specs.clone();
         let spec = specs.callee(name).expect("loaded specs call only sequences that exist");
         fill_in(spec, &mut args);
+        let path = || self.calls.path(caller.map(|at| at.node));
+        let own = spec.selector.as_ref().map(|own| spread::selector(own, &args, path)).transpose()?;
+        let around = caller.and_then(|at| self.calls.list[at.node.call].part);
+        let part =
+            own.or(selector).map(|selector| self.plan().add_part(selector, None)).transpose()?.or(around);
+        let is_everywhere = caller.is_some_and(|at| self.is_everywhere(at.node));
         let sequence = self.plan().next_sequence();
         let outer = self.plan().add_wrappers(graph_name, sequence)?;
         let inner = self.plan().add_wrappers(name, sequence)?;
@@ -219,6 +253,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
             args,
             nodes,
             nodes_left,
+            part,
+            is_everywhere,
         });
         if nodes_left == 0 {
             self.plan().link(inner.first, inner.last);
@@ -242,22 +278,66 @@ impl<D: FnMut() -> JobId> Builder<D> {
             self.plan().label(span.first, &Label::Empty(work_name(node)));
             return self.end_node(at, span);
         }
-        let jobs_each = if matches!(node.work, Work::Job(_)) { 1 } else { JOBS_PER_CALL };
-        self.plan().reserve(elements.len().saturating_mul(jobs_each))?;
-        let around = if elements.len() > 1 { Some(self.add_around(node, sequence)?) } else { None };
+        let is_job = matches!(node.work, Work::Job(_));
         let args = self.calls.args_of(at, node)?;
+        let machines = self.machines_of(at, node, &args)?;
+        let count = machines.as_ref().map_or(elements.len(), Vec::len);
+        self.plan().reserve(count.saturating_mul(if is_job { 1 } else { JOBS_PER_CALL }))?;
+        let around = if count > 1 { Some(self.add_around(node, sequence)?) } else { None };
         let progress = &mut self.calls.list[at.call].nodes[at.node];
         progress.around = around;
-        progress.expansions = vec![None; elements.len()];
-        progress.expansions_left = elements.len();
-        for number in 0..elements.len() {
-            let at = ExpansionAt { node: at, number };
-            calls.extend(self.build_expansion(at, node, elements.args(number, &args))?);
-            if around.is_some() && !matches!(node.work, Work::Job(_)) {
-                self.label_element(elements.of(number));
+        progress.expansions = vec![None; count];
+        progress.expansions_left = count;
+        let mut machines = machines.into_iter().flatten();
+        for number in 0..count {
+            let (expansion, args) = (ExpansionAt { node: at, number }, elements.args(number, &args));
+            let (name, selector) = match (machines.next(), &node.placement) {
+                (Some(Machine::Skipped(name)), _) => {
+                    self.skip(expansion, node, &name)?;
+                    continue;
+                }
+                (Some(Machine::Named(name, selector)), _) => (Some(name), Some(selector)),
+                (Some(Machine::Any(selector)), _) => (None, Some(selector)),
+                (None, Some(Placement::Where(data))) => {
+                    (None, Some(spread::selector(data, &args, || self.calls.path(Some(at)))?))
+                }
+                (None, _) => (None, None),
+            };
+            calls.extend(self.build_expansion(expansion, node, args, selector)?);
+            if around.is_some() && !is_job {
+                self.label_element(elements.of(number).chain(name.as_deref().map(machine_element)));
             }
         }
         Ok(())
+    }
+
+    /// `None` for a node without `everywhere`.
+    fn machines_of(
+        &self,
+        at: NodeAt,
+        node: &Node,
+        args: &JsonMap,
+    ) -> Result<Option<Vec<Machine>>, BuildError> {
+        let Some(Placement::Everywhere { selector, skip_down }) = &node.placement else { return Ok(None) };
+        let path = || self.calls.path(Some(at));
+        let machines =
+            spread::machines(self.machines.as_ref(), spread::selector(selector, args, path)?, *skip_down);
+        machines.map(Some).map_err(|reason| BuildError::Invalid(format!("{}{reason}", path())))
+    }
+
+    /// Whether a node has `everywhere`, or is inside an expansion of it.
+    fn is_everywhere(&self, at: NodeAt) -> bool {
+        let node = self.calls.spec_of(&self.calls.specs, at);
+        self.calls.list[at.call].is_everywhere || matches!(node.placement, Some(Placement::Everywhere { .. }))
+    }
+
+    /// Adds a `noop` in the place of a machine that is down.
+    fn skip(&mut self, at: ExpansionAt, node: &Node, machine: &str) -> Result<(), BuildError> {
+        let sequence = self.calls.list[at.node.call].sequence;
+        let job =
+            self.plan().add_job(&node.name, &"noop".into(), sequence, [machine_element(machine)].into())?;
+        self.plan().set_terms(job, JobTerms { is_skipped: true, ..JobTerms::default() })?;
+        self.end_expansion(at, Span { first: job, last: job }, JsonMap::new())
     }
 
     /// Labels the sequence that was called last with its elements. A single job needs no such label, because
@@ -282,11 +362,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
         at: ExpansionAt,
         node: &Node,
         mut args: JsonMap,
+        selector: Option<Selector>,
     ) -> Result<Option<CreateCall>, BuildError> {
         match &node.work {
-            Work::Job(job_type) => self.build_job(at, node, job_type, args),
+            Work::Job(job_type) => self.build_job(at, node, job_type, args, selector),
             Work::Sequence(called) => {
-                self.call(called, args, &format!("sequence_{}", node.name), node, at)?;
+                self.call(called, args, &format!("sequence_{}", node.name), node, (at, selector))?;
                 Ok(None)
             }
             Work::Conditional(condition) => {
@@ -296,7 +377,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 let called = self.calls.choose(at.node, condition, &value)?;
                 // The chosen sequence gets the value too, as in Spin Cycle.
                 args.insert(condition.arg.clone(), value);
-                self.call(&called, args, &format!("conditional_{}", node.name), node, at)?;
+                self.call(&called, args, &format!("conditional_{}", node.name), node, (at, selector))?;
                 Ok(None)
             }
         }
@@ -308,10 +389,10 @@ impl<D: FnMut() -> JobId> Builder<D> {
         args: JsonMap,
         graph_name: &str,
         node: &Node,
-        at: ExpansionAt,
+        (at, selector): (ExpansionAt, Option<Selector>),
     ) -> Result<(), BuildError> {
         let (retry, wait, backoff) = (node.retry, node.retry_wait.clone(), node.backoff.clone());
-        self.begin_call(called, args, CallAs { graph_name, retry, wait, backoff, caller: Some(at) })
+        self.begin_call(called, args, CallAs { graph_name, retry, wait, backoff, caller: Some(at), selector })
     }
 
     fn build_job(
@@ -320,8 +401,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
         node: &Node,
         job_type: &Arc<str>,
         args: JsonMap,
+        selector: Option<Selector>,
     ) -> Result<Option<CreateCall>, BuildError> {
-        let sequence = self.calls.list[at.node.call].sequence;
+        let SequenceCall { sequence, part: around, .. } = self.calls.list[at.node.call];
+        let own = selector.map(|selector| self.plan().add_part(selector, Some(job_type))).transpose()?;
+        let shared = around.filter(|_| own.is_none() && takes_slot(job_type));
+        shared.into_iter().for_each(|part| self.plan().parts.require(part, job_type));
         let job = self.plan().add_job(&node.name, job_type, sequence, args.clone())?;
         let id = self.plan().spec(job).id;
         self.plan().set_retry(job, node.retry, node.retry_wait.clone())?;
@@ -329,14 +414,22 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let (timeout, backoff, secrets) = (node.timeout.clone(), node.backoff.clone(), node.secrets.clone());
         self.plan().set_terms(
             job,
-            JobTerms { timeout, backoff, lock: lock.map_err(BuildError::Invalid)?, secrets },
+            JobTerms {
+                timeout,
+                backoff,
+                lock: lock.map_err(BuildError::Invalid)?,
+                secrets,
+                part: own.or(shared),
+                is_skipped: false,
+            },
         )?;
         if is_noop(job_type) || node.secrets.as_ref().is_some_and(|secrets| !secrets.templates.is_empty()) {
             self.end_expansion(at, Span { first: job, last: job }, args)?;
             return Ok(None);
         }
         self.creating.insert(id, Creating { at, job, args: args.clone() });
-        Ok(Some(CreateCall { job: id, job_type: job_type.clone(), name: node.name.clone(), args }))
+        let call = CreateCall { job: id, job_type: job_type.clone(), name: node.name.clone(), args };
+        Ok(if self.is_everywhere(at.node) { self.equal_jobs.add(call) } else { Some(call) })
     }
 
     /// Takes a built expansion, and ends every node and sequence that this completes.
@@ -446,4 +539,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let (chain, terms) = plan.into_chain();
         Built { request_type, args: std::mem::take(&mut self.args), chain, terms, specs: None }
     }
+}
+
+/// Names an expansion of `everywhere` in an outline.
+fn machine_element(name: &str) -> (Arc<str>, JsonText) {
+    ("machine".into(), JsonText::string(name))
 }

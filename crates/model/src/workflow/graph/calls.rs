@@ -8,6 +8,7 @@ use crate::{
     workflow::{
         chain::{JOBS_MAX, SequencePlace},
         json::{JsonMap, JsonText},
+        parts::PartPlace,
     },
 };
 
@@ -31,6 +32,10 @@ pub(super) struct SequenceCall {
     pub(super) args: JsonMap,
     pub(super) nodes: Vec<NodeProgress>,
     pub(super) nodes_left: usize,
+    /// The part of its jobs; `None` if they run on the owner.
+    pub(super) part: Option<PartPlace>,
+    /// Whether it is inside an expansion of `everywhere`.
+    pub(super) is_everywhere: bool,
 }
 
 #[derive(Default)]

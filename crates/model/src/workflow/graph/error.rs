@@ -84,7 +84,7 @@ pub enum BuildError {
     /// No free job id was found.
     #[error("no job id was free after {DRAWS_MAX} draws")]
     NoJobId,
-    /// Wrong args of a request in the steps format, or a value that follows from args.
+    /// Wrong args of a request in the steps format, a value that follows from args, or the machines of `everywhere`.
     #[error("{0}")]
     Invalid(String),
 }

@@ -9,7 +9,7 @@
 //! request_R_end`, and a conditional `conditional_n_begin → …`. A node that is expanded over lists with
 //! several elements becomes its expansions side by side between two pairs of `repeat_n_begin` and
 //! `repeat_n_end`. Over empty lists it becomes `noop_n_begin → noop_n_end`, and over lists with one element
-//! it is built as without `each`.
+//! it is built as without `each`. `everywhere` is expanded in the same way, over machines.
 //!
 //! An [outline](super::outline) leaves these `noop`s out again. [`Builder::with_outline`] adds the facts for
 //! it that the graph does not show.
@@ -42,6 +42,7 @@ mod each;
 mod error;
 mod order;
 mod plan;
+mod spread;
 
 pub use self::{
     builder::Builder,

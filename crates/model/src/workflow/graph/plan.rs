@@ -11,12 +11,14 @@ use super::{BuildError, error::DRAWS_MAX};
 use crate::{
     command::COMMAND_BYTES_MAX,
     ids::JobId,
+    labels::Selector,
     spec::{Backoff, Wait},
     workflow::{
         chain::{ChainParts, JOBS_MAX, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
         json::{self, JsonMap},
         label::Label,
         parallel::{Expansion, ParallelSpec},
+        parts::{Needs, PartList, PartPlace, Sharing},
         terms::{JobTerms, Terms},
     },
 };
@@ -36,6 +38,7 @@ pub(super) struct Plan<D> {
     sequences: Vec<SequenceSpec>,
     backoffs: BTreeMap<SequencePlace, Backoff>,
     parallels: Vec<ParallelSpec>,
+    pub(super) parts: PartList,
     /// Labels for an outline, by job.
     labels: Vec<(usize, Bytes)>,
     /// The size of the jobs' content.
@@ -65,6 +68,7 @@ impl<D: FnMut() -> JobId> Plan<D> {
             sequences: Vec::new(),
             backoffs: BTreeMap::new(),
             parallels: Vec::new(),
+            parts: PartList::default(),
             labels: Vec::new(),
             bytes: 0,
         }
@@ -148,6 +152,21 @@ impl<D: FnMut() -> JobId> Plan<D> {
         Ok(())
     }
 
+    /// Adds the part of one job of this type, or else of a sequence.
+    pub(super) fn add_part(
+        &mut self,
+        selector: Selector,
+        job_type: Option<&Arc<str>>,
+    ) -> Result<PartPlace, BuildError> {
+        let words = selector.terms().flat_map(|(key, values)| values.iter().chain([key]));
+        let (bytes, known) =
+            (JOB_BYTES + words.map(|word| word.len() + 2).sum::<usize>(), self.parts.parts.len());
+        let sharing = if job_type.is_some() { Sharing::Alone } else { Sharing::Part };
+        let part = self.parts.add(Needs::new(selector, job_type.into_iter().cloned().collect()), sharing);
+        self.add_bytes(if self.parts.parts.len() > known { bytes } else { 0 })?;
+        Ok(part)
+    }
+
     /// Sets the retries of a job, and the wait before them.
     pub(super) fn set_retry(&mut self, job: usize, retry: u32, wait: Option<Wait>) -> Result<(), BuildError> {
         self.add_bytes(wait.as_ref().map_or(0, wait_size))?;
@@ -200,7 +219,7 @@ impl<D: FnMut() -> JobId> Plan<D> {
 
     /// Orders the jobs by id. The terms of the request itself are not known here.
     pub(super) fn into_chain(self) -> (ValidChain, Terms) {
-        let Self { jobs, mut sequences, backoffs, mut parallels, .. } = self;
+        let Self { jobs, mut sequences, backoffs, mut parallels, parts, .. } = self;
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_by_key(|at| jobs[*at].spec.id);
         let mut places = vec![JobPlace(0); jobs.len()];
@@ -219,7 +238,7 @@ impl<D: FnMut() -> JobId> Plan<D> {
         }
         let with_terms = jobs.iter().enumerate().filter(|(_, job)| job.terms != JobTerms::default());
         let job_terms = with_terms.map(|(at, job)| (places[at], job.terms.clone())).collect();
-        let terms = Terms { jobs: job_terms, sequences: backoffs, ..Terms::default() };
+        let terms = Terms { jobs: job_terms, sequences: backoffs, parts: parts.parts, ..Terms::default() };
         let mut specs: Vec<JobSpec> = jobs
             .into_iter()
             .map(|NewJob { spec, terms: _, successors }| {

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use super::{Outline, Step};
 use crate::{
     time::Timestamp,
-    workflow::{chain::JobPlace, job::Phase, request::LiveRequest},
+    workflow::{chain::JobPlace, job::Phase, parts::Needs, request::LiveRequest},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Waits {
     /// Steps before it are not complete: the first three of them, by position.
     Steps(Vec<usize>),
-    /// The owner runs as many jobs as it may.
+    /// The owner, or the host of its part, runs as many jobs as it may.
     Slot,
+    /// No machine with these needs has taken it yet. It also waits for the lock with this name.
+    Host(Arc<Needs>, Option<Arc<str>>),
     /// As many elements of its list run as may run at a time, or one has failed.
     Parallel,
     /// It is tried again later.
@@ -89,7 +91,11 @@ fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
         }
         Phase::RetryWait { until } => Some(Waits::Retry { until: Some(until) }),
         Phase::Ready => {
-            Some(live.terms.lock(place).map_or(Waits::Slot, |lock| Waits::Lock(lock.name.clone())))
+            let lock = live.terms.lock(place).map(|lock| lock.name.clone());
+            Some(match live.awaited_host(place) {
+                Some(needs) => Waits::Host(needs.clone(), lock),
+                None => lock.map_or(Waits::Slot, Waits::Lock),
+            })
         }
         Phase::Pending if live.is_failing(place) => Some(Waits::Retry { until: None }),
         Phase::Pending if !live.is_admitted(place) => Some(Waits::Parallel),

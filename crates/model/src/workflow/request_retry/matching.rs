@@ -32,6 +32,8 @@ pub enum Mismatch {
     Args(Vec<Arc<str>>),
     /// The new chain would have fewer jobs like it.
     Fewer,
+    /// Its `where` or its machine of `everywhere` would differ.
+    Machine,
 }
 
 impl fmt::Display for Mismatch {
@@ -41,6 +43,7 @@ impl fmt::Display for Mismatch {
             Self::Type => f.write_str("would be of another type"),
             Self::Args(args) => write!(f, "would have another value of {}", args.join(", ")),
             Self::Fewer => f.write_str("there would be fewer like it"),
+            Self::Machine => f.write_str("would run on other machines"),
         }
     }
 }

@@ -206,7 +206,13 @@ impl Finished {
             .find(&approvals::without_approvals(old, complete)?)
             .map_err(|(job, mismatch)| Refused::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
-        if !changed.is_empty() && matching.leaves_the_same(&found) {
+        let selector = |terms: &Terms, job| terms.part(job).map(|part| part.needs.selector.clone());
+        let moved =
+            found.iter().find(|(old, new)| selector(&self.terms, **old) != selector(&built.terms, **new));
+        if let Some((job, _)) = moved {
+            return Err(Refused::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
+        }
+        if !changed.is_empty() && matching.leaves_the_same(&found) && self.terms.parts == built.terms.parts {
             return Err(Refused::NoUse { args: changed });
         }
         let data =

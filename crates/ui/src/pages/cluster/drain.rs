@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capstan_types::words;
 use maud::{Markup, html};
 
 use super::{seen::undrain, votes::Votes};
@@ -17,15 +18,18 @@ pub const NAMED_MAX: usize = 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Drain {
     pub node: u64,
+    pub name: Option<String>,
     /// Whether the node is drained. Otherwise this is a plan.
     pub is_on: bool,
     /// The requests of the node.
     pub requests: u64,
+    /// The running jobs that were placed on it.
+    pub jobs: u64,
     /// The ids of some requests that no other node can run.
     pub bound: Vec<String>,
     /// The number of all such requests.
     pub bound_count: u64,
-    /// The number of instances that move, by the id of their new cell. The id is empty until one is chosen.
+    /// The number of instances that move, by their new cell. The key is empty until one is chosen.
     pub moves: BTreeMap<String, u64>,
     /// Some instances that find no other cell.
     pub staying: Vec<Staying>,
@@ -47,14 +51,14 @@ pub struct Staying {
 impl Drain {
     /// `refused` is the reason why the reader cannot drain nodes.
     pub(super) fn shown(&self, votes: Option<&Votes>, refused: Option<&String>) -> Markup {
-        let node = self.node;
+        let (node, named) = (self.node, words::machine(self.node, self.name.as_deref()));
         let (look, word, headline) = match (self.is_on, self.is_empty()) {
-            (false, _) => (Look::Asks, "plan", format!("If node {node} is drained")),
-            (true, false) => (Look::Again, "moves", format!("Node {node} hands over its work")),
+            (false, _) => (Look::Asks, "plan", format!("If node {named} is drained")),
+            (true, false) => (Look::Again, "moves", format!("Node {named} hands over its work")),
             (true, true) if !self.pinned.is_empty() => {
-                (Look::Asks, "pinned", format!("Node {node} is drained, and keeps only pinned instances"))
+                (Look::Asks, "pinned", format!("Node {named} is drained, and keeps only pinned instances"))
             }
-            (true, true) => (Look::Good, "empty", format!("Node {node} is drained, and has no work left")),
+            (true, true) => (Look::Good, "empty", format!("Node {named} is drained, and has no work left")),
         };
         html! {
             div id={ "drain-" (node) } class={ "problem " (look.class()) } {
@@ -88,7 +92,7 @@ impl Drain {
 
     /// Whether all work that can leave the node has left.
     fn is_empty(&self) -> bool {
-        self.requests + self.tasks + self.moving() + self.staying_count == 0
+        self.requests + self.jobs + self.tasks + self.moving() + self.staying_count == 0
     }
 
     fn moving(&self) -> u64 {
@@ -111,6 +115,9 @@ impl Drain {
                         "To other nodes: " b { (count(requests, "request")) }
                         ". Running jobs are stopped, and run again there."
                     }
+                }
+                @if self.jobs > 0 {
+                    li { "To other machines: " b { (count(self.jobs, "job")) } ". They are stopped, and run again there." }
                 }
                 @if self.moving() > 0 {
                     li {

@@ -160,7 +160,7 @@ pub(crate) fn cannot_drain(reason: &str) -> Markup {
     Action { refused: Some(reason.to_owned()), ..drain }.button()
 }
 
-pub(super) fn undrain(node: u64, refused: Option<&String>) -> Markup {
+pub(crate) fn undrain(node: u64, refused: Option<&String>) -> Markup {
     let ask = format!("Let node {node} take work again? Its present work stays where it is.");
     let path = format!("/cluster/v1/nodes/{node}/undrain");
     Action { refused: refused.cloned(), ..Action::post("Undrain", path, ask) }.button()

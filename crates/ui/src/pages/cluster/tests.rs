@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use capstan_types::cluster::NodeStatus;
+use capstan_types::cluster::{Machine, MachineList, NodeStatus};
 use serde_json::{Value, json};
 
 use super::{drain::Staying, *};
@@ -21,6 +21,7 @@ fn known(id: u64) -> Value {
         "draining": false,
         "requests": 12,
         "zone": "a",
+        "name": format!("s{id}"),
     })
 }
 
@@ -91,9 +92,27 @@ pub(in crate::pages) fn cell(node: u64) -> CellStatus {
     serde_json::from_value(cell).unwrap()
 }
 
+pub(in crate::pages) fn machine(id: u64, name: &str, kind: &str, state: &str) -> Machine {
+    let is_worker = kind == "worker";
+    let machine = json!({
+        "id": id, "name": name, "kind": kind, "state": state, "reserved": is_worker && id.is_multiple_of(2),
+        "labels": if is_worker { json!({ "rack": "r7", "role": "db" }) } else { json!({}) },
+        "requests": 0, "jobs": 2, "instances": 31, "tasks": 0,
+    });
+    serde_json::from_value(machine).unwrap()
+}
+
 fn shown(views: Vec<NodeView>) -> Cluster {
     let cells = views.iter().map(|view| cell(view.id)).collect();
-    Cluster { views, cells, findings: vec![], drains: vec![], refused: None, now: at(660) }
+    Cluster {
+        views,
+        machines: Machines::default(),
+        cells,
+        findings: vec![],
+        drains: vec![],
+        refused: None,
+        now: at(660),
+    }
 }
 
 /// The known facts about a node of a status, to change them.
@@ -125,7 +144,9 @@ fn problems_and_silent_nodes_are_named() {
 fn a_plan_says_what_would_move_and_what_would_find_no_place() {
     let plan = Drain {
         node: 2,
+        name: Some("s2".to_owned()),
         is_on: false,
+        jobs: 4,
         requests: 9,
         bound: vec!["dc05ckj8di16o61bq710".to_owned()],
         bound_count: 1,
@@ -198,4 +219,19 @@ fn before_version_2_nodes_that_were_not_asked_are_not_called_silent() {
     let html = page(&shown(views)).content().into_string();
     assert!(html.contains("Only the leader knows which nodes are reachable."), "{html}");
     assert!(!html.contains("does not respond") && !html.contains("has version 1"), "{html}");
+}
+
+#[test]
+fn workers_are_listed_one_page_at_a_time() {
+    let mut large = shown(vec![view(1)]);
+    large.views[0].status.as_mut().unwrap().workers = 10_000;
+    large.cells.push(cell(41));
+    let machines = vec![machine(41, "db-7", "worker", "up"), machine(42, ODD, "worker", "unreachable")];
+    let list = MachineList { machines, next: Some(42), unmatched: None };
+    large.machines = Machines { selector: "role=db".to_owned(), states: vec![], list };
+    compare(&page(&large), "cluster-workers.html");
+
+    let why = "no machine matches role=bd; labels: role=db";
+    large.machines.list = MachineList { unmatched: Some(why.to_owned()), ..MachineList::default() };
+    assert!(page(&large).content().into_string().contains(why));
 }

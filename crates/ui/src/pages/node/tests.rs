@@ -3,7 +3,7 @@ use serde_json::json;
 
 use super::*;
 use crate::pages::{
-    cluster::tests::{cell, silent, status, view},
+    cluster::tests::{cell, machine, silent, status, view},
     requests::samples::{ODD, at, compare, listed},
 };
 
@@ -23,8 +23,8 @@ fn hosted(guid: &str, index: u32, state: &str, replacement_error: &str) -> Hoste
 
 fn shown(view: NodeView) -> Node {
     Node {
-        view,
-        best: status(1),
+        machine: Machine { requests: 12, ..machine(view.id, &format!("s{}", view.id), "server", "up") },
+        server: Some((view, status(1))),
         address: None,
         cell: None,
         requests: vec![],
@@ -104,4 +104,17 @@ fn names_and_alarms_stay_text() {
     };
     let node = Node { address: Some(ODD.to_owned()), cell: Some(cell), ..shown(odd) };
     compare(&page(&node), "node-odd.html");
+}
+
+#[test]
+fn a_worker_shows_its_labels_and_its_work() {
+    let hosted = vec![hosted("api", 0, "RUNNING", "")];
+    let worker = Node {
+        machine: machine(42, "db-7", "worker", "draining"),
+        server: None,
+        cell: Some(CellDetail { status: cell(42), hosted, task_guids: vec![] }),
+        requests: vec![listed(1, State::Running)],
+        ..shown(view(1))
+    };
+    compare(&page(&worker), "node-worker.html");
 }

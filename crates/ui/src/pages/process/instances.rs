@@ -22,10 +22,16 @@ pub(super) fn block(shown: &Process) -> Block {
         on_page.map(|record| row(shown, record, moving.get(&record.index).copied())).collect();
     if rows.is_empty() {
         let nothing = html! {
-            @if records.is_empty() {
-                (empty("No instance is wanted now.", Some(&format!("capstan lrp scale {guid} 1"))))
+            @if let Some(first) = records.first() {
+                p {
+                    "There is no instance " (shown.index) ". "
+                    a href={ "?index=" (first.index) } { "Show the first ones" }
+                }
+            } @else if shown.is_everywhere() {
+                @let unmatched = shown.explanation.desired.as_ref().and_then(|desired| desired.unmatched.as_deref());
+                (empty(unmatched.unwrap_or("No matching cell takes work."), Some("capstan cell ls")))
             } @else {
-                p { "There is no instance " (shown.index) ". " a href="?index=0" { "Show the first ones" } }
+                (empty("No instance is wanted now.", Some(&format!("capstan lrp scale {guid} 1"))))
             }
         };
         return Block::new("instances", html! { h2 { "Instances" } (nothing) });
@@ -150,9 +156,8 @@ fn memory(shown: &Process, usage: &InstanceUse) -> Markup {
 
 fn stop(shown: &Process, record: &ExplainedRecord) -> Markup {
     let (guid, index) = (&shown.explanation.process_guid, record.index);
-    let is_wanted = shown.desired.as_ref().is_some_and(|desired| index < desired.instances());
     let has_instance = matches!(record.state, ActualLrpState::Claimed | ActualLrpState::Running);
-    if record.stopping || !is_wanted || !has_instance {
+    if record.stopping || !shown.is_desired(record) || !has_instance {
         return html! {};
     }
     replace("Stop", guid, index, format!("Stop {guid}/{index}? Another instance takes its place."))
@@ -166,15 +171,16 @@ pub(super) fn replace(label: &str, guid: &str, index: u32, ask: String) -> Marku
 
 /// Links to the instances that are not on this page.
 fn others(shown: &Process) -> Markup {
-    let last = shown.explanation.records.last().map_or(0, |record| record.index);
-    let indices = indices_around(shown.index);
-    let before = indices.start.checked_sub(1);
+    let all = || shown.explanation.records.iter().map(|record| record.index);
+    let (indices, last) = (indices_around(shown.index), all().next_back().unwrap_or(0));
+    let before = all().rfind(|index| *index < indices.start);
+    let after = all().find(|index| *index >= indices.end);
     html! {
-        @if before.is_some() || indices.end <= last {
+        @if before.or(after).is_some() {
             div.actions {
                 "Instances " (indices.start) " to " (last.min(indices.end - 1)) ", the last is " (last)
                 @if let Some(before) = before { a.go href={ "?index=" (before) } { "Earlier" } }
-                @if indices.end <= last { a.go href={ "?index=" (indices.end) } { "Later" } }
+                @if let Some(after) = after { a.go href={ "?index=" (after) } { "Later" } }
             }
         }
     }

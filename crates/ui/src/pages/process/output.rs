@@ -45,7 +45,11 @@ fn lines(shown: &Process) -> Vec<Line> {
     for news in shown.past.of(shown.index).filter(|news| is_among_them(news.at)) {
         let (text, look) = match &news.step {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
-            InstanceStep::Placed { node } => (format!("── started on node {node}"), Look::Idle),
+            InstanceStep::Placed { node } => {
+                let name =
+                    shown.cells.iter().find(|cell| cell.node == *node).and_then(|cell| cell.name.as_deref());
+                (format!("── started on node {}", capstan_types::words::machine(node, name)), Look::Idle)
+            }
             InstanceStep::Crashed { reason } if reason.is_empty() => ("── ended".to_owned(), Look::Bad),
             InstanceStep::Crashed { reason } => (format!("── ended: {reason}"), Look::Bad),
             InstanceStep::Ended => ("── stopped".to_owned(), Look::Idle),

@@ -3,6 +3,7 @@
 use capstan_types::{
     Image,
     cluster::{CellStatus, CellVerdict, ExplainedDesire, OneMore, Verdict},
+    words,
 };
 use maud::{Markup, html};
 
@@ -25,15 +26,16 @@ pub(super) fn room(shown: &Process) -> Markup {
             h2 { (outcome) }
         } @else if waits_for_room(shown) {
             h2 { (outcome) }
-            (cells(shown, desired, &one_more.cells))
+            (cells(shown, desired, one_more))
         } @else {
-            details { summary { (outcome) } (cells(shown, desired, &one_more.cells)) }
+            details { summary { (outcome) } (cells(shown, desired, one_more)) }
         }
     }
 }
 
-fn cells(shown: &Process, desired: &ExplainedDesire, verdicts: &[CellVerdict]) -> Markup {
-    let more = verdicts.len().saturating_sub(CELLS_MAX);
+fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Markup {
+    let verdicts = &one_more.cells;
+    let more = verdicts.len().saturating_sub(CELLS_MAX) as u64 + one_more.more_cells;
     html! {
         table.sheet {
             thead {
@@ -53,7 +55,14 @@ fn cells(shown: &Process, desired: &ExplainedDesire, verdicts: &[CellVerdict]) -
 
 fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
     match &one_more.cell_id {
-        Some(cell_id) => format!("One more instance would run on {cell_id}"),
+        Some(cell_id) => {
+            let winner = one_more.cells.iter().find(|cell| cell.cell_id == *cell_id);
+            let name = winner.and_then(|cell| cell.cell_name.as_deref());
+            format!("One more instance would run on {}", words::machine(cell_id, name))
+        }
+        None if desired.unmatched.is_some() => {
+            format!("No cell can run it: {}", desired.unmatched.as_deref().unwrap_or_default())
+        }
         None if one_more.cells.is_empty() => "No node is a cell, so instances cannot run".to_owned(),
         None if desired.instances > 0 && desired.volumes.iter().any(|mount| !mount.name.is_empty()) => {
             "A process with a volume has only one instance".to_owned()
@@ -97,6 +106,9 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
             format!("the process is pinned to {}", desired.pinned_to.as_deref().unwrap_or("another cell"))
         }
         Verdict::Port => format!("an instance has {}", verdict.lacks.join(", ")),
+        Verdict::Labels if cell.is_some_and(|cell| cell.reserved) => "is reserved for other work".to_owned(),
+        Verdict::Labels => format!("does not match {}", desired.selector),
+        Verdict::PerCell => "has as many instances as per_cell allows".to_owned(),
         Verdict::Unknown => "takes no instance".to_owned(),
     }
 }

@@ -52,12 +52,17 @@ fn cell(node: u64, zone: &str, used_mb: u64) -> CellStatus {
         rootfs_providers: BTreeMap::new(),
         isolation: CellIsolation::default(),
         restarted: None,
+        name: Some(format!("host-{node}")),
+        kind: None,
+        reserved: false,
+        labels: BTreeMap::new(),
     }
 }
 
 fn verdict(node: u64, zone: &str, verdict: Verdict) -> CellVerdict {
     CellVerdict {
         cell_id: format!("cell-{node}"),
+        cell_name: Some(format!("host-{node}")),
         zone: zone.to_owned(),
         zone_instances: 1,
         instances: 1,
@@ -92,6 +97,7 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         }),
         records,
         one_more: Some(OneMore {
+            more_cells: 0,
             cell_id: Some("cell-2".to_owned()),
             placement_error: String::new(),
             cells: vec![verdict(1, "a", Verdict::Fits), verdict(2, "b", Verdict::Fits)],
@@ -171,6 +177,7 @@ fn problems_come_first_with_their_reasons_and_the_next_step() {
     };
     let mut shown = process("web", vec![record(0, ActualLrpState::Running), crashed, unplaced]);
     shown.explanation.one_more = Some(OneMore {
+        more_cells: 0,
         cell_id: None,
         placement_error: "insufficient resources: memory".to_owned(),
         cells: vec![verdict(1, "a", Verdict::Evacuating), verdict(2, "b", Verdict::Full)],
@@ -273,4 +280,17 @@ fn a_restart_adds_a_line_and_replaces_none() {
     let of_output = |step: &&Value| step[1].as_str().is_some_and(|id| id.starts_with("out-0"));
     let changed: Vec<&Value> = steps.as_array().unwrap().iter().filter(of_output).collect();
     assert!(matches!(&changed[..], [added] if added[0] == "add"), "{steps}");
+}
+
+#[test]
+fn a_process_on_every_cell_has_node_ids_as_indices() {
+    let records = [4, 9, 700].map(|node| record(node, ActualLrpState::Running));
+    let mut shown = Process { index: 4, ..process("exporter", records.into()) };
+    let desired = shown.explanation.desired.as_mut().unwrap();
+    (desired.everywhere, desired.selector) = (true, "kind=worker".parse().unwrap());
+    let html = page(&shown).content().into_string();
+    for expected in ["3 of 3 running", "one on each cell with ", r#"href="?index=700">Later"#] {
+        assert!(html.contains(expected), "{expected} in {html}");
+    }
+    assert!(!html.contains("Scale") && !html.contains("lrp scale"), "{html}");
 }

@@ -37,6 +37,7 @@ fn shown(list: Vec<LrpSummary>) -> Processes {
 fn task(guid: &str, state: TaskState, failure: Option<&str>) -> ListedTask {
     let node = (state == TaskState::Running).then_some(2);
     ListedTask {
+        node_name: Some("db-7".to_owned()),
         guid: guid.to_owned(),
         state,
         node,

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     page::Block,
-    pages::text::encoded,
+    pages::text::{encoded, node_link},
     parts::{Action, Look, at, badge, bar, copy_link, head, since, took, until},
 };
 
@@ -171,7 +171,7 @@ fn facts(shown: &Shown, jobs: &str) -> Vec<Markup> {
         facts.push(html! { "stopped by " b { (stopped_by) } });
     }
     if let Some(node) = request.node {
-        facts.push(html! { "on " a href={ "/ui/nodes/" (node) } { "node " (node) } });
+        facts.push(html! { "on " (node_link(node, request.node_name.as_deref())) });
     }
     if let Some(deadline) = request.deadline {
         facts.push(html! { "times out in " (until(deadline, now)) });

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     page::Block,
-    pages::text::shortened,
+    pages::text::{node_link, shortened},
     parts::{Look, OutputLine, at, failure, icon, output, took},
 };
 
@@ -135,7 +135,7 @@ fn facts(shown: &Shown, found: &Found<'_>, tried: &JobTry) -> Markup {
             @if is_failure(tried) { span.bad { (state_word(&tried.state)) ": " (reason(tried)) } }
             span { (ran(tried.started_at, tried.finished_at, shown.now)) }
             @if let Some(node) = tried.node {
-                span { "on " a href={ "/ui/nodes/" (node) } { "node " (node) } }
+                span { "on " (node_link(node, tried.node_name.as_deref())) }
             }
             @if let Some(limit) = limit { span { "time limit " (limit) } }
             span { (found.job.called) }

@@ -191,6 +191,7 @@ pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
                 "waits for its start time"
                 @if let Some(moment) = wait.until { ", " (at(moment)) ", in " (until(moment, now)) }
             }
+            WaitReason::Machine => { "waits: " (wait.detail.as_deref().unwrap_or_default()) }
             WaitReason::Unknown => "waits",
         }
     }

@@ -1,19 +1,14 @@
 //! A cluster of one node in memory, with the HTTP API.
 
-use std::{
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::sync::{Arc, LazyLock};
 
 use capstan_api::{Api, Parts};
-use capstan_model::{spec::Specs, time::Timestamp};
-use capstan_raft_store::ports::Clock;
+use capstan_model::spec::Specs;
 use capstan_testing::{
     VolatileDisk,
-    alone::{self, FixedEntropy},
+    alone::{self, FixedEntropy, VirtualClock},
     api::{self, FixedSpecs},
 };
-use tokio::time::Instant;
 
 const SPECS: &str = "
 sequences:
@@ -43,24 +38,11 @@ impl Node {
     pub(super) async fn start() -> Self {
         static LOADED: LazyLock<Arc<Specs>> =
             LazyLock::new(|| Arc::new(Specs::load([("specs.yaml", SPECS)]).expect("these specs are valid")));
-        let clock = Arc::new(VirtualClock(Instant::now()));
+        let clock = Arc::new(VirtualClock::default());
         let disk = Arc::new(VolatileDisk::default());
         let cluster = alone::start(disk, Arc::clone(&clock) as _, &["noop", "sleep"]).await;
         let workflows = Arc::new(FixedSpecs(Arc::clone(&LOADED)));
         let parts = api::parts(&cluster, clock, Arc::new(FixedEntropy::default()));
         Self { api: Api::new(Parts { workflows, ..parts }) }
-    }
-}
-
-/// Adds the virtual time of the runtime to a fixed moment.
-struct VirtualClock(Instant);
-
-impl Clock for VirtualClock {
-    fn wall(&self) -> Timestamp {
-        Timestamp(1_795_184_210_000_000_000).after(self.monotonic())
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.elapsed()
     }
 }

@@ -1,0 +1,32 @@
+//! `/cluster/v1/machines`: servers and workers with their names and labels. No other machine is called.
+
+use http::StatusCode;
+
+use crate::{
+    context::{Context, read},
+    http::{
+        error::{ApiError, InputError},
+        query,
+        request::Head,
+        response::{self, Response, at_index},
+    },
+    ops::{
+        machines::{self, MachineFilter, PAGE_MAX},
+        nodes,
+    },
+};
+
+pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
+    let (filter, limit) = (MachineFilter::of(head.query)?, query::limit(head.query, PAGE_MAX)?);
+    let view = read::view(&api.parts.cluster, head).await?;
+    let page = machines::list(view.state(), &filter, limit);
+    Ok(at_index(response::json(StatusCode::OK, &page), view.index()))
+}
+
+pub(crate) async fn get(api: &Context, head: &Head<'_>, node: &str) -> Result<Response, ApiError> {
+    let view = read::view(&api.parts.cluster, head).await?;
+    let node = nodes::find(view.state(), node)?;
+    let machine =
+        machines::shown(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+    Ok(at_index(response::json(StatusCode::OK, &machine), view.index()))
+}

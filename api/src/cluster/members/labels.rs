@@ -1,0 +1,37 @@
+//! `PATCH /cluster/v1/nodes/{id}/labels`: changes the name and the labels of a server or a worker.
+
+use capstan_model::{command::Command, labels::SetLabels, workers::WorkersCommand};
+use capstan_raft_store::handle::{Committed, Consistency};
+use capstan_types::cluster::LabelsChange;
+use http::StatusCode;
+
+use crate::{
+    context::{Context, auth},
+    http::{
+        error::{ApiError, InputError},
+        json_body,
+        request::Head,
+        response::{self, Response, at_index},
+    },
+    ops::{machines, nodes::resolve},
+};
+
+pub(crate) async fn change(
+    api: &Context,
+    head: &Head<'_>,
+    id: &str,
+    body: &[u8],
+) -> Result<Response, ApiError> {
+    let LabelsChange { labels, name, reserved } = json_body::read(body)?;
+    let node = resolve(api, id).await?;
+    let values = labels.into_iter().map(|(key, value)| (key.into(), value.map(Into::into))).collect();
+    let set = SetLabels { node, name: name.map(Into::into), is_reserved: reserved, values };
+    let (cluster, command) = (&api.parts.cluster, Command::Workers(WorkersCommand::SetLabels(Box::new(set))));
+    let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
+    reply?;
+    let view = cluster.read(Consistency::AtLeast(index)).await?;
+    // Another caller may have removed the machine already.
+    let machine =
+        machines::shown(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+    Ok(at_index(response::json(StatusCode::OK, &machine), index))
+}

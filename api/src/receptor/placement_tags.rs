@@ -1,0 +1,28 @@
+//! Reads `placement_tags`, which later releases of Diego have, as labels.
+
+use capstan_types::Selector;
+use serde::Deserialize;
+
+use super::go_json;
+use crate::http::{
+    error::{ApiError, lrps::Refusal},
+    quote::{excerpt, quoted},
+};
+
+/// Adds the tags in a body to its selector. `KEY=VALUE` requires that label, and any other tag `TAG=true`.
+pub(super) fn add_to(selector: &mut Selector, body: &[u8]) -> Result<(), ApiError> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Tagged {
+        placement_tags: Vec<String>,
+    }
+    for tag in go_json::from_body::<Tagged>(body)?.placement_tags {
+        let (key, value) = tag.split_once('=').unwrap_or((&tag, "true"));
+        if *selector.0.entry(key.to_owned()).or_insert_with(|| vec![value.to_owned()]) != [value] {
+            let key = quoted(&excerpt(key));
+            let message = format!("placement_tags gives the label {key} a second value: a cell has only one");
+            return Err(Refusal::Request(message).into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! The names and labels of machines in tables, and the options that select machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Client, MachineQuery, ReadOptions, Selector,
+    cluster::{MachineKind, MachineState},
+    words,
+};
+use capstan_model::lrp::cell::parse_cell_id;
+use clap::builder::PossibleValuesParser;
+
+use crate::{
+    failure::{Exit, Failure},
+    text::{escape, table::Cell},
+};
+
+/// The ids in one HTTP request for names, which keeps its URL short.
+const IDS_MAX: usize = 200;
+
+/// The last columns of a list of machines. Nodes of older releases have no values for them.
+pub(crate) const COLUMNS: [&str; 3] = ["NAME", "KIND", "LABELS"];
+
+#[derive(Debug, clap::Args)]
+pub struct MachineFilter {
+    /// Only machines with these labels, such as role=db,kind=worker
+    #[arg(long = "where", value_name = "SELECTOR")]
+    selector: Option<Selector>,
+    /// Only machines in this state; may be repeated
+    #[arg(long = "state", value_name = "STATE", value_parser = PossibleValuesParser::new(MachineState::NAMES))]
+    states: Vec<String>,
+}
+
+impl MachineFilter {
+    pub(crate) fn query(&self) -> MachineQuery {
+        let selector = self.selector.clone().unwrap_or_default();
+        MachineQuery { selector, states: self.states.clone(), nodes: Vec::new() }
+    }
+
+    pub(crate) fn selects_all(&self) -> bool {
+        self.query() == MachineQuery::default()
+    }
+}
+
+/// Fails with `unmatched` of a list, the reason why a selector matches nothing.
+pub(crate) fn check_matched(unmatched: Option<&str>) -> Result<(), Failure> {
+    let failure = |why| Failure::new(Exit::NotFound, escape::line(why), "capstan node ls lists all labels");
+    unmatched.map(failure).map_or(Ok(()), Err)
+}
+
+/// The cells of [`COLUMNS`].
+pub(crate) fn columns(
+    name: Option<&str>,
+    kind: Option<MachineKind>,
+    labels: &BTreeMap<String, String>,
+    is_reserved: bool,
+) -> [Cell; 3] {
+    [
+        Cell::maybe(name),
+        Cell::maybe(kind.map(MachineKind::name)),
+        Cell::text(words::labels(labels, is_reserved)),
+    ]
+}
+
+/// The names of the machines of cells, by cell id. Diego's API has only the ids.
+#[derive(Debug, Default)]
+pub(crate) struct CellNames(BTreeMap<String, String>);
+
+impl CellNames {
+    /// Has no names if the caller may use only Diego's API, or if the node is of an older release.
+    pub(crate) async fn read(client: &Client, cells: impl IntoIterator<Item = &str>) -> Self {
+        let nodes: BTreeSet<u64> = cells.into_iter().filter_map(parse_cell_id).map(|node| node.0).collect();
+        let mut names = BTreeMap::new();
+        for nodes in Vec::from_iter(nodes).chunks(IDS_MAX) {
+            let query = MachineQuery { nodes: nodes.to_vec(), ..MachineQuery::default() };
+            let Ok(list) = client.machines(&query, ReadOptions::default()).await else { break };
+            names.extend(
+                list.machines.into_iter().map(|machine| (format!("cell-{}", machine.id), machine.name)),
+            );
+        }
+        Self(names)
+    }
+
+    pub(crate) fn get(&self, cell: &str) -> Option<&str> {
+        self.0.get(cell).map(String::as_str)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}

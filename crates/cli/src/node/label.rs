@@ -1,0 +1,75 @@
+//! `capstan node label NODE KEY=VALUE KEY-`.
+
+use std::collections::BTreeMap;
+
+use capstan_client::cluster::LabelsChange;
+
+use super::{about_node, resolve};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, Output},
+    text::escape,
+};
+
+#[derive(Debug, clap::Args)]
+pub struct Label {
+    /// Id or name of the node
+    #[arg(value_name = "ID")]
+    node: String,
+    /// KEY=VALUE sets a label, and KEY- removes one
+    #[arg(value_name = "LABEL", value_parser = change, required_unless_present_any = ["name", "reserved", "unreserved"])]
+    labels: Vec<(String, Option<String>)>,
+    /// Rename the node
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Let the worker take only work whose `where` names one of its labels
+    #[arg(long)]
+    reserved: bool,
+    /// Let the worker take any work again
+    #[arg(long, conflicts_with = "reserved")]
+    unreserved: bool,
+}
+
+pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let change = LabelsChange {
+        labels: by_key(&label.labels)?,
+        name: label.name.clone(),
+        reserved: (label.reserved || label.unreserved).then_some(label.reserved),
+    };
+    let client = options.client()?;
+    let node = resolve(&client, &label.node).await?;
+    let machine = client.label_node(node, &change).await.map_err(about_node)?;
+    if options.output == Output::Json {
+        return Ok(console.json(&machine)?);
+    }
+    let labels: Vec<String> = machine.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let labels = if labels.is_empty() { "no labels".to_owned() } else { labels.join(" ") };
+    let reserved = if machine.reserved { ", and is reserved" } else { "" };
+    Ok(console.line(escape::line(&format!("node {node} ({}) has {labels}{reserved}", machine.name)))?)
+}
+
+pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("it must be KEY=VALUE, such as role=db")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+fn change(text: &str) -> Result<(String, Option<String>), String> {
+    match (key_value(text), text.strip_suffix('-')) {
+        (Ok((key, value)), _) => Ok((key, Some(value))),
+        (Err(_), Some(key)) => Ok((key.to_owned(), None)),
+        (Err(_), None) => Err("it must be KEY=VALUE to set a label, or KEY- to remove one".to_owned()),
+    }
+}
+
+/// Refuses a key that is given twice, because a machine has one value for each.
+pub(super) fn by_key<V: Clone>(labels: &[(String, V)]) -> Result<BTreeMap<String, V>, Failure> {
+    let mut by_key = BTreeMap::new();
+    for (key, value) in labels {
+        if by_key.insert(key.clone(), value.clone()).is_some() {
+            let message = format!("the label {} is given twice", escape::line(key));
+            return Err(Failure::new(Exit::Usage, message, "give each label one value"));
+        }
+    }
+    Ok(by_key)
+}

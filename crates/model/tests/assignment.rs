@@ -1,0 +1,493 @@
+//! Assignments of workers under random logs, and the commands that their reports become.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_model::{
+    assignment::{Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks},
+    auction::{self, Auction, parts, work::work},
+    auth::token::SecretHash,
+    command::{Act, Command, Entry},
+    encoding,
+    ids::{ClusterId, Incarnation, NodeId},
+    labels::SetLabels,
+    lrp::{
+        action::EnvVar,
+        actual::{ActualKey, Door, NetInfo},
+        cell::{Capacity, RootfsProviders},
+        command::{Apply, LrpCommand},
+        definition::{Definition, Update},
+        guid::Guid,
+        network::PEERS_MAX,
+        rollout::Rules,
+        sandbox::{Network, Sandbox},
+    },
+    members::{InvitationId, KeyHash, Raise},
+    rejection::Rejection,
+    reply::Reply,
+    settings::PlainHttp,
+    state::State,
+    steps,
+    task::{
+        Outcome,
+        command::{DesireTask, TaskCommand},
+        definition::TaskDefinition,
+    },
+    time::Timestamp,
+    versions,
+    volumes::VolumeCommand,
+    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    workflow::{
+        command::{StopRequest, TryEnd, TryId, TryReport},
+        json::JsonText,
+        output::{Output, STREAM_BYTES_MAX},
+    },
+};
+use proptest::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    common::joined,
+    steps_world::{self, request},
+    workflow_common::report,
+};
+
+/// Each value has the marker of the only step that may get it. `mark-run;` is for all steps with a process.
+const PIPELINE: &str = "
+args:
+  token: {default: mark-run;}
+steps:
+  first: echo mark-first;
+  second:
+    run: [echo, '${{ steps.first.for_second }}', '${{ request.url }}']
+    secrets: {KEY: of/second}
+  third:
+    http: {url: 'http://example/${{ steps.first.for_third }}'}
+  shared:
+    workspace: true
+    steps:
+      fourth: echo mark-fourth;
+      fifth: echo mark-fifth;
+";
+const WORKERS: usize = 3;
+
+/// A worker receives assignments inside an enum.
+#[derive(Debug, Serialize, Deserialize)]
+enum Sent {
+    Whole(Box<Assignment>),
+    Changes(Box<Difference>),
+}
+
+/// Two servers that are no cells, and some workers.
+struct World {
+    steps: steps_world::World,
+    workers: Vec<Incarnation>,
+    drawn: u128,
+    requests: u8,
+}
+
+impl World {
+    fn new() -> Self {
+        let mut steps = steps_world::World::new();
+        steps.is_unchecked = true;
+        steps.join(2, 0);
+        if !steps.state().allows(versions::BUDGETS) {
+            steps.apply(Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
+            let keys = [1, 2].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
+            let raise =
+                Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
+            let entry = Entry::V2 { time: steps.now(), act: Act::Raise(Box::new(raise)) };
+            let index = steps.state().index() + 1;
+            capstan_model::apply::apply(&mut steps.replica.state, index, &entry);
+        }
+        steps.push(&[("pipeline.yaml".to_owned(), PIPELINE.to_owned())].into()).unwrap();
+        let (id, hash) = (InvitationId([1; 8]), SecretHash([7; 32]));
+        let invite = InviteWorkers { id, hash, lifetime_secs: 600, uses: 9, terms: WorkerTerms::default() };
+        steps.apply(Command::Workers(WorkersCommand::Invite(Box::new(invite)))).unwrap();
+        for key in (100..).take(WORKERS).map(|byte| KeyHash([byte; 32])) {
+            let admit = AdmitWorker { invitation: id, hash, key, name: "w".into(), newest: 4 };
+            steps.apply(Command::Workers(WorkersCommand::Admit(Box::new(admit)))).unwrap();
+        }
+        let workers = steps.state().workers.iter().map(|(node, _)| Incarnation { node, boot: 0, nonce: 0 });
+        let mut world = Self { workers: workers.collect(), steps, drawn: 0, requests: 0 };
+        (0..WORKERS).for_each(|worker| world.restart(worker));
+        world
+    }
+
+    fn state(&self) -> &State {
+        self.steps.state()
+    }
+
+    fn assignment(&self, worker: usize) -> Assignment {
+        Assignment::of(self.state(), self.workers[worker])
+    }
+
+    fn draw(&mut self) -> u128 {
+        self.drawn += 1;
+        self.drawn.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
+    }
+
+    fn command(&mut self, worker: usize, report: Report) -> Result<Command, ForeignReport> {
+        let draw = self.draw();
+        report.into_command(self.state(), self.workers[worker], draw)
+    }
+
+    fn report(&mut self, worker: usize, report: Report) -> Reply {
+        let command = self.command(worker, report).unwrap();
+        self.steps.apply(command)
+    }
+
+    /// The next incarnation keeps all instances.
+    fn restart(&mut self, worker: usize) {
+        let kept = self.assignment(worker).instances.keys().copied().collect();
+        let Incarnation { node, boot, .. } = self.workers[worker];
+        let mut joined = joined(node.0, boot + 1);
+        joined.job_types = ["http-request", steps::RUN].map(Arc::from).to_vec();
+        self.workers[worker] = joined.incarnation;
+        let joined = WorkersCommand::Joined { joined: Box::new(joined), newest: 4 };
+        self.steps.apply(Command::Workers(joined)).unwrap();
+        let announce = Report::Announce {
+            zone: "z".into(),
+            capacity: Capacity { memory_mb: 1, disk_mb: 1, containers: 200 },
+            rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
+            isolation: Default::default(),
+            kept,
+        };
+        self.report(worker, announce).unwrap();
+    }
+
+    /// Variables with a new marker.
+    fn marked(&mut self) -> Vec<EnvVar> {
+        self.drawn += 1;
+        vec![EnvVar { name: "M".into(), value: format!("mark-{};", self.drawn).into() }]
+    }
+
+    /// An LRP with an odd number is in no network.
+    fn apply_lrp(&mut self, lrp: u8, instances: u32, stop_within_ms: u64, is_new_version: bool) -> Reply {
+        let known = self.state().lrps.desired(guid(lrp).as_str()).filter(|_| !is_new_version);
+        let definition = known.map(|known| known.definition.clone()).unwrap_or_else(|| {
+            let (rootfs, env, sandbox) = ("preloaded:host".into(), self.marked(), sandbox(lrp));
+            Arc::new(Definition { rootfs, env, sandbox, ..Definition::default() })
+        });
+        let apply = Apply {
+            guid: guid(lrp),
+            definition,
+            health: None,
+            changeable: Update { instances: Some(instances), ..Update::default() },
+            rules: Rules { stop_within_ms, healthy_for_ms: 0, ..Rules::default() },
+            if_version: None,
+            by: "".into(),
+            draw: self.draw(),
+            label: "".into(),
+        };
+        self.steps.apply(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
+    }
+
+    fn desire_task(&mut self, task: u8) -> Reply {
+        let (rootfs, env, sandbox) = ("preloaded:host".into(), self.marked(), sandbox(task));
+        let definition = Arc::new(TaskDefinition { rootfs, env, sandbox, ..TaskDefinition::default() });
+        let desire = DesireTask { guid: guid(task), definition };
+        self.steps.apply(Command::Task(TaskCommand::Desire(Arc::new(desire))))
+    }
+
+    fn start_request(&mut self) {
+        self.requests += 1;
+        let built = self.steps.build("pipeline", &BTreeMap::new()).unwrap();
+        let create = built.with_terms(request(self.requests), "".into());
+        self.steps.apply(Command::CreateWithTerms(create)).unwrap();
+    }
+
+    /// The work of the leader and of the owners.
+    fn place(&mut self) {
+        self.steps.wait(1);
+        let draw = self.draw();
+        let due = [Command::Lrp(LrpCommand::Converge { draw }), Command::Task(TaskCommand::Converge)];
+        due.into_iter().chain([Command::TakeOver]).for_each(|command| drop(self.steps.apply(command)));
+        self.steps.prepare_tries();
+        let work = work(self.state(), Timestamp(u64::MAX), 256);
+        let outcomes = auction::plan(&mut Auction::about(self.state(), &work), work);
+        let mut commands = auction::commands(outcomes, || self.draw());
+        commands.push(Command::PlaceParts(parts::plan(self.state(), true)));
+        commands.into_iter().for_each(|command| drop(self.steps.apply(command)));
+    }
+
+    /// The reports of a worker that does all its work at once.
+    fn reports(&self, worker: usize) -> Vec<Report> {
+        let assignment = self.assignment(worker);
+        let instances = assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.wish {
+            Wish::Run => Some(running(given.key.clone(), instance_guid)),
+            Wish::Keep => None,
+            Wish::End => Some(Report::Stopped { key: given.key.clone(), instance_guid }),
+        });
+        let tasks = assignment.tasks.values().map(|task| Report::TaskEnded {
+            guid: task.guid.clone(),
+            created_at: task.created_at,
+            outcome: Outcome::default(),
+        });
+        let tries = assignment.tries.values().map(|given| {
+            let mut report = report(TryEnd::Complete, self.steps.now());
+            let output =
+                |step| (format!("first.for_{step}").into(), JsonText::string(&format!("mark-{step};")));
+            report.job_data.extend(["second", "third"].map(output));
+            try_ended(given.id, report)
+        });
+        let removed = assignment.volumes.iter().filter(|(_, volume)| volume.is_removing);
+        let removed =
+            removed.map(|(name, it)| Report::VolumeRemoved { name: name.clone(), revision: it.revision });
+        instances.chain(tasks).chain(tries).chain(removed).collect()
+    }
+
+    /// Most operations may be refused. Numbers choose among workers, LRPs and so on.
+    fn run(&mut self, (op, a, b): (u8, u8, u8)) {
+        let (worker, term) = (usize::from(a), self.state().term());
+        let incarnation = self.workers[worker];
+        let (node, name) = (incarnation.node, format!("v{b}").parse().unwrap());
+        let command = match op {
+            0 => return self.restart(worker),
+            1 => return drop(self.report(worker, if b == 0 { Report::Leaving } else { Report::Away })),
+            2 if b == 0 => Command::NodeLost { incarnation, term },
+            2 if b == 1 => Command::Lrp(LrpCommand::CellSilent { incarnation, term }),
+            2 => Command::Lrp(LrpCommand::CellHeard { incarnation }),
+            3 if b == 0 => Command::DrainNode { node },
+            3 => Command::UndrainNode { node },
+            // The first available server is in `request.url`.
+            4 if b == 0 => Command::UndrainNode { node: NodeId(1) },
+            4 => Command::DrainNode { node: NodeId(1) },
+            5 => {
+                let name = Some(format!("n{b}").into());
+                let set = SetLabels { node, name, is_reserved: None, values: Default::default() };
+                Command::Workers(WorkersCommand::SetLabels(Box::new(set)))
+            }
+            6 | 7 => return drop(self.apply_lrp(a, u32::from(b) + 1, 1_000, op == 6)),
+            8 => return drop(self.apply_lrp(a, 2, u64::from(b), false)),
+            9 => Command::Lrp(LrpCommand::Remove { guid: guid(a), if_tag: None }),
+            10 => {
+                Command::Lrp(LrpCommand::Kill { key: ActualKey::new(&guid(a), b.into()), draw: self.draw() })
+            }
+            11 => return drop(self.desire_task(a)),
+            12 if b == 0 => Command::Task(TaskCommand::Cancel { guid: guid(a) }),
+            12 => Command::Task(TaskCommand::Delete { guid: guid(a) }),
+            13 => Command::Volume(VolumeCommand::Create { name, node }),
+            14 if a == 0 => Command::Volume(VolumeCommand::Remove { name }),
+            14 => Command::Volume(VolumeCommand::Move { name, to: node }),
+            15 | 16 => return self.start_request(),
+            17 => Command::StopRequest(StopRequest { request: request(a + 1), force: false }),
+            18..=25 => return self.place(),
+            _ => {
+                return self.reports(worker).into_iter().for_each(|report| drop(self.report(worker, report)));
+            }
+        };
+        drop(self.steps.apply(command));
+    }
+
+    /// The markers that a worker may see, according to State.
+    fn own_markers(&self, me: Incarnation) -> BTreeSet<String> {
+        let state = self.state();
+        let records = state.lrps.on_cell(me).filter(|record| record.actual.stopping().is_none());
+        let programs =
+            records.filter_map(|record| state.lrps.program(&record.key.guid, record.actual.version));
+        let instances = programs.map(|program| program.definition.env[0].value.to_string());
+        let tasks = state.tasks.on_cell(me).map(|task| task.definition.env[0].value.to_string());
+        let steps = state.running_under(me).flat_map(|running| {
+            let run = (*running.spec.job_type == *steps::RUN).then(|| "mark-run;".to_owned());
+            run.into_iter().chain([format!("mark-{};", running.spec.name)])
+        });
+        instances.chain(tasks).chain(steps).collect()
+    }
+}
+
+fn guid(number: u8) -> Guid {
+    format!("g{number}").parse().unwrap()
+}
+
+fn sandbox(number: u8) -> Sandbox {
+    let network = number.is_multiple_of(2).then(|| Network { name: "net".into(), names: vec!["all".into()] });
+    Sandbox { network, ..Sandbox::default() }
+}
+
+/// The port of its door is its index.
+fn running(key: ActualKey, instance_guid: u128) -> Report {
+    let door = Some(Door { port: key.index.try_into().unwrap(), ticket: instance_guid.to_be_bytes() });
+    let net = Arc::new(NetInfo { address: "10.0.0.1".into(), door, ..NetInfo::default() });
+    Report::Running { key, instance_guid, net }
+}
+
+fn try_ended(TryId { request, job, try_no, epoch, .. }: TryId, report: TryReport) -> Report {
+    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
+}
+
+fn markers(bytes: &[u8]) -> BTreeSet<String> {
+    let text = String::from_utf8_lossy(bytes);
+    text.split("mark-").skip(1).map(|rest| format!("mark-{};", rest.split(';').next().unwrap())).collect()
+}
+
+/// A worker that follows its assignment through encoded differences.
+struct Follower {
+    /// The gateway's copy.
+    sent: Assignment,
+    received: Assignment,
+}
+
+impl Follower {
+    /// Checks the step from `before` to the present state.
+    fn follow(&mut self, me: Incarnation, before: &State, world: &World) {
+        let (after, expected) = (world.state(), Assignment::of(world.state(), me));
+        let refreshed = self.sent.refreshed(after, me);
+        assert_eq!(refreshed, expected);
+        let difference = self.sent.difference(&refreshed);
+        assert_eq!(difference.is_empty(), self.sent.hash() == expected.hash());
+        let is_in_network = |name: &Arc<str>| self.sent.networks.contains_key(name);
+        let is_named = changed(before, after).contains(&me.node)
+            || changed_networks(before, after).iter().any(is_in_network);
+        assert!(is_named || difference.is_empty(), "{me} is not named for {difference:?}");
+
+        let bytes = encoding::encode(&Sent::Changes(Box::new(difference)));
+        let Ok(Sent::Changes(difference)) = encoding::decode(&bytes) else { panic!("it cannot be decoded") };
+        self.received.apply(*difference);
+        assert_eq!(self.received, expected);
+        assert_eq!(self.received.hash(), expected.hash());
+        assert_eq!(markers(&encoding::encode(&Sent::Whole(Box::new(expected)))), world.own_markers(me));
+        self.sent = refreshed;
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    /// Ended incarnations are followed too, because a gateway may still serve them.
+    #[test]
+    fn a_worker_that_applies_differences_has_all_its_work_and_no_other(
+        ops in prop::collection::vec((0..36_u8, 0..3_u8, 0..3_u8), 20..120),
+    ) {
+        let mut world = World::new();
+        let mut followers = BTreeMap::new();
+        for op in ops {
+            let before = world.state().clone();
+            world.run(op);
+            for me in &world.workers {
+                let first = || Assignment::of(&before, *me);
+                followers.entry(*me).or_insert_with(|| Follower { sent: first(), received: first() });
+            }
+            followers.iter_mut().for_each(|(me, follower)| follower.follow(*me, &before, &world));
+        }
+    }
+}
+
+#[test]
+fn a_change_names_only_the_worker_that_it_concerns() {
+    let mut world = World::new();
+    world.apply_lrp(1, 30, 1_000, true).unwrap();
+    world.place();
+    let before = world.state().clone();
+    let report = world.reports(1).remove(0);
+    world.report(1, report).unwrap();
+    world.apply_lrp(1, 31, 1_000, false).unwrap();
+    assert_eq!(changed(&before, world.state()), [world.workers[1].node].into());
+    assert_eq!(changed_networks(&before, world.state()), [].into());
+}
+
+#[test]
+fn a_worker_gets_only_the_networks_of_its_work_and_its_own_window_of_their_peers() {
+    let mut world = World::new();
+    world.steps.apply(Command::DrainNode { node: world.workers[2].node }).unwrap();
+    world.apply_lrp(0, 150, 1_000, true).unwrap();
+    world.apply_lrp(2, 60, 1_000, true).unwrap();
+    world.place();
+    for worker in 0..WORKERS {
+        world.reports(worker).into_iter().for_each(|report| _ = world.report(worker, report).unwrap());
+    }
+    let peers = |worker, name: &str| world.assignment(worker).networks["net"][name].clone();
+    assert_eq!(["g0", "g2", "all"].map(|name| peers(0, name).len()), [PEERS_MAX, 60, PEERS_MAX]);
+    let ports = |worker| peers(worker, "g0").iter().map(|peer| peer.door.port).collect::<BTreeSet<_>>();
+    assert_ne!(ports(0), ports(1));
+    assert!(world.assignment(2).networks.is_empty());
+}
+
+#[test]
+fn a_worker_may_read_a_secret_only_while_its_try_uses_it() {
+    let mut world = World::new();
+    world.start_request();
+    let (secret, mut seen) = ("of/second".parse().unwrap(), Vec::new());
+    for _ in 0..10 {
+        world.place();
+        for worker in 0..WORKERS {
+            let assignment = world.assignment(worker);
+            let names: Vec<_> = assignment.tries.values().map(|given| given.job.name.to_string()).collect();
+            assert_eq!(assignment.has_secret(&secret), names == ["second"]);
+            seen.extend(names);
+            world.reports(worker).into_iter().for_each(|report| _ = world.report(worker, report).unwrap());
+        }
+    }
+    assert_eq!(seen, ["first", "second", "third", "fourth", "fifth"]);
+}
+
+#[test]
+fn reports_about_the_work_of_another_worker_are_refused() {
+    let mut world = World::new();
+    world.apply_lrp(1, 3, 1_000, true).unwrap();
+    world.desire_task(1).unwrap();
+    world.start_request();
+    for command in [
+        VolumeCommand::Create { name: "v".parse().unwrap(), node: world.workers[0].node },
+        VolumeCommand::Remove { name: "v".parse().unwrap() },
+    ] {
+        world.steps.apply(Command::Volume(command)).unwrap();
+    }
+    world.place();
+    let reports: Vec<_> =
+        (0..WORKERS).flat_map(|of| world.reports(of).into_iter().map(move |it| (of, it))).collect();
+    assert_eq!(reports.len(), 6);
+    for (worker, report) in reports {
+        assert_eq!(
+            world.command((worker + 1) % WORKERS, report.clone()),
+            Err(ForeignReport::NotOwn),
+            "{report:?}"
+        );
+        world.report(worker, report).unwrap();
+    }
+}
+
+#[test]
+fn oversized_values_do_not_enter_the_log() {
+    let mut world = World::new();
+    world.start_request();
+    world.place();
+    let given = |worker| Some((worker, world.assignment(worker).tries.values().next()?.id));
+    let (worker, id) = (0..WORKERS).find_map(given).unwrap();
+    let (huge, ended) = ("x".repeat(1 << 20), report(TryEnd::Complete, world.steps.now()));
+    let net = Arc::new(NetInfo { address: huge.as_str().into(), ..NetInfo::default() });
+    let outcome = Outcome { result: huge.as_str().into(), ..Outcome::default() };
+    for report in [
+        Report::Running { key: ActualKey::new(&guid(0), 0), instance_guid: 1, net },
+        Report::TaskEnded { guid: guid(0), created_at: Timestamp(1), outcome },
+        try_ended(id, TryReport { error: huge.as_str().into(), ..ended.clone() }),
+    ] {
+        assert!(matches!(world.command(worker, report), Err(ForeignReport::TooLarge { .. })));
+    }
+    let command =
+        world.command(worker, try_ended(id, TryReport { stdout: Output::Plain(huge.into()), ..ended }));
+    let Ok(Command::FinishTry(finish)) = &command else { panic!("the output is not cut") };
+    let kept = finish.report.stdout.kept();
+    assert_eq!((kept.text.len(), kept.dropped as usize), (STREAM_BYTES_MAX, (1 << 20) - STREAM_BYTES_MAX));
+    world.steps.apply(command.unwrap()).unwrap();
+}
+
+#[test]
+fn a_late_report_does_not_end_a_later_task_with_the_same_guid() {
+    let mut world = World::new();
+    for worker in [1, 2] {
+        world.steps.apply(Command::DrainNode { node: world.workers[worker].node }).unwrap();
+    }
+    world.desire_task(1).unwrap();
+    world.place();
+    let report = world.reports(0).remove(0);
+    let late = world.command(0, report).unwrap();
+    world.steps.apply(late.clone()).unwrap();
+    world.steps.apply(Command::Task(TaskCommand::Delete { guid: guid(1) })).unwrap();
+    world.desire_task(1).unwrap();
+    world.place();
+    assert_eq!(world.steps.apply(late), Err(Rejection::StaleTask { guid: guid(1) }));
+    assert_eq!(world.assignment(0).tasks.len(), 1);
+}

@@ -1,0 +1,40 @@
+//! The parts of a node's page that only a worker has. A worker reports no status, so all is from the state.
+
+use capstan_types::cluster::{Machine, MachineState};
+use maud::{Markup, html};
+
+use super::{Node, restart_now};
+use crate::{
+    pages::{
+        amounts::count,
+        cluster::{
+            machines,
+            seen::{cannot_drain, restarts, undrain},
+        },
+    },
+    parts::{Look, badge, head, problem},
+};
+
+pub(super) fn top(shown: &Node, title: &str) -> Markup {
+    let Machine { id, state, jobs, .. } = shown.machine;
+    let (look, word) = machines::state(state);
+    let drain = format!("/ui/cluster?drain={id}#drains");
+    let actions = match (&shown.refused, state) {
+        (Some(refused), _) => cannot_drain(refused),
+        (None, MachineState::Up) => html! { a.go href=(drain) { "Drain…" } },
+        (None, MachineState::Draining) => {
+            html! { (undrain(id, None)) a.go href=(drain) { "What is left here" } }
+        }
+        (None, _) => html! {},
+    };
+    let mut facts = super::identity(&shown.machine);
+    facts.push(html! { "runs " (count(jobs, "job")) });
+    head(title, badge(look, word), actions, &facts)
+}
+
+pub(super) fn problems(shown: &Node) -> Markup {
+    let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
+    html! {
+        @if let Some(cell) = restarting { (problem(Look::Again, "restarts", restart_now(cell), None, html! {})) }
+    }
+}

@@ -1,0 +1,66 @@
+//! Workers, as the leader knows them from their heartbeats, and clusters that should grow by workers.
+
+use super::{Finding, Problem, list, seen::Observations};
+use crate::cluster::{WorkerCount, WorkerHealth};
+
+/// The share of the limit of servers from which the doctor warns.
+const SERVERS_PERCENT: u64 = 80;
+
+pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
+    let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
+    let of_workers = facts.workers.iter().flat_map(|health| unwell(health, seen.best.workers));
+    let of_servers = facts.servers_max.and_then(|max| many_servers(seen.best.members.len() as u64, max));
+    of_workers.chain(of_servers).collect()
+}
+
+fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
+    let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: &str| {
+        let WorkerCount { count, names } = workers;
+        let problem = format!("{count} of {all} workers {}", if *count == 1 { one } else { many });
+        let more = count.saturating_sub(names.len() as u64);
+        let named = if more == 0 { list(names) } else { format!("{} and {more} more", names.join(", ")) };
+        (*count > 0).then(|| Finding::new(code, problem, named, next))
+    };
+    let brake = health.brake.then(|| {
+        Finding::new(
+            Problem::WorkerBrake,
+            "most workers are unreachable, so the leader moves no work away from them",
+            "it suspects the network, and waits for five minutes at most",
+            "check that workers reach the peer port (8741) of the servers",
+        )
+    });
+    let findings = [
+        brake,
+        finding(
+            Problem::UnreachableWorkers,
+            &health.unreachable,
+            ["is unreachable", "are unreachable"],
+            "start them, or remove those that are gone with capstan node remove; for a list: \
+             capstan node ls --state unreachable --state lost",
+        ),
+        finding(
+            Problem::WorkerAlarm,
+            &health.alarmed,
+            ["has an alarm", "have an alarm"],
+            "journalctl -u capstan on these machines has the reason",
+        ),
+        finding(
+            Problem::WorkerBinary,
+            &health.other_binary,
+            ["runs another binary than the leader", "run another binary than the leader"],
+            "install the same release on all servers, then on the workers",
+        ),
+    ];
+    findings.into_iter().flatten()
+}
+
+fn many_servers(servers: u64, max: u64) -> Option<Finding> {
+    (servers * 100 >= max.saturating_mul(SERVERS_PERCENT)).then(|| {
+        Finding::new(
+            Problem::ManyServers,
+            format!("the cluster has {servers} servers, and admits at most {max}"),
+            "each server stores the whole log and all secrets; three or five are enough",
+            "add further machines as workers: capstan node invite --worker",
+        )
+    })
+}

@@ -1,0 +1,61 @@
+//! If most workers become unreachable at once, the network has probably failed. Moving their work would only
+//! overload the others, so the leader waits.
+
+use std::time::Duration;
+
+use capstan_model::sometimes;
+use capstan_raft_store::timing::WorkerTiming;
+
+/// From this many workers on, more than half of them make an outage.
+const HALF_OF_MIN: usize = 10;
+/// From this many on, all of them do.
+const ALL_OF_MIN: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Brake {
+    Off,
+    On {
+        since: Duration,
+        /// The number of unreachable workers at the last poll.
+        unreachable: usize,
+        /// The last time at which that number fell.
+        fell: Duration,
+    },
+    /// The outage has lasted too long. The workers are probably dead.
+    Spent,
+}
+
+impl Brake {
+    pub(super) fn is_on(self) -> bool {
+        matches!(self, Self::On { .. })
+    }
+
+    /// The brake after a poll that found `unreachable` of `all` running workers.
+    pub(super) fn next(self, unreachable: usize, all: usize, now: Duration, timing: WorkerTiming) -> Self {
+        let is_outage =
+            (all >= HALF_OF_MIN && unreachable * 2 > all) || (all >= ALL_OF_MIN && unreachable == all);
+        match self {
+            Self::Off if is_outage => {
+                sometimes!("the leader stops judging workers");
+                tracing::warn!(unreachable, all, "most workers are unreachable: their work stays in place");
+                Self::On { since: now, unreachable, fell: now }
+            }
+            Self::On { since, .. } if now.saturating_sub(since) > timing.brake_max() => {
+                tracing::warn!(unreachable, all, "the workers have not returned: their work will move");
+                Self::Spent
+            }
+            Self::On { since, unreachable: before, fell } => {
+                let fell = if unreachable < before { now } else { fell };
+                // Thousands of workers take a while to reconnect.
+                let are_returning = unreachable > 0 && now.saturating_sub(fell) <= timing.unreachable_after();
+                if is_outage || are_returning {
+                    return Self::On { since, unreachable, fell };
+                }
+                tracing::info!(unreachable, all, "most workers are reachable again");
+                Self::Off
+            }
+            Self::Spent if is_outage => Self::Spent,
+            Self::Off | Self::Spent => Self::Off,
+        }
+    }
+}

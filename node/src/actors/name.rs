@@ -1,0 +1,29 @@
+//! Proposes the first name of this server. See [`capstan_model::labels`].
+
+use std::sync::Arc;
+
+use capstan_model::{command::Command, versions, workers::WorkersCommand};
+use capstan_raft_store::handle::ClusterHandle;
+
+use super::proposals;
+
+/// Returns once this server has a name, or the store has stopped.
+pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
+    let (mut changes, node) = (cluster.watch_nodes(), cluster.node_id());
+    loop {
+        let needs_name = {
+            let view = cluster.view();
+            let state = view.state();
+            (state.allows(versions::BUDGETS) && state.is_known(node)).then(|| state.needs_name(node, &wanted))
+        };
+        match needs_name {
+            Some(false) => return,
+            Some(true) => {
+                let name = Command::Workers(WorkersCommand::NameServer { node, name: wanted.clone() });
+                proposals::commit(&cluster, vec![name], "the name of this node").await;
+            }
+            None if changes.changed().await.is_err() => return,
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The leader's placer. It proposes hosts for the waiting parts of requests, and fails the parts that no machine
+//! has matched for too long. [`capstan_model::auction::parts`] plans both.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_model::{
+    auction::parts,
+    command::Command,
+    state::State,
+    time::Timestamp,
+    workflow::{
+        UNMATCHED_WAIT_MAX,
+        command::{FailUnmatched, PartPlacement, WaitingTry},
+    },
+};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::{Tools, log_clock::LogClock, proposals};
+
+/// The jobs in one command.
+const BATCH: usize = 512;
+/// After a plan, the placer rests this many times as long as the plan took. While the cluster is full, each
+/// report would otherwise cost a search of all machines.
+const REST_FACTOR: u32 = 4;
+/// The time between two searches for unmatched parts.
+const SEARCH_EVERY: Duration = Duration::from_secs(5);
+/// The wait before a plan that changed nothing is proposed again, and between plans during the brake.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+/// Runs for one term.
+pub(super) async fn run(tools: Tools) {
+    tokio::select! {
+        () = place(&tools) => {}
+        () = fail_unmatched(&tools) => {}
+    }
+}
+
+async fn place(tools: &Tools) {
+    let (mut requests, mut nodes) = (tools.cluster.request_changes(), tools.cluster.watch_nodes());
+    let mut last: Vec<PartPlacement> = Vec::new();
+    loop {
+        if tools.cluster.view().state().requests.has_waiting_parts() {
+            let began = tools.clock.monotonic();
+            // While most workers are unreachable at once, the state does not say which ones.
+            let is_braking = tools.workers.is_braking();
+            let plan = parts::plan(tools.cluster.view().state(), !is_braking);
+            let rest = tools.clock.monotonic().saturating_sub(began) * REST_FACTOR;
+            if !plan.is_empty() && plan == last {
+                sleep(TRY_AGAIN).await;
+            }
+            let commands = plan.chunks(BATCH).map(|batch| Command::PlaceParts(batch.to_vec())).collect();
+            proposals::commit(&tools.cluster, commands, "hosts for parts").await;
+            // A timer takes a millisecond at least, which small clusters need not wait.
+            if rest >= Duration::from_millis(1) {
+                sleep(rest).await;
+            }
+            last = plan;
+            if is_braking {
+                sleep(TRY_AGAIN).await;
+            }
+            if is_braking || !last.is_empty() {
+                continue;
+            }
+        }
+        let is_open = tokio::select! {
+            changed = requests.next() => changed.is_some(),
+            changed = nodes.changed() => changed.is_ok(),
+        };
+        if !is_open {
+            return;
+        }
+    }
+}
+
+async fn fail_unmatched(tools: &Tools) {
+    let (mut clock, mut unmatched) = (LogClock::new(tools.clock.monotonic()), Unmatched::default());
+    let mut searches = interval(SEARCH_EVERY);
+    searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        searches.tick().await;
+        let commands = {
+            let view = tools.cluster.view();
+            unmatched.search(view.state(), clock.at(&view, tools.clock.monotonic()))
+        };
+        proposals::commit(&tools.cluster, commands, "the failure of unmatched parts").await;
+    }
+}
+
+/// The log time since which each job has been unmatched in every search. A new leader counts from the start.
+#[derive(Default)]
+struct Unmatched(BTreeMap<WaitingTry, Timestamp>);
+
+impl Unmatched {
+    /// The commands for the jobs whose time is over.
+    fn search(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
+        let found: Vec<_> =
+            parts::unmatched(state).map(|job| (job, self.0.get(&job).copied().unwrap_or(now))).collect();
+        self.0 = found.iter().copied().collect();
+        let due: Vec<_> =
+            found.into_iter().filter(|(_, since)| since.after(UNMATCHED_WAIT_MAX) <= now).collect();
+        let command = |batch: &[(WaitingTry, Timestamp)]| {
+            let (jobs, times): (Vec<_>, Vec<_>) = batch.iter().copied().unzip();
+            Some(Command::FailUnmatched(FailUnmatched { jobs, since: times.into_iter().max()? }))
+        };
+        due.chunks(BATCH).filter_map(command).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! The place where a sequence reads its tries: State for the owner of a request, the assignment for a host.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+
+use capstan_model::{
+    assignment::{Assignment, GivenJob},
+    ids::{JobId, RequestId},
+    workflow::{command::TryId, output::STREAM_BYTES_MAX},
+};
+use capstan_raft_store::handle::View;
+
+use crate::{
+    actors::{Tools, host::HostTools},
+    executor::TryKey,
+    jobs::JobType,
+};
+
+/// The dependencies of sequences. All sequences with the same source share them.
+pub(in crate::actors) struct TryTools {
+    pub(in crate::actors) host: HostTools,
+    pub(in crate::actors) source: Source,
+}
+
+pub(in crate::actors) enum Source {
+    /// The tries that are not placed, and the waits before all retries.
+    Owner(Box<Tools>),
+    /// The placed tries.
+    Host(Rc<RefCell<Arc<Assignment>>>),
+}
+
+/// A source at one moment.
+pub(super) enum Snapshot {
+    Owner(View),
+    Host(Arc<Assignment>),
+}
+
+/// The work that the cluster wants for some jobs.
+#[derive(Default)]
+pub(super) struct Wanted {
+    /// Each with whether it has to stop.
+    pub(super) tries: BTreeMap<TryKey, bool>,
+    /// The failed tries whose retries wait, each with the time that is left.
+    pub(super) retries: BTreeMap<TryKey, Duration>,
+}
+
+impl TryTools {
+    /// Only an owner has retries and children.
+    pub(super) fn owner(&self) -> Option<&Tools> {
+        match &self.source {
+            Source::Owner(tools) => Some(tools),
+            Source::Host(_) => None,
+        }
+    }
+
+    pub(super) fn snapshot(&self) -> Snapshot {
+        match &self.source {
+            Source::Owner(tools) => Snapshot::Owner(tools.cluster.view()),
+            Source::Host(assignment) => Snapshot::Host(Arc::clone(&assignment.borrow())),
+        }
+    }
+
+    pub(super) fn id(&self, TryKey { request, job, try_no, epoch }: TryKey) -> TryId {
+        TryId { request, job, try_no, epoch, incarnation: self.host.link.incarnation() }
+    }
+
+    pub(super) fn wanted(&self, snapshot: &Snapshot, request: RequestId, jobs: &[JobId]) -> Wanted {
+        let (mut wanted, me) = (Wanted::default(), self.host.link.incarnation());
+        for job in jobs {
+            match snapshot {
+                Snapshot::Owner(view) => {
+                    let state = view.state();
+                    let running = state.running_try(me, request, *job).filter(|running| !running.is_placed);
+                    wanted.tries.extend(running.map(|it| (TryKey::from(&it.id), it.stop_requested)));
+                    let waiting = state.requests.retry_wait(me, request, *job);
+                    let left =
+                        waiting.map(|wait| (TryKey::from(&wait.id), wait.until.since(state.log_time())));
+                    wanted.retries.extend(left);
+                }
+                Snapshot::Host(assignment) => {
+                    let given = assignment.tries.get(&(request, *job));
+                    wanted.tries.extend(given.map(|it| (TryKey::from(&it.id), it.stop_requested)));
+                }
+            }
+        }
+        wanted
+    }
+}
+
+impl Snapshot {
+    /// The job of a try, and the bytes of each of its streams that may be kept. `None` if the try is not wanted.
+    pub(super) fn job(&self, id: TryId) -> Option<(Arc<GivenJob>, usize)> {
+        match self {
+            Self::Owner(view) => {
+                let state = view.state();
+                let running =
+                    state.running_try(id.incarnation, id.request, id.job).filter(|it| it.id == id)?;
+                Some((Arc::new(GivenJob::of(state, &running)), running.stream_bytes_max))
+            }
+            // The server that proposes the report cuts the streams further if needed.
+            Self::Host(assignment) => {
+                let given = assignment.tries.get(&(id.request, id.job)).filter(|it| it.id == id)?;
+                Some((Arc::clone(&given.job), STREAM_BYTES_MAX))
+            }
+        }
+    }
+
+    /// Only types that stay with the owner ever have to wait.
+    pub(super) fn is_ready(&self, job_type: &dyn JobType) -> bool {
+        match self {
+            Self::Owner(view) => job_type.is_ready(view.state()),
+            Self::Host(_) => true,
+        }
+    }
+}

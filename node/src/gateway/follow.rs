@@ -1,0 +1,72 @@
+//! Compares each new state with the one before, and wakes the sessions whose assignments may differ.
+//!
+//! Sessions read only states that this task has compared. From a state in between, a session could send a
+//! change that the next state takes back, and the comparison would show neither.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use capstan_model::{assignment, buggify, members::Present, state::State};
+use capstan_raft_store::peer::KnownPeer;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Shared;
+
+/// The pause between two comparisons, in which the changes of a busy cluster add up.
+const PAUSE: Duration = Duration::from_millis(5);
+/// The pause of a gateway that lags, in simulations.
+const LONG_PAUSE: Duration = Duration::from_millis(300);
+/// The pause between two updates of networks. One change there may concern every worker.
+const NETWORKS_PAUSE: Duration = Duration::from_millis(250);
+/// Without changes, the task checks this often whether any worker is left.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(super) struct Followed {
+    pub(super) state: Arc<State>,
+    pub(super) servers: Arc<[KnownPeer]>,
+}
+
+pub(super) async fn run(shared: Arc<Shared>) {
+    loop {
+        shared.sessions.any().await;
+        follow(&shared).await;
+        shared.followed.send_replace(None);
+    }
+}
+
+/// Returns when the last session has ended.
+async fn follow(shared: &Shared) {
+    let mut applied = shared.parts.cluster.watch();
+    let (mut networks, mut networks_due) = (BTreeSet::new(), Instant::now());
+    while !shared.sessions.is_empty() {
+        applied.mark_unchanged();
+        let state = Arc::new(shared.parts.cluster.view().state().clone());
+        let servers = servers(&state);
+        let now = Followed { state: Arc::clone(&state), servers: Arc::clone(&servers) };
+        match shared.followed.send_replace(Some(now)) {
+            Some(before) if before.servers == servers => {
+                let changed = assignment::changed(&before.state, &state).into_iter();
+                changed.filter_map(|node| shared.sessions.get(node)).for_each(|session| session.mark_stale());
+                networks.extend(assignment::changed_networks(&before.state, &state));
+            }
+            _ => shared.sessions.all().iter().for_each(|session| session.mark_stale()),
+        }
+        if !networks.is_empty() && networks_due <= Instant::now() {
+            let members = shared.sessions.all().into_iter().filter(|session| session.is_in_any(&networks));
+            members.for_each(|session| session.mark_stale());
+            (networks, networks_due) = (BTreeSet::new(), Instant::now() + NETWORKS_PAUSE);
+        }
+        sleep(if buggify!("buggify: a gateway follows the state late") { LONG_PAUSE } else { PAUSE }).await;
+        let until = if networks.is_empty() { Instant::now() + IDLE_AFTER } else { networks_due };
+        // The sender lives as long as the handle.
+        let _ = timeout_at(until, applied.changed()).await;
+    }
+}
+
+fn servers(state: &State) -> Arc<[KnownPeer]> {
+    let peer = |(node, member): (_, &Present)| {
+        let address = state.nodes.get(&node).map_or(&member.address, |record| &record.peer_address);
+        KnownPeer { node, key: Some(member.key), address: Arc::clone(address) }
+    };
+    state.members.present().map(peer).collect()
+}

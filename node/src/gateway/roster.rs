@@ -1,0 +1,200 @@
+//! The leader's table of the heartbeats of workers, for one term. Heartbeats never enter the log.
+//!
+//! The proof of `docs/adr/0005` holds for workers because of three rules. A heartbeat is recorded before it
+//! is acknowledged, so its lease begins before its silence. Only a leader with a recent quorum records any.
+//! And after [`Table::give_up`] the incarnation gets no acknowledgement in this term.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_model::{
+    command::NodeJoined,
+    ids::{Incarnation, NodeId},
+    sometimes,
+    state::State,
+};
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    timing::{Timing, WorkerTiming},
+};
+use capstan_types::cluster::WorkerHealth;
+
+use super::{
+    heartbeats::{Batch, Relayed},
+    protocol::Closure,
+    sessions::lock,
+};
+
+/// Connects the gateway of the leader with its actors. Cheap to clone.
+#[derive(Clone)]
+pub struct Roster {
+    timing: WorkerTiming,
+    table: Arc<Mutex<Table>>,
+}
+
+pub(crate) struct Table {
+    term: u64,
+    timing: WorkerTiming,
+    heard: BTreeMap<NodeId, Heard>,
+    given_up: BTreeMap<NodeId, Incarnation>,
+    /// New incarnations with their newest versions, until the liveness actor takes them.
+    pub(crate) joining: BTreeMap<NodeId, (NodeJoined, u32)>,
+    /// From the last poll of the liveness actor.
+    pub(crate) summary: WorkerHealth,
+}
+
+/// The last heartbeat of a worker.
+pub(crate) struct Heard {
+    pub(crate) incarnation: Incarnation,
+    /// The time of its arrival, on the monotonic clock.
+    pub(crate) at: Duration,
+    pub(super) gateway: NodeId,
+    /// Whether its gateway has since reported the worker as gone. Otherwise the gateway may be what failed.
+    pub(crate) is_gone: bool,
+    pub(crate) has_alarm: bool,
+    pub(crate) has_other_binary: bool,
+}
+
+/// For a node without a gateway.
+impl Default for Roster {
+    fn default() -> Self {
+        Self::new(Timing::default().workers())
+    }
+}
+
+impl Roster {
+    pub(super) fn new(timing: WorkerTiming) -> Self {
+        Self { timing, table: Arc::new(Mutex::new(Table::new(0, timing))) }
+    }
+
+    pub fn timing(&self) -> WorkerTiming {
+        self.timing
+    }
+
+    /// On the leader: whether it judges no worker, because most are unreachable at once. Nothing should be
+    /// placed on workers then, and nothing should fail for lack of them.
+    pub fn is_braking(&self) -> bool {
+        lock(&self.table).summary.brake
+    }
+
+    /// On the leader: whether this incarnation has sent a heartbeat in this term.
+    pub(crate) fn has_heard(&self, incarnation: Incarnation) -> bool {
+        lock(&self.table).heard(incarnation.node).is_some_and(|heard| heard.incarnation == incarnation)
+    }
+
+    /// The table of a term; `None` if a later term has begun.
+    pub(crate) fn of_term(&self, term: u64) -> Option<MutexGuard<'_, Table>> {
+        let mut table = lock(&self.table);
+        if table.term < term {
+            *table = Table::new(term, self.timing);
+        }
+        (table.term == term).then_some(table)
+    }
+
+    /// The table of the present term; `None` unless this node leads.
+    pub(super) fn of_leader(&self, cluster: &ClusterHandle) -> Option<MutexGuard<'_, Table>> {
+        let term = *cluster.leadership().borrow();
+        self.of_term(term?)
+    }
+}
+
+impl Table {
+    pub(crate) fn new(term: u64, timing: WorkerTiming) -> Self {
+        let (heard, given_up, joining, summary) = Default::default();
+        Self { term, timing, heard, given_up, joining, summary }
+    }
+
+    pub(crate) fn heard(&self, node: NodeId) -> Option<&Heard> {
+        self.heard.get(&node)
+    }
+
+    /// Acknowledges no more heartbeats of an incarnation. Call it before its loss is proposed, under the same
+    /// lock as the judgement.
+    pub(crate) fn give_up(&mut self, incarnation: Incarnation) {
+        self.given_up.insert(incarnation.node, incarnation);
+    }
+
+    pub(crate) fn has_given_up(&self, incarnation: Incarnation) -> bool {
+        self.given_up.get(&incarnation.node) == Some(&incarnation)
+    }
+
+    /// Drops what the state has made unnecessary: it refuses lost incarnations and removed workers itself.
+    pub(crate) fn prune(&mut self, state: &State) {
+        self.given_up
+            .retain(|node, it| state.record(*node).is_some_and(|now| now.incarnation == *it && !now.lost));
+        if self.heard.len() > state.workers.len() {
+            self.heard.retain(|node, _| !state.is_gone(*node));
+        }
+    }
+
+    /// Records the batch of a gateway, and returns a verdict for each heartbeat.
+    pub(crate) fn receive(
+        &mut self,
+        state: &State,
+        gateway: NodeId,
+        batch: Batch,
+        now: Duration,
+    ) -> Vec<Result<(), Closure>> {
+        for incarnation in batch.gone {
+            if let Some(heard) = self.heard.get_mut(&incarnation.node) {
+                heard.is_gone |= heard.gateway == gateway && heard.incarnation == incarnation;
+            }
+        }
+        let record = |heartbeat: Relayed| {
+            self.check(state, &heartbeat, now)?;
+            let Relayed { incarnation, disk, has_alarm, has_other_binary, joining } = heartbeat;
+            let heard = Heard { incarnation, at: now, gateway, is_gone: false, has_alarm, has_other_binary };
+            self.heard.insert(incarnation.node, heard);
+            let is_new =
+                || state.record(incarnation.node).is_none_or(|known| known.incarnation != incarnation);
+            if let Some((facts, newest)) = joining.filter(|_| is_new()).map(|joining| *joining) {
+                let joined = NodeJoined {
+                    incarnation,
+                    disk,
+                    peer_address: facts.peer_address,
+                    http_address: facts.http_address,
+                    slots: facts.slots,
+                    job_types: facts.job_types,
+                };
+                self.joining.insert(incarnation.node, (joined, newest));
+            }
+            Ok(())
+        };
+        batch.heartbeats.into_iter().map(record).collect()
+    }
+
+    fn check(&self, state: &State, heartbeat: &Relayed, now: Duration) -> Result<(), Closure> {
+        let (incarnation, node) = (heartbeat.incarnation, heartbeat.incarnation.node);
+        match state.workers.get(node) {
+            Some(worker) if !worker.is_revoked => {}
+            None if !state.is_gone(node) => return Err(Closure::Retry("the leader lags behind".to_owned())),
+            _ => return Err(Closure::Revoked),
+        }
+        let (record, heard) = (state.record(node), self.heard.get(&node));
+        let is_overtaken = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
+        if record.is_some_and(|record| record.disk != heartbeat.disk || is_overtaken(record.incarnation))
+            || heard.is_some_and(|heard| is_overtaken(heard.incarnation))
+        {
+            return Err(Closure::Refused(format!(
+                "worker {node} has been started from another copy of this data directory\n\
+                 next: delete this copy, and join this machine with a token"
+            )));
+        }
+        let is_lost = record.is_some_and(|record| record.lost && record.incarnation == incarnation);
+        if is_lost || self.has_given_up(incarnation) {
+            sometimes!("a worker returns after it was declared lost");
+            return Err(Closure::Lost);
+        }
+        let is_connected = |heard: &Heard| {
+            !heard.is_gone && now.saturating_sub(heard.at) <= self.timing.connection_idle_max()
+        };
+        if heard.is_some_and(|heard| heard.incarnation != incarnation && is_connected(heard)) {
+            sometimes!("a worker connects while its former incarnation seems connected");
+            return Err(Closure::Duplicate);
+        }
+        Ok(())
+    }
+}

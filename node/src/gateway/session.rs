@@ -1,0 +1,316 @@
+//! Serves one connection of a worker, in one task.
+//!
+//! The session computes the next assignment only when the last one is on its way. So a slow worker gets one
+//! merged difference, and costs no memory for a queue.
+
+use std::{collections::BTreeMap, convert::Infallible, mem, pin::pin, sync::Arc};
+
+use capstan_model::{assignment::Assignment, ids::NodeId, sometimes};
+use capstan_raft_store::peer::KnownPeer;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until, timeout},
+};
+
+use super::{
+    Shared,
+    follow::Followed,
+    protocol::{CALLS_MAX, Closure, FromWorker, Heartbeat, Hello, Numbered, Response, ToWorker},
+    requests::{Rate, Requests},
+    sessions::{Call, Mail, Mailbox},
+    wire::{Wire, WireError},
+};
+
+/// The largest hello. Its facts enter the log.
+const HELLO_BYTES_MAX: usize = 16 * 1024;
+/// The most characters of a worker's error that a caller or the log gets.
+const REASON_CHARS_MAX: usize = 500;
+/// The heartbeats that may arrive at once, after a delay in the network.
+const HEARTBEAT_BURST: u32 = 100;
+
+/// Why a session ends.
+enum End {
+    Closed(Closure),
+    Wire(WireError),
+    /// No heartbeat has arrived in time.
+    Idle,
+}
+
+impl From<WireError> for End {
+    fn from(error: WireError) -> Self {
+        Self::Wire(error)
+    }
+}
+
+fn invalid(reason: impl ToString) -> End {
+    End::Wire(WireError::invalid(reason))
+}
+
+struct Session<'a> {
+    shared: &'a Arc<Shared>,
+    mailbox: &'a Arc<Mailbox>,
+    wire: &'a mut Wire,
+    hello: Arc<Hello>,
+    heard: Instant,
+    heartbeats: Rate,
+    /// The time of the last acknowledgement. Before the first one, the worker gets nothing.
+    acknowledged: Option<Instant>,
+    /// What the worker has once it has read all messages.
+    assignment: Option<Arc<Assignment>>,
+    servers: Arc<[KnownPeer]>,
+    is_stale: bool,
+    requests: Requests,
+    /// The calls that await their replies, by id.
+    calls: BTreeMap<u64, oneshot::Sender<Result<Numbered, String>>>,
+    last_call: u64,
+}
+
+/// Removes a session from the gateway, also if its task is dropped.
+struct Registration<'a>(&'a Shared, Arc<Mailbox>);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.sessions.end(&self.1);
+        self.0.queue.remove(&self.1);
+    }
+}
+
+/// Serves a worker until the connection ends. Returns what the worker should be told.
+pub(super) async fn run(shared: &Arc<Shared>, node: NodeId, wire: &mut Wire) -> Option<Closure> {
+    let registration = Registration(shared, shared.sessions.open(node));
+    let mailbox = &registration.1;
+    let greeted = timeout(shared.roster.timing().connection_idle_max(), greet(mailbox, wire)).await;
+    let (end, gone) = match greeted.unwrap_or(Err(End::Idle)) {
+        Ok((hello, heartbeat)) => {
+            let mut session = Session::new(shared, mailbox, wire, hello);
+            let Err(end) = session.serve(heartbeat).await;
+            let gone = session.is_gone(&end).then_some(session.hello.incarnation);
+            (end, gone)
+        }
+        Err(end) => (end, None),
+    };
+    // A heartbeat that followed the report would take it back.
+    drop(registration);
+    if let Some(incarnation) = gone {
+        shared.queue.report_gone(incarnation);
+    }
+    match end {
+        End::Closed(closure) => {
+            tracing::debug!(%node, %closure, "closing the connection of a worker");
+            Some(closure)
+        }
+        End::Wire(error @ WireError::Invalid(_)) => {
+            let reason = printable(&error.to_string());
+            tracing::warn!(%node, reason, "closing the connection of a worker");
+            Some(Closure::Retry(reason))
+        }
+        End::Wire(WireError::Disconnected(_)) | End::Idle => None,
+    }
+}
+
+/// Waits for the first message.
+async fn greet(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>, Heartbeat), End> {
+    let (hello, heartbeat) = loop {
+        tokio::select! {
+            biased;
+            mail = mailbox.take() => mail.closure.map_or(Ok(()), |closure| Err(End::Closed(closure)))?,
+            received = wire.advance() => match received? {
+                Some((FromWorker::Hello(hello, heartbeat), bytes)) if bytes <= HELLO_BYTES_MAX => {
+                    break (hello, heartbeat);
+                }
+                Some(_) => return Err(invalid(format!("expected a hello of up to {HELLO_BYTES_MAX} bytes"))),
+                None => {}
+            },
+        }
+    };
+    if hello.incarnation.node != mailbox.node {
+        return Err(invalid(format!("its key is not that of node {}", hello.incarnation.node)));
+    }
+    let facts = &hello.facts;
+    let addresses = [&facts.peer_address, &facts.http_address];
+    if facts.job_types.iter().chain(addresses).any(|string| string.contains(char::is_control)) {
+        return Err(invalid("its job types or addresses have control characters"));
+    }
+    Ok((hello, heartbeat))
+}
+
+impl<'a> Session<'a> {
+    fn new(
+        shared: &'a Arc<Shared>,
+        mailbox: &'a Arc<Mailbox>,
+        wire: &'a mut Wire,
+        hello: Box<Hello>,
+    ) -> Self {
+        Self {
+            shared,
+            mailbox,
+            wire,
+            hello: hello.into(),
+            heard: Instant::now(),
+            heartbeats: Rate::new(shared.roster.timing().heartbeat / 10, HEARTBEAT_BURST),
+            acknowledged: None,
+            assignment: None,
+            servers: Arc::default(),
+            is_stale: true,
+            requests: Requests::default(),
+            calls: BTreeMap::new(),
+            last_call: 0,
+        }
+    }
+
+    async fn serve(&mut self, first: Heartbeat) -> Result<Infallible, End> {
+        self.shared.queue.push(self.mailbox, &self.hello, first);
+        let mut idle = pin!(sleep_until(self.idle_at()));
+        loop {
+            if self.acknowledged.is_some() && !self.wire.is_busy() {
+                self.send_due()?;
+            }
+            tokio::select! {
+                biased;
+                mail = self.mailbox.take() => self.read(mail)?,
+                () = self.requests.finish_one() => {}
+                received = self.wire.advance() => {
+                    if let Some((message, bytes)) = received? {
+                        self.receive(message, bytes)?;
+                    }
+                }
+                () = &mut idle => {
+                    if self.idle_at() <= Instant::now() {
+                        return Err(End::Idle);
+                    }
+                    idle.as_mut().reset(self.idle_at());
+                }
+            }
+        }
+    }
+
+    fn idle_at(&self) -> Instant {
+        self.heard + self.shared.roster.timing().connection_idle_max()
+    }
+
+    /// Whether the end shows that the worker has failed. It does not if this gateway was too slow for the
+    /// worker, or was paused itself: then all its workers need time to reconnect.
+    fn is_gone(&self, end: &End) -> bool {
+        let timing = self.shared.roster.timing();
+        self.acknowledged.is_some_and(|acknowledged| match end {
+            End::Wire(_) => acknowledged.elapsed() < timing.response_max(),
+            End::Idle => self.idle_at().elapsed() < timing.heartbeat,
+            End::Closed(_) => false,
+        })
+    }
+
+    fn read(&mut self, mail: Mail) -> Result<(), End> {
+        self.is_stale |= mail.is_stale;
+        if let Some(acknowledgement) = mail.acknowledged {
+            if self.acknowledged.replace(Instant::now()).is_none() {
+                self.shared.sessions.admit(self.mailbox);
+            }
+            self.wire.send_urgent(&ToWorker::Acknowledged(acknowledgement));
+            // A server that has not reached the worker's index gets no mail when it does.
+            self.is_stale |= self.assignment.is_none();
+        }
+        for Call { request, time_max, reply } in mail.calls {
+            if self.calls.len() >= CALLS_MAX {
+                _ = reply.send(Err(format!("it has not replied to {CALLS_MAX} earlier calls")));
+                continue;
+            }
+            self.last_call += 1;
+            self.calls.insert(self.last_call, reply);
+            self.wire.send(&ToWorker::Call(self.last_call, request, time_max));
+        }
+        mail.closure.map_or(Ok(()), |closure| Err(End::Closed(closure)))
+    }
+
+    fn receive(&mut self, message: FromWorker, bytes: usize) -> Result<(), End> {
+        match message {
+            FromWorker::Hello(..) => return Err(invalid("a second hello")),
+            FromWorker::Heartbeat(heartbeat) => {
+                if self.heartbeats.take(bytes) > Instant::now() {
+                    return Err(invalid("too many heartbeats"));
+                }
+                self.heard = Instant::now();
+                self.shared.queue.push(self.mailbox, &self.hello, heartbeat);
+            }
+            FromWorker::Request(id, request) => {
+                let assignment =
+                    self.assignment.clone().ok_or_else(|| invalid("a request came too early"))?;
+                let response = Arc::clone(self.shared).respond(self.hello.incarnation, assignment, request);
+                self.requests.begin(id, bytes, response)?;
+            }
+            FromWorker::Reply(id, reply) => {
+                let caller = self.calls.remove(&id).ok_or_else(|| invalid("a reply without a call"))?;
+                // The caller may have given up.
+                _ = caller.send(reply.map_err(|reason| printable(&reason)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the changes of the assignment, and then the responses that are ready.
+    fn send_due(&mut self) -> Result<(), End> {
+        let responses = self.requests.take_finished();
+        let reported = responses.iter().filter_map(|(_, response)| match **response {
+            Response::Reported(_, index) => Some(index),
+            _ => None,
+        });
+        let reported = reported.max().unwrap_or(0);
+        if mem::take(&mut self.is_stale) || self.assignment.as_ref().is_some_and(|sent| sent.index < reported)
+        {
+            self.send_assignment(reported)?;
+        }
+        for (id, response) in responses {
+            self.wire.send(&ToWorker::Response(id, response));
+        }
+        Ok(())
+    }
+
+    /// Sends what has changed. If only the index has, it is sent only to a worker that lacks `reported`.
+    fn send_assignment(&mut self, reported: u64) -> Result<(), End> {
+        let followed = self.shared.followed.borrow().clone();
+        let Some(Followed { state, servers }) = followed.filter(|it| it.state.index() >= self.hello.index)
+        else {
+            sometimes!("a gateway lacks the state that its worker has seen");
+            return Ok(());
+        };
+        let me = self.hello.incarnation;
+        if state.is_gone(me.node) || state.workers.get(me.node).is_some_and(|worker| worker.is_revoked) {
+            return Err(End::Closed(Closure::Revoked));
+        }
+        if servers != self.servers {
+            self.wire.send(&ToWorker::Servers(servers.to_vec()));
+            self.servers = servers;
+        }
+        let (now, message) = match &self.assignment {
+            Some(sent) => {
+                let now = sent.refreshed(&state, me);
+                let difference = sent.difference(&now);
+                if difference.is_empty() && sent.index >= reported {
+                    return Ok(());
+                }
+                (now, ToWorker::Difference(difference.into()))
+            }
+            None => {
+                let now = Assignment::of(&state, me);
+                let is_known = now.hash() == self.hello.hash;
+                sometimes!("a worker reconnects and keeps its assignment", is_known);
+                let message = match is_known {
+                    true => ToWorker::Difference(now.difference(&now).into()),
+                    false => ToWorker::Assignment(now.clone().into()),
+                };
+                (now, message)
+            }
+        };
+        self.wire.send(&message);
+        if self.mailbox.set_networks(now.networks.keys().cloned().collect()) {
+            // One of them may have changed before the mailbox named it.
+            self.mailbox.mark_stale();
+        }
+        self.assignment = Some(Arc::new(now));
+        Ok(())
+    }
+}
+
+/// A string of a worker, fit for a log or a terminal.
+fn printable(reason: &str) -> String {
+    reason.chars().take(REASON_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

@@ -1,0 +1,69 @@
+//! The connection between the actors that run work and the cluster.
+//!
+//! They read an [`Assignment`] and send [`Report`]s. [`ServerLink`] serves both from the state of this node. A
+//! worker gets both through its gateway.
+
+mod server;
+
+use std::sync::Arc;
+
+use capstan_api::ports::SecretError;
+use capstan_model::{
+    assignment::{Assignment, ForeignReport, Networks, Report},
+    ids::Incarnation,
+    rejection::Rejection,
+    secrets::SecretName,
+};
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+pub use self::server::{ServerLink, propose};
+
+pub trait Link: Send + Sync {
+    fn incarnation(&self) -> Incarnation;
+
+    /// The newest assignment. It never goes back.
+    fn assignment(&self) -> Arc<Assignment>;
+
+    /// Changes when the assignment or the networks may have changed. The value is a log index.
+    fn changes(&self) -> watch::Receiver<u64>;
+
+    /// The networks that containers on this machine may call.
+    fn networks(&self) -> Networks {
+        self.assignment().networks.clone()
+    }
+
+    /// One attempt. It succeeds when the report is committed or refused, and [`Self::assignment`] has reached that
+    /// log index. Otherwise a cell would forget an ended task, still find it assigned, and start it again.
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>>;
+
+    /// The value of a secret. A worker gets only those that its assignment names, and keeps none.
+    fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>>;
+}
+
+/// The final result of a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reported {
+    Accepted,
+    /// Apply has refused it, usually because the work is over.
+    Rejected(Rejection),
+    /// It did not enter the log.
+    Foreign(ForeignReport),
+}
+
+/// Why a report is not committed, or its outcome is unknown. Sending it again is safe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{0}")]
+pub struct ReportError(pub String);
+
+impl Reported {
+    /// The reason for a refusal.
+    pub fn refusal(&self) -> Option<String> {
+        match self {
+            Self::Accepted => None,
+            Self::Rejected(rejection) => Some(rejection.to_string()),
+            Self::Foreign(foreign) => Some(foreign.to_string()),
+        }
+    }
+}

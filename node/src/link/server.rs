@@ -1,0 +1,137 @@
+//! The link of a server: its own state, and its own proposals.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use capstan_api::ports::{SecretError, SecretKeys};
+use capstan_model::{
+    assignment::{Assignment, Networks, Report},
+    ids::Incarnation,
+    lrp::{Lrps, network},
+    secrets::SecretName,
+    state::State,
+    task::Tasks,
+};
+use capstan_raft_store::{
+    handle::{ClusterHandle, ProposeOptions},
+    ports::Entropy,
+};
+use futures::future::{BoxFuture, FutureExt};
+use tokio::sync::watch;
+
+use super::{Link, ReportError, Reported};
+
+/// Computes the assignment when an actor asks for it. So it is always as new as the state, and log entries about
+/// variables or other requests cost nothing.
+pub struct ServerLink {
+    cluster: ClusterHandle,
+    secret_keys: Arc<dyn SecretKeys>,
+    entropy: Arc<dyn Entropy>,
+    newest: Mutex<Newest>,
+    changes: watch::Sender<u64>,
+}
+
+/// An assignment, and the LRPs and tasks that it comes from.
+#[derive(Default)]
+struct Newest {
+    assignment: Arc<Assignment>,
+    lrps: Lrps,
+    tasks: Tasks,
+}
+
+impl ServerLink {
+    pub fn new(cluster: ClusterHandle, secret_keys: Arc<dyn SecretKeys>, entropy: Arc<dyn Entropy>) -> Self {
+        Self { cluster, secret_keys, entropy, newest: Mutex::default(), changes: watch::Sender::new(0) }
+    }
+
+    /// Announces all changes but those of requests, until the store has ended.
+    pub(crate) async fn follow(&self) {
+        let mut nodes = self.cluster.watch_nodes();
+        while nodes.changed().await.is_ok() {
+            self.changes.send_replace(*nodes.borrow_and_update());
+        }
+    }
+
+    /// Announces the changes of placed tries. The owner of requests calls it after each change, which saves a task
+    /// that would wake for every job.
+    pub(crate) fn follow_requests(&self, state: &State) {
+        let me = self.cluster.incarnation();
+        let is_host = state.placed_under(me).next().is_some() || state.workspaces_of(me).next().is_some();
+        let was_host = |known: &Assignment| !known.tries.is_empty() || !known.workspaces.is_empty();
+        if is_host || was_host(&self.newest().assignment) {
+            self.assignment();
+        }
+    }
+
+    fn newest(&self) -> MutexGuard<'_, Newest> {
+        self.newest.lock().expect("no holder panics")
+    }
+}
+
+impl Link for ServerLink {
+    fn incarnation(&self) -> Incarnation {
+        self.cluster.incarnation()
+    }
+
+    fn assignment(&self) -> Arc<Assignment> {
+        // The view is taken under the lock, so that it is not older than the last one.
+        let mut newest = self.newest();
+        let (view, me, known) = (self.cluster.view(), self.incarnation(), Arc::clone(&newest.assignment));
+        let state = view.state();
+        if state.index() == known.index {
+            return known;
+        }
+        let now = if state.lrps.is_unchanged(&newest.lrps) && state.tasks.is_unchanged(&newest.tasks) {
+            known.refreshed_without_cell(state, me)
+        } else {
+            (newest.lrps, newest.tasks) = (state.lrps.clone(), state.tasks.clone());
+            known.refreshed(state, me)
+        };
+        if !now.tries.ptr_eq(&known.tries) || now.workspaces != known.workspaces {
+            self.changes.send_replace(now.index);
+        }
+        newest.assignment = Arc::new(now);
+        Arc::clone(&newest.assignment)
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    /// All of them, because the assignment lacks the jobs that this node runs as an owner.
+    fn networks(&self) -> Networks {
+        let view = self.cluster.view();
+        network::all(&view.state().lrps).map(|(name, members)| (name, Arc::new(members))).collect()
+    }
+
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+        let has_draw = matches!(report, Report::Crashed { .. } | Report::Stopped { .. });
+        let (cluster, draw) = (self.cluster.clone(), if has_draw { self.entropy.u128() } else { 0 });
+        async move { Ok(propose(&cluster, report, cluster.incarnation(), draw).await?.0) }.boxed()
+    }
+
+    fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
+        let (view, keys) = (self.cluster.view(), Arc::clone(&self.secret_keys));
+        async move { keys.reveal(view.state(), &name).await }.boxed()
+    }
+}
+
+/// Proposes the report of a server or a worker, and waits until this node has applied it. Returns the result with
+/// its log index. `draw` is a random number.
+///
+/// # Errors
+/// The report is not committed yet.
+pub async fn propose(
+    cluster: &ClusterHandle,
+    report: Report,
+    from: Incarnation,
+    draw: u128,
+) -> Result<(Reported, u64), ReportError> {
+    let command = report.into_command(cluster.view().state(), from, draw);
+    let command = match command {
+        Ok(command) => command,
+        Err(foreign) => return Ok((Reported::Foreign(foreign), cluster.view().index())),
+    };
+    let committed = cluster.propose(command, ProposeOptions::progress()).await;
+    let committed = committed.map_err(|error| ReportError(error.to_string()))?;
+    Ok((committed.reply.map_or_else(Reported::Rejected, |_| Reported::Accepted), committed.index))
+}

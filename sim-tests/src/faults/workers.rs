@@ -1,0 +1,184 @@
+//! Faults of workers and of their gateways.
+//!
+//! Workers also get the faults of servers that need no disk: see [`of_machines`].
+
+use std::time::Duration;
+
+use capstan_model::{assignment::Assignment, ids::NodeId, sometimes};
+use capstan_raft_store::{peer::Channel, timing::WorkerTiming};
+use rand::RngExt;
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
+use tokio::time::timeout;
+
+use super::{
+    Blow, ClockFault, Draw, Fault, GuidedFault, Kind, NetworkFault, OperatorFault, ProcessFault, Strike,
+    Target, failpoint, network::apart, staged,
+};
+use crate::{disk::Loss, net::Place, restart_load::Mishap};
+
+/// A worker that is cut off for this much longer than the limit has been declared lost.
+const LOST_WITHIN: Duration = Duration::from_secs(3);
+/// A fault waits for reports this much longer than it lasts.
+const WAITS_LONGER: Duration = Duration::from_secs(6);
+/// The connections of all workers break this often while a server lags.
+const RECONNECTIONS: usize = 4;
+/// Gateways serve with a lag of up to five seconds.
+const RECONNECTS_EVERY: Duration = Duration::from_secs(1);
+
+/// Each number chooses a worker, counted round.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
+#[strum(prefix = "fault: ", serialize_all = "kebab-case")]
+pub enum WorkerFault {
+    /// The gateway of a worker is killed. The worker then reaches no server for one and a half times the silence
+    /// after which its instances would move if it had failed itself.
+    GatewayLost(u64),
+    /// A follower receives no entries, and all workers reconnect a few times. Then it is the only server that any worker reaches.
+    GatewayLags(u64),
+    /// The worker with the process that will run for longest, and its gateway, are cut off from all others until
+    /// the worker is declared lost.
+    ApartWithGateway,
+    /// That worker alone is cut off until it is declared lost.
+    RunnerApart,
+    /// The connection of a worker breaks whenever the end of some of its work is committed, so it gets no response.
+    BreaksAfterCommit(u64),
+    /// A second process starts on a copy of a worker's data directory.
+    Copied(u64),
+    /// No worker reaches any server for this many milliseconds.
+    AllWorkersApart(u64),
+}
+
+pub(super) const KINDS: &[Kind] = &[
+    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLost(number(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLags(number(draw)))),
+    Kind::new(|_| Fault::Worker(WorkerFault::ApartWithGateway)),
+    Kind::new(|_| Fault::Worker(WorkerFault::RunnerApart)),
+    Kind::new(|draw| Fault::Worker(WorkerFault::BreaksAfterCommit(number(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::Copied(number(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::AllWorkersApart(draw.log_uniform(1e3, 2e4) as u64))),
+];
+
+/// The places that a worker passes.
+const OF_HOSTS: &[&str] = &[
+    "try: claimed, not started",
+    "try: started",
+    "try: ended, not reported",
+    "try: reported, not forgotten",
+    "instance: given, not started",
+    "instance: ended, not reported",
+];
+
+fn number(draw: &mut Draw) -> u64 {
+    draw.rng.random_range(0..8)
+}
+
+/// A fault that servers have too, at a worker.
+pub(super) fn of_machines(draw: &mut Draw) -> Fault {
+    let target = Target::Worker(number(draw));
+    let (ms, spares) = (draw.log_uniform(1e3, 2e4) as u64, draw.rng.random_range(0..3));
+    match draw.rng.random_range(0..19) {
+        0 => Fault::Process(ProcessFault::Kill(target)),
+        1 => Fault::Process(ProcessFault::PowerLoss(target)),
+        2 => Fault::Process(ProcessFault::CrashLoop(target, 3, ms / 8)),
+        3 => Fault::Process(ProcessFault::LongPause(target, ms)),
+        4 => Fault::Process(ProcessFault::Slow(target, 40)),
+        5 => Fault::Process(ProcessFault::Scarcity(target, 500)),
+        6 if draw.rng.random_bool(0.3) => Fault::Process(ProcessFault::MachinePause(target, ms)),
+        6 => Fault::Clock(ClockFault::Drift(target, draw.rng.random_range(910..=1_090))),
+        7 => Fault::Clock(ClockFault::WallOff(target, draw.rng.random_range(-3_600_000..3_600_000))),
+        8 => Fault::Network(NetworkFault::Isolate(target)),
+        9 => Fault::Network(NetworkFault::Mute(target)),
+        10 => Fault::Network(NetworkFault::Deafen(target)),
+        11 => Fault::Network(NetworkFault::Lag(target, ms / 20)),
+        12 => Fault::Network(NetworkFault::Mtu(target, 250)),
+        13 => Fault::Operator(OperatorFault::LongDrain(target, ms)),
+        14 => Fault::Operator(OperatorFault::Leave(target)),
+        15 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::None)),
+        16 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::draw(&mut draw.rng))),
+        17 => {
+            let (place, blow) = (staged::one_of(draw, OF_HOSTS), staged::blow(draw));
+            Fault::Guided(GuidedFault::StrikeAt { place, whom: Some(target), spares, blow })
+        }
+        _ => {
+            let place = staged::one_of(draw, failpoint::OF_WORKERS);
+            Fault::Guided(GuidedFault::StrikeAt { place, whom: None, spares, blow: Blow::Kill })
+        }
+    }
+}
+
+impl WorkerFault {
+    pub(super) async fn carry_out(self, strike: Strike) {
+        let machines = &strike.world.machines;
+        let (workers, timing) = (machines.workers(), strike.world.timing().workers());
+        if workers.is_empty() {
+            return;
+        }
+        let servers: Vec<Place> = machines.net.nodes().collect();
+        let chosen = |which| strike.resolve(Target::Worker(which));
+        match self {
+            Self::GatewayLost(which) => {
+                let Some(gateway) = machines.net.gateway_of(chosen(which)) else { return };
+                strike.stop_node(gateway, Loss::Process);
+                strike.under(apart(&[chosen(which)], &servers), timing.silent_after() * 3 / 2).await;
+            }
+            Self::GatewayLags(which) => strike.lag(strike.resolve(Target::Follower(which)), &workers).await,
+            Self::ApartWithGateway => strike.runner_apart(timing, true).await,
+            Self::RunnerApart => strike.runner_apart(timing, false).await,
+            Self::BreaksAfterCommit(which) => {
+                // It never ends by itself.
+                let _ = timeout(strike.lasts + WAITS_LONGER, strike.break_after_commits(chosen(which))).await;
+            }
+            Self::Copied(which) => {
+                // A copy that is not refused has taken the place of the worker. Its operator then ends it.
+                let patience = timing.connection_idle_max() * 4;
+                let _ = timeout(patience, strike.world.run_copy(chosen(which))).await;
+            }
+            Self::AllWorkersApart(ms) => {
+                strike.under(apart(&workers, &servers), Duration::from_millis(ms)).await
+            }
+        }
+    }
+}
+
+impl Strike {
+    async fn lag(&self, laggard: Place, workers: &[Place]) {
+        let lagging = self.cut_to(laggard, Channel::Raft);
+        let net = &self.world.machines.net;
+        let disconnect = || workers.iter().for_each(|worker| net.break_pipes(*worker));
+        // A worker gets the newest index from one server, and may choose the laggard next.
+        for _ in 0..RECONNECTIONS {
+            self.under(lagging.clone(), RECONNECTS_EVERY).await;
+            disconnect();
+        }
+        let others: Vec<Place> = self.others(laggard).collect();
+        self.under([lagging, apart(workers, &others)].concat(), self.lasts).await;
+    }
+
+    async fn runner_apart(&self, timing: WorkerTiming, has_gateway: bool) {
+        let (machines, silence) = (&self.world.machines, timing.lost_after + LOST_WITHIN);
+        let Some(worker) = self.runner_among(silence, |node| machines.is_worker(node)).await else { return };
+        let gateway = machines.net.gateway_of(worker).filter(|_| has_gateway);
+        let side: Vec<Place> = gateway.into_iter().chain([worker]).collect();
+        let others: Vec<Place> = machines.all().into_iter().filter(|node| !side.contains(node)).collect();
+        self.during(apart(&side, &others), silence).await;
+    }
+
+    async fn break_after_commits(&self, worker: Place) {
+        let machines = &self.world.machines;
+        let count = || {
+            let state = machines.oracle.committed_state();
+            let given = state.record(NodeId(worker)).map(|record| Assignment::of(&state, record.incarnation));
+            given.map_or([0; 3], |given| [given.tries.len(), given.tasks.len(), given.instances.len()])
+        };
+        let mut before = count();
+        loop {
+            machines.oracle.next_commit().await;
+            let now = count();
+            if now.iter().zip(before).any(|(now, before)| *now < before) {
+                sometimes!("a connection breaks between a commit and its response");
+                machines.net.break_pipes(worker);
+            }
+            before = now;
+        }
+    }
+}

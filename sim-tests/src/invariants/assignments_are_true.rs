@@ -1,0 +1,66 @@
+//! The actors of a worker see only assignments that a committed state has, and never an older one. A gateway learns
+//! of every change, so no worker keeps an assignment that is out of date.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    assignment::{self, Assignment},
+    ids::Incarnation,
+};
+
+use super::Invariant;
+use crate::{ledger::Committed, oracle::Observation};
+
+#[derive(Default)]
+pub(crate) struct AssignmentsAreTrue {
+    /// The index of the last assignment of each incarnation.
+    received: BTreeMap<Incarnation, u64>,
+    /// The assignments after the last entry.
+    newest: BTreeMap<Incarnation, Assignment>,
+}
+
+impl Invariant for AssignmentsAreTrue {
+    fn name(&self) -> &'static str {
+        "a worker has the assignment of a committed state, and never goes back"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match *observation {
+            Observation::Assigned { worker, assignment, state } => {
+                let (node, index) = (worker.node, assignment.index);
+                if let Some(before) = self.received.insert(worker, index).filter(|before| *before > index) {
+                    return Err(format!("node {node} goes back from index {before} to {index}"));
+                }
+                match state.map(|state| Assignment::of(state, worker)) {
+                    Some(right) if right == *assignment => Ok(()),
+                    Some(right) => {
+                        Err(format!("node {node} at {index} lacks {:?}", assignment.difference(&right)))
+                    }
+                    None => Err(format!("node {node} is at index {index}, which is not committed")),
+                }
+            }
+            Observation::Committed(committed) => self.changes_are_found(committed),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl AssignmentsAreTrue {
+    fn changes_are_found(
+        &mut self,
+        Committed { index, before, after, .. }: &Committed,
+    ) -> Result<(), String> {
+        let mut known = std::mem::take(&mut self.newest);
+        for (node, worker) in after.workers.iter() {
+            let Some(me) = worker.record.as_ref().map(|record| record.incarnation) else { continue };
+            let then = known.remove(&me).unwrap_or_else(|| Assignment::of(before, me));
+            let now = then.refreshed(after, me);
+            let difference = then.difference(&now);
+            self.newest.insert(me, now);
+            if !difference.is_empty() && !assignment::changed(before, after).contains(&node) {
+                return Err(format!("index {index} changes node {node} unnoticed: {difference:?}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,94 @@
+//! The lease of a worker counts from a heartbeat that a server has received. The leader moves its instances only
+//! after the time without a renewal that it promises: twice as long if the gateway of the worker has failed.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_model::{event::Event, ids::Incarnation, lrp::event::LrpEvent, sometimes};
+use tokio::time::Instant;
+
+use super::Invariant;
+use crate::{net::Place, oracle::Observation};
+
+#[derive(Default)]
+pub(crate) struct WorkerLeasesAreTrue {
+    workers: BTreeMap<Incarnation, Silence>,
+    /// Set once a clock is too wrong to measure silence.
+    is_off: bool,
+}
+
+/// The time since the last renewal. The leader has heard the worker later, so it counts less.
+#[derive(Debug)]
+struct Silence {
+    since: Instant,
+    /// The silence after which the leader may move its instances.
+    allowed: Duration,
+    /// Whether another gateway may have heard it since.
+    has_dialled: bool,
+    /// Whether an earlier silence was long enough. The leader's proposal may be committed late.
+    was_long: bool,
+}
+
+impl Silence {
+    fn is_long(&self) -> bool {
+        // The leader's clock may be fast by a tenth.
+        self.was_long || self.since.elapsed() >= self.allowed.mul_f64(0.85)
+    }
+}
+
+impl Invariant for WorkerLeasesAreTrue {
+    fn name(&self) -> &'static str {
+        "the lease of a worker counts from its heartbeat, and its instances move only after its time"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        match *observation {
+            Observation::LeaseRenewed { worker, since, heard, now, timing } => {
+                if since > heard {
+                    return Err(format!(
+                        "the lease of node {} counts from {since:?}, after {heard:?}",
+                        worker.node
+                    ));
+                }
+                let was_long = self.workers.get(&worker).is_some_and(Silence::is_long);
+                let since = Instant::now() - now.saturating_sub(since);
+                self.workers.insert(
+                    worker,
+                    Silence { since, allowed: timing.silent_after(), has_dialled: false, was_long },
+                );
+            }
+            Observation::WorkerDialled { worker } => {
+                self.of(worker).for_each(|silence| silence.has_dialled = true)
+            }
+            Observation::GatewayLost { worker, silent_after } => {
+                self.of(worker)
+                    .filter(|it| !it.has_dialled)
+                    .for_each(|silence| silence.allowed = silent_after * 2);
+            }
+            Observation::LeasesOff { .. } => self.is_off = true,
+            Observation::Committed(committed) if !self.is_off => {
+                for event in &committed.events {
+                    let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
+                    let Some(silence) = self.workers.get(&cell.incarnation).filter(|_| cell.silent) else {
+                        continue;
+                    };
+                    sometimes!("the cell of a worker is unreachable");
+                    if !silence.is_long() {
+                        let (node, lasted) = (cell.incarnation.node, silence.since.elapsed());
+                        return Err(format!(
+                            "at {} node {node} is unreachable after {lasted:?}: {silence:?}",
+                            committed.index
+                        ));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl WorkerLeasesAreTrue {
+    fn of(&mut self, worker: Place) -> impl Iterator<Item = &mut Silence> {
+        self.workers.iter_mut().filter(move |(of, _)| of.node.0 == worker).map(|(_, silence)| silence)
+    }
+}

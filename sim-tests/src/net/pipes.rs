@@ -1,0 +1,398 @@
+//! The connections of workers: streams of bytes in both directions, as TCP has them.
+//!
+//! The rules decide on each segment. A lost one is sent again, and one that overtakes others waits for them. A
+//! writer blocks while the reader has not taken a window of bytes. What was written before a close or a kill may
+//! arrive long after it. After a power loss, or across a cut, the other end learns nothing.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use bytes::{Buf, Bytes};
+use capstan_model::{members::KeyHash, sometimes};
+use capstan_node::{gateway::Stream, worker::connection::Dialer};
+use capstan_raft_store::{peer::Channel, ports::Clock};
+use futures::future::{BoxFuture, FutureExt};
+use rand::RngExt;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Instant, sleep},
+};
+
+use super::{
+    Inner, Job, Net, Parcel,
+    post::NOTICED_WITHIN,
+    rules::{Leg, Place, Way},
+};
+use crate::{disk::Loss, oracle::Observation, world::MachineClock};
+
+const SEGMENT_BYTES_MAX: usize = 1_400;
+/// The kernel gives up a connection whose segment has not arrived for this long.
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(20);
+/// The two ends of a pipe.
+const WORKER: usize = 0;
+const SERVER: usize = 1;
+
+#[derive(Default)]
+pub(super) struct Pipes {
+    /// Those with an open end.
+    open: BTreeMap<u64, [End; 2]>,
+    /// The number of pipes so far.
+    count: u64,
+    /// For each worker: its monotonic clock when it wrote the newest segment that has reached a server.
+    heard: BTreeMap<Place, Duration>,
+}
+
+#[derive(Default)]
+struct End {
+    place: Place,
+    state: EndState,
+    /// The number of segments that it has sent.
+    sent: u64,
+    /// The bytes that it may write before the other end reads some.
+    room: usize,
+    /// The number of the next segment that it expects.
+    next: u64,
+    /// Later segments that have already arrived.
+    early: BTreeMap<u64, Bytes>,
+    /// An empty one ends the stream.
+    unread: VecDeque<Bytes>,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum EndState {
+    #[default]
+    Open,
+    /// It only reads.
+    Shut,
+    /// Its process gets errors.
+    Broken,
+    /// Its process has closed it, or has ended. Its kernel resets the connection when bytes arrive.
+    Closed,
+    /// Its machine has lost its power, and stays silent until it runs again.
+    Powerless,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Segment {
+    pipe: u64,
+    /// The end that has sent it.
+    from: usize,
+    number: u64,
+    /// `None` resets the connection.
+    bytes: Option<Bytes>,
+    sent_at: Instant,
+    /// The same moment on the monotonic clock of a worker.
+    reading: Duration,
+}
+
+/// Opens the connections of one worker.
+#[derive(Clone)]
+pub(crate) struct SimDialer {
+    pub(crate) net: Arc<Net>,
+    pub(crate) worker: Place,
+    pub(crate) key: KeyHash,
+    pub(crate) clock: Arc<MachineClock>,
+}
+
+/// One end of a pipe, as its process has it.
+struct PipeEnd {
+    dialer: SimDialer,
+    pipe: u64,
+    side: usize,
+}
+
+impl Dialer for SimDialer {
+    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+        let (dialer, server) = (self.clone(), self.net.lock().listener(address));
+        async move {
+            let Self { net, worker, .. } = &dialer;
+            let handshake = server.and_then(|server| {
+                let there = net.passes(*worker, server, Leg::Call)?;
+                Some((server, there + net.passes(server, *worker, Leg::Answer)?))
+            });
+            let Some((server, takes)) = handshake else {
+                sleep(NOTICED_WITHIN).await;
+                return Err("the connection has timed out".to_owned());
+            };
+            sleep(takes).await;
+            dialer.connect(server).ok_or_else(|| "connection refused".to_owned())
+        }
+        .boxed()
+    }
+}
+
+impl SimDialer {
+    /// Opens a pipe, and gives its other end to the gateway of a server.
+    fn connect(&self, server: Place) -> Option<(Box<dyn Stream>, KeyHash)> {
+        let (pipe, gateway, jobs, key) = {
+            let inner = &mut *self.net.lock();
+            let station = inner.stations.get(&server)?;
+            let gateway = station.services.as_ref()?.gateway.clone();
+            let room = 1 << inner.post.rng.random_range(8..17);
+            inner.pipes.count += 1;
+            let ends = [self.worker, server].map(|place| End { place, room, ..End::default() });
+            inner.pipes.open.insert(inner.pipes.count, ends);
+            (inner.pipes.count, gateway, station.jobs.clone(), station.endpoint.key)
+        };
+        self.net.trace.event(self.worker, "connected", &[server, pipe], &[]);
+        self.net.oracle.observe(&Observation::WorkerDialled { worker: self.worker });
+        let [own, other] =
+            [WORKER, SERVER].map(|side| Box::new(PipeEnd { dialer: self.clone(), pipe, side }));
+        let peer = self.key;
+        let job: Job = Box::new(move || Box::pin(async move { gateway.serve(other, peer).await }));
+        // A node that is stopping takes no more work.
+        drop(jobs.send(job));
+        Some((own, key))
+    }
+}
+
+impl Net {
+    /// The server to which a worker is connected; `None` unless it has exactly one working connection.
+    pub fn gateway_of(&self, worker: Place) -> Option<Place> {
+        let inner = self.lock();
+        let works = |ends: &&[End; 2]| ends.iter().all(|end| end.state == EndState::Open);
+        let mut own = inner.pipes.open.values().filter(|ends| ends[WORKER].place == worker).filter(works);
+        own.next().filter(|_| own.next().is_none()).map(|ends| ends[SERVER].place)
+    }
+
+    /// The monotonic clock of a worker when it wrote the newest bytes that have reached a server.
+    pub(crate) fn last_heard(&self, worker: Place) -> Duration {
+        self.lock().pipes.heard.get(&worker).copied().unwrap_or_default()
+    }
+
+    /// Breaks the connections of a worker. Both ends get an error, and the bytes on their way are lost.
+    pub(crate) fn break_pipes(&self, worker: Place) {
+        let inner = &mut *self.lock();
+        let own = inner.pipes.open.values_mut().filter(|ends| ends[WORKER].place == worker);
+        own.flatten().for_each(End::reset);
+    }
+
+    pub(super) fn deliver_segment(&self, segment: Segment) {
+        let inner = &mut *self.lock();
+        let Some(ends) = inner.pipes.open.get_mut(&segment.pipe) else { return };
+        let from = ends[segment.from].place;
+        let end = &mut ends[1 - segment.from];
+        let is_off = end.state == EndState::Powerless && !inner.stations.contains_key(&end.place);
+        if is_off || inner.post.rules.is_cut(from, end.place) {
+            return inner.post.lose(&Parcel::Segment(segment));
+        }
+        match (end.state, segment.bytes.clone()) {
+            (EndState::Open | EndState::Shut, Some(bytes)) => {
+                self.trace.event(end.place, "bytes", &[from, segment.pipe, segment.number], &bytes);
+                end.receive(segment.number, bytes);
+                if segment.from == WORKER {
+                    let heard = inner.pipes.heard.entry(from).or_default();
+                    *heard = segment.reading.max(*heard);
+                }
+            }
+            (_, Some(_)) => inner.send_segment(Segment { from: 1 - segment.from, bytes: None, ..segment }),
+            (_, None) => end.reset(),
+        }
+    }
+}
+
+impl Inner {
+    /// Sends a segment, for the first time or again.
+    pub(super) fn send_segment(&mut self, segment: Segment) {
+        let Some(ends) = self.pipes.open.get_mut(&segment.pipe) else { return };
+        let (from, to) = (ends[segment.from].place, ends[1 - segment.from].place);
+        if ends[segment.from].state == EndState::Powerless && segment.bytes.is_some() {
+            return;
+        }
+        if segment.sent_at.elapsed() > GIVEN_UP_AFTER {
+            return ends[segment.from].reset();
+        }
+        let leg = if segment.from == WORKER { Leg::Call } else { Leg::Answer };
+        let bytes = segment.bytes.as_ref().map_or(0, Bytes::len);
+        // The post keeps no order on this channel.
+        let way = Way { from, to, leg, channel: Some(Channel::Heartbeat), bytes, copies_max: u32::MAX };
+        self.post.send(way, Parcel::Segment(segment));
+    }
+
+    /// Closes the ends of a process that has ended.
+    pub(super) fn close_pipes_of(&mut self, node: Place, loss: Loss) {
+        let ends = self.pipes.open.iter().flat_map(|(pipe, ends)| {
+            [WORKER, SERVER]
+                .into_iter()
+                .filter(move |side| ends[*side].place == node)
+                .map(move |side| (*pipe, side))
+        });
+        for (pipe, side) in ends.collect::<Vec<_>>() {
+            let state = if loss == Loss::Power { EndState::Powerless } else { EndState::Closed };
+            self.close_end(pipe, side, state);
+        }
+    }
+
+    /// Ends the stream of one end, after the bytes that it has written.
+    fn close_end(&mut self, pipe: u64, side: usize, state: EndState) {
+        let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
+        let before = ends[side].state;
+        if before.is_gone() || state == EndState::Shut && before != EndState::Open {
+            return;
+        }
+        ends[side].state = state;
+        if ends.iter().all(|end| end.state.is_gone()) {
+            self.pipes.open.remove(&pipe);
+        } else if before == EndState::Open {
+            self.write_segment(pipe, side, Bytes::new(), Duration::ZERO);
+        }
+    }
+
+    fn write_segment(&mut self, pipe: u64, from: usize, bytes: Bytes, reading: Duration) {
+        let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
+        let end = &mut ends[from];
+        let number = end.sent;
+        (end.sent, end.room) = (number + 1, end.room - bytes.len());
+        self.send_segment(Segment {
+            pipe,
+            from,
+            number,
+            bytes: Some(bytes),
+            sent_at: Instant::now(),
+            reading,
+        });
+    }
+}
+
+impl EndState {
+    /// Whether no process has the end.
+    fn is_gone(self) -> bool {
+        matches!(self, Self::Closed | Self::Powerless)
+    }
+}
+
+impl End {
+    fn receive(&mut self, number: u64, bytes: Bytes) {
+        if number >= self.next {
+            self.early.insert(number, bytes);
+        }
+        while let Some(bytes) = self.early.remove(&self.next) {
+            self.next += 1;
+            self.unread.push_back(bytes);
+            wake(&mut self.reader);
+        }
+    }
+
+    fn reset(&mut self) {
+        if !self.state.is_gone() {
+            self.state = EndState::Broken;
+            wake(&mut self.reader);
+            wake(&mut self.writer);
+        }
+    }
+}
+
+fn wake(waker: &mut Option<Waker>) {
+    if let Some(waker) = waker.take() {
+        waker.wake();
+    }
+}
+
+fn broken<T>() -> Poll<io::Result<T>> {
+    Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+}
+
+impl PipeEnd {
+    fn close(&self, state: EndState) {
+        self.dialer.net.lock().close_end(self.pipe, self.side, state);
+        self.dialer.net.posted.notify_one();
+    }
+}
+
+impl AsyncRead for PipeEnd {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let inner = &mut *self.dialer.net.lock();
+        let Some(ends) = inner.pipes.open.get_mut(&self.pipe) else { return broken() };
+        let end = &mut ends[self.side];
+        if !matches!(end.state, EndState::Open | EndState::Shut) {
+            return broken();
+        }
+        let Some(bytes) = end.unread.front_mut() else {
+            end.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        };
+        let count = bytes.len().min(buffer.remaining());
+        buffer.put_slice(&bytes[..count]);
+        bytes.advance(count);
+        if count > 0 && bytes.is_empty() {
+            end.unread.pop_front();
+        }
+        let other = &mut ends[1 - self.side];
+        other.room += count;
+        wake(&mut other.writer);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for PipeEnd {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let SimDialer { net, worker, clock, .. } = &self.dialer;
+        let count = {
+            let inner = &mut *net.lock();
+            let ends = inner.pipes.open.get_mut(&self.pipe);
+            let Some(ends) = ends.filter(|ends| ends[self.side].state == EndState::Open) else {
+                return broken();
+            };
+            if inner.post.rules.breaks(&mut inner.post.rng) {
+                ends.iter_mut().for_each(End::reset);
+                return broken();
+            }
+            let end = &mut ends[self.side];
+            if end.room == 0 {
+                sometimes!("the window of a worker's connection is full");
+                end.writer = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            let count = bytes.len().min(end.room).min(SEGMENT_BYTES_MAX);
+            if count > 0 {
+                inner.write_segment(
+                    self.pipe,
+                    self.side,
+                    Bytes::copy_from_slice(&bytes[..count]),
+                    clock.monotonic(),
+                );
+            }
+            count
+        };
+        net.posted.notify_one();
+        if self.side == SERVER {
+            // All of them, so that no search misses what lies across two segments.
+            net.oracle.observe(&Observation::SentToWorker { worker: *worker, bytes });
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.close(EndState::Shut);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for PipeEnd {
+    fn drop(&mut self) {
+        self.close(EndState::Closed);
+    }
+}
+
+impl Segment {
+    /// Whether its sender repeats it after a loss.
+    pub(super) fn is_repeated(&self) -> bool {
+        self.bytes.is_some()
+    }
+}

@@ -1,0 +1,78 @@
+//! Plans with workers. They draw from random numbers of their own, so the other choices of a seed stay as they
+//! were without them.
+
+use std::{ops::Range, time::Duration};
+
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+
+use super::{Plan, narrow};
+use crate::{
+    faults::{Moment, Swarm},
+    worker_load::WorkerLoad,
+};
+
+/// All these seeds have narrow plans for workers, and no smaller ones.
+pub const WORKER_SEEDS: Range<u64> = 3_000_000..4_000_000;
+/// One in this many larger seeds has one too, unless it has pipelines or volumes. It is a prime, so that no other
+/// plan loses all its seeds.
+const EVERY: u64 = 13;
+/// Added to the seed, so that these choices differ from those of the underlying plan.
+const WORKERS: u64 = 0x3012;
+
+pub(super) fn is_about_workers(seed: u64) -> bool {
+    WORKER_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
+}
+
+/// A narrow plan. Few workers share the work, so that each fault finds some.
+pub(super) fn draw(seed: u64) -> Plan {
+    let mut rng = SmallRng::seed_from_u64(seed ^ WORKERS);
+    let workers = WorkerLoad {
+        machines: rng.random_range(2..=4),
+        clients: 2,
+        think_max: Duration::from_millis(1_200),
+        liars: rng.random_bool(0.5).into(),
+        removes: rng.random_bool(0.5),
+    };
+    Plan { workers, ..narrow::draw(seed, Moment::Workers) }
+}
+
+/// Gives half of the plans one to eight workers, and their faults.
+pub(super) fn add(mut plan: Plan) -> Plan {
+    let mut rng = SmallRng::seed_from_u64(plan.seed ^ WORKERS);
+    if rng.random_bool(0.5) {
+        return plan;
+    }
+    let has_faults = !plan.is_faultless();
+    plan.workers = WorkerLoad {
+        machines: rng.random_range(1..=8),
+        clients: rng.random_range(0..=2),
+        think_max: Duration::from_millis(1_500 << rng.random_range(0..3)),
+        liars: rng.random_bool(0.3).into(),
+        removes: rng.random_bool(0.3) && has_faults,
+    };
+    if has_faults {
+        let swarm =
+            Swarm { seed: rng.random(), time: plan.safety, nodes: plan.nodes, timing: plan.timing.clone() };
+        // Half of them, because the plan has others.
+        plan.schedule.extend(Moment::Workers.schedule(&swarm).into_iter().step_by(2));
+        plan.schedule.sort_by_key(|planned| planned.at);
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::swarm, *};
+
+    #[test]
+    fn half_of_the_random_plans_get_workers_and_keep_all_else() {
+        let mut with_workers = 0;
+        for seed in 0..400 {
+            let (before, mut after) = (swarm::draw(seed), add(swarm::draw(seed)));
+            with_workers += u64::from(std::mem::take(&mut after.workers).machines > 0);
+            after.schedule.retain(|planned| before.schedule.contains(planned));
+            assert_eq!(after, before);
+        }
+        assert!((160..240).contains(&with_workers), "{with_workers}");
+    }
+}

@@ -1,0 +1,100 @@
+//! A worker that does its own work, but also reports the end of the work of others, and sends nonsense.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{
+    assignment::{Assignment, Report},
+    sometimes,
+    state::State,
+    task::Outcome,
+    time::Timestamp,
+    workflow::command::{TryEnd, TryId, TryReport},
+};
+use capstan_node::{
+    link::{Link, Reported},
+    worker::connection::Dialer,
+};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use tokio::{io::AsyncWriteExt, time::sleep};
+
+use crate::{net::Place, world::World};
+
+/// The longest pause between two lies.
+const LIES_EVERY_MAX: Duration = Duration::from_secs(2);
+
+/// Lets the worker at this position lie, for as long as the faults last.
+pub(super) async fn lie(world: World, position: usize, seed: u64) {
+    let (machines, mut rng) = (&world.machines, SmallRng::seed_from_u64(seed));
+    loop {
+        sleep(rng.random_range(Duration::ZERO..LIES_EVERY_MAX)).await;
+        let Some(liar) = machines.workers().get(position).copied() else { continue };
+        let Some(link) = machines.link(liar) else { continue };
+        if rng.random_bool(0.2) {
+            send_nonsense(&world, liar, &mut rng).await;
+            continue;
+        }
+        let Some(lie) = lies(&machines.oracle.committed_state(), liar).into_iter().choose(&mut rng) else {
+            continue;
+        };
+        let oracle = Arc::clone(&machines.oracle);
+        let told = async move {
+            match link.report(lie.clone()).await {
+                Ok(Reported::Accepted) => {
+                    oracle.violated(
+                        "a worker changes only its own work",
+                        format!("node {liar} reported {lie:?}"),
+                    );
+                }
+                reported => sometimes!("the lie of a worker is refused", reported.is_ok()),
+            }
+        };
+        machines.net.give(liar, Box::new(move || Box::pin(told)));
+    }
+}
+
+/// Reports that would end the work of other machines.
+fn lies(state: &State, liar: Place) -> Vec<Report> {
+    let mut lies = Vec::new();
+    for record in state.records().filter(|record| record.incarnation.node.0 != liar) {
+        let theirs = Assignment::of(state, record.incarnation);
+        lies.extend(theirs.instances.iter().map(|(guid, given)| Report::Crashed {
+            key: given.key.clone(),
+            instance_guid: *guid,
+            reason: "a lie".into(),
+        }));
+        lies.extend(theirs.tasks.values().map(|task| Report::TaskEnded {
+            guid: task.guid.clone(),
+            created_at: task.created_at,
+            outcome: Outcome { failed: false, failure_reason: "".into(), result: "a lie".into() },
+        }));
+        lies.extend(state.running_under(record.incarnation).map(|running| completed(running.id)));
+    }
+    lies
+}
+
+fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> Report {
+    let report = TryReport {
+        end: TryEnd::Complete,
+        exit: 0,
+        error: "a lie".into(),
+        stdout: Default::default(),
+        stderr: Default::default(),
+        started_at: Timestamp::ZERO,
+        finished_at: Timestamp::ZERO,
+        job_data: Default::default(),
+        skipped: false,
+    };
+    Report::TryEnded { request, job, try_no, epoch, report: Box::new(report) }
+}
+
+/// Opens a second connection with the key of the worker, and sends random bytes.
+async fn send_nonsense(world: &World, liar: Place, rng: &mut SmallRng) {
+    let machines = &world.machines;
+    let address = machines.machine(machines.net.any(rng)).setup().endpoint.address;
+    let bytes: Vec<u8> =
+        (0..rng.random_range(1..200)).map(|_| rng.random::<u8>() >> rng.random_range(0..8)).collect();
+    if let Ok((mut stream, _)) = machines.dialer(liar).dial(&address).await {
+        let sent = stream.write_all(&bytes).await;
+        sometimes!("a worker sends nonsense", sent.is_ok());
+    }
+}

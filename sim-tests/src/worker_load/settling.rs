@@ -1,0 +1,106 @@
+//! The workers of a healed cluster, and work for which no machine is left.
+
+use std::time::Duration;
+
+use capstan_model::{command::Command, ids::NodeId, sometimes, state::State, workers::WorkersCommand};
+use capstan_node::link::Link;
+use capstan_raft_store::peer::KnownPeer;
+use http::Method;
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+
+use super::AGAIN;
+use crate::{console, disk::Loss, lrps::cleaner::call, net::Place, world::World};
+
+/// All workers of a healed cluster are back within this time. A removed one may need a drain and a loss.
+const SETTLED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Waits until `joining` has ended, every worker is connected and takes work, and the cluster has forgotten all
+/// others.
+pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
+    let (machines, start) = (&world.machines, Instant::now());
+    loop {
+        let state = machines.oracle.committed_state();
+        let mut found = (!joining.is_finished()).then(|| "a machine has not joined".to_owned());
+        for worker in machines.workers() {
+            if !is_back(world, &state, worker) {
+                found = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
+                name_servers(world, worker);
+            }
+        }
+        for (node, worker) in state.workers.iter() {
+            // A machine whose operator has given up may have been admitted.
+            let has_no_machine = joining.is_finished() && !machines.workers().contains(&node.0);
+            if worker.is_leaving || has_no_machine {
+                found = Some(format!("node {node} is not forgotten: {worker:?}"));
+                if !worker.is_revoked {
+                    revoke(world, node).await;
+                }
+            }
+        }
+        let Some(found) = found else { return };
+        if start.elapsed() > SETTLED_WITHIN {
+            joining.abort();
+            return machines
+                .oracle
+                .violated("all workers of a healed cluster are connected, or forgotten", found);
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+fn is_back(world: &World, state: &State, worker: Place) -> bool {
+    let link = world.machines.link(worker).filter(|link| *link.is_connected().borrow());
+    let record = state.record(NodeId(worker)).filter(|record| record.is_available());
+    link.zip(record).is_some_and(|(link, record)| link.incarnation() == record.incarnation)
+}
+
+/// Restarts a worker with a new token, if every server that it knows has moved or is gone.
+fn name_servers(world: &World, worker: Place) {
+    let machines = &world.machines;
+    let servers = world.serving().into_iter().map(|node| {
+        let endpoint = machines.machine(node).setup().endpoint;
+        KnownPeer { node: NodeId(node), key: Some(endpoint.key), address: endpoint.address }
+    });
+    let (servers, machine): (Vec<KnownPeer>, _) = (servers.collect(), machines.machine(worker));
+    let identity = machine.change_identity(|_| {});
+    let is_known = |server: &KnownPeer| {
+        let known = || identity.servers.iter();
+        let mut addresses = known().map(|it| &*it.address).chain(identity.seeds.iter().map(String::as_str));
+        known().any(|it| it.key == server.key) && addresses.any(|address| *address == *server.address)
+    };
+    if !servers.iter().any(is_known) {
+        sometimes!("a worker needs a token to find its servers");
+        machines.begin_again(worker, Loss::Process);
+        machine.change_identity(|identity| identity.servers = servers);
+    }
+}
+
+/// A pinned instance, or one without another cell, may hold up a drain for ever.
+async fn revoke(world: &World, node: NodeId) {
+    for through in world.serving() {
+        let remove = WorkersCommand::Remove { node, revoke: true, lose_volumes: true };
+        if matches!(console::propose(world, through, Command::Workers(remove)).await, Some(Ok(_))) {
+            return;
+        }
+    }
+}
+
+/// Stops the requests with a part that no machine matches, for as long as the world exists. They would wait for
+/// ten minutes.
+pub(crate) async fn stop_unmatched(world: World) {
+    loop {
+        // A new cluster lists the workers of the old one, but has none of their machines.
+        let (state, machines) = (world.machines.oracle.committed_state(), world.machines.all());
+        for live in state.requests.iter() {
+            let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
+            if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0))) {
+                sometimes!("no machine matches a part");
+                call(&world, Method::PUT, &format!("/cluster/v1/requests/{}/force-stop", live.root())).await;
+            }
+        }
+        sleep(AGAIN * 2).await;
+    }
+}

@@ -1,0 +1,133 @@
+//! Generates work that chooses its machines. Each job, LRP and task has a mark of its own, which a search finds in
+//! the bytes to a worker.
+
+use capstan_model::workflow::request::LiveRequest;
+use rand::{RngExt, rngs::SmallRng};
+use serde_json::{Value, json};
+
+/// The LRPs, each with whether it is a system LRP.
+pub(super) const LRPS: [(&str, bool); 4] =
+    [("shop", false), ("cache", false), ("agent-a", true), ("agent-b", true)];
+const LABELS: [(&str, &str); 3] = [("role", "db"), ("role", "web"), ("gpu", "a100")];
+/// The two ends of a mark, around eight digits.
+const MARK: (&str, &str) = ("own-", "-work");
+const MARK_BYTES: usize = MARK.0.len() + 8 + MARK.1.len();
+
+/// The marks among these bytes.
+pub(crate) fn marks(bytes: &[u8]) -> impl Iterator<Item = String> {
+    let is_mark = |part: &&[u8]| part.starts_with(MARK.0.as_bytes()) && part.ends_with(MARK.1.as_bytes());
+    bytes.windows(MARK_BYTES).filter(is_mark).map(|mark| String::from_utf8_lossy(mark).into_owned())
+}
+
+fn mark(rng: &mut SmallRng) -> String {
+    format!("{}{:08}{}", MARK.0, rng.random_range(0..100_000_000), MARK.1)
+}
+
+pub(super) fn label(rng: &mut SmallRng) -> (&'static str, &'static str) {
+    LABELS[rng.random_range(0..LABELS.len())]
+}
+
+/// JSON is YAML too.
+fn selector(rng: &mut SmallRng) -> Value {
+    let (key, value) = label(rng);
+    match rng.random_range(0..8) {
+        0 => json!({}),
+        1..4 => json!({ "kind": "worker" }),
+        4 | 5 => json!({ "role": ["db", "web"] }),
+        _ => json!({ key: value }),
+    }
+}
+
+/// Whether [`run`] or [`request`] has created a request.
+pub(super) fn is_own(live: &LiveRequest) -> bool {
+    live.terms.parent.is_none() && live.created.request_type.starts_with("placed")
+}
+
+/// The body of an ad hoc run. `name` is that of some machine.
+pub(super) fn run(rng: &mut SmallRng, name: &str) -> Value {
+    let path = "placed-steps.yaml";
+    json!({ "spec": path, "files": [{ "path": path, "text": steps(rng, name).to_string() }] })
+}
+
+/// A program with its time, its failures and its mark. Some run until their worker would be declared lost.
+fn command(rng: &mut SmallRng) -> [String; 4] {
+    let program = ["work", "work", "work", "moody", "deaf"][rng.random_range(0..5)];
+    let ms =
+        if rng.random_bool(0.12) { rng.random_range(10_000..25_000) } else { 50 << rng.random_range(0..7) };
+    [program.to_owned(), ms.to_string(), u8::from(rng.random_bool(0.15)).to_string(), mark(rng)]
+}
+
+/// Adds the keys that choose the machines of a step.
+fn placed(rng: &mut SmallRng, name: &str, mut keys: Value) -> Value {
+    match rng.random_range(0..8) {
+        0 => keys["where"] = json!({ "name": name }),
+        1 | 2 => {
+            (keys["everywhere"], keys["skip_down"]) = (selector(rng), rng.random_bool(0.8).into());
+            keys["parallel"] = rng.random_range(2..=8).into();
+        }
+        _ => keys["where"] = selector(rng),
+    }
+    keys
+}
+
+fn steps(rng: &mut SmallRng, name: &str) -> Value {
+    let step = |rng: &mut SmallRng| json!({ "run": command(rng), "retry": rng.random_range(0..=2), "idempotent": rng.random_bool(0.5) });
+    let mut first = step(rng);
+    if rng.random_bool(0.2) {
+        first["lock"] = json!({ "name": "device", "max": 2 });
+    }
+    let second = match rng.random_range(0..3) {
+        0 => json!({ "steps": { "c": step(rng), "d": step(rng) }, "workspace": true, "retry": 1 }),
+        1 => json!({ "run": command(rng), "timeout": "2s", "continue_on_error": true }),
+        _ => step(rng),
+    };
+    let mut steps = json!({ "a": placed(rng, name, first), "b": placed(rng, name, second) });
+    if rng.random_bool(0.3) {
+        steps["e"] =
+            json!({ "run": command(rng), "each": ["x", "y", "z"], "needs": [], "where": selector(rng) });
+    }
+    json!({ "steps": steps })
+}
+
+/// The body that starts a request of `placed.yaml`. `name` is that of some machine.
+pub(super) fn request(rng: &mut SmallRng, name: &str) -> Value {
+    let mut args = json!({ "role": if rng.random_bool(0.5) { "db" } else { "web" }, "host": name });
+    for job in ["a", "b", "c", "d", "e"] {
+        args[job] = command(rng)[1..].join(" ").into();
+    }
+    json!({ "type": if rng.random_bool(0.6) { "placed" } else { "placed-everywhere" }, "args": args })
+}
+
+pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
+    let program = if rng.random_bool(0.2) { "stubborn" } else { "serve" };
+    let mut manifest = json!({
+        "process_guid": guid,
+        "domain": "apps",
+        "rootfs": "preloaded:sim",
+        "action": { "run": { "path": program, "args": [mark(rng)], "user": "app" } },
+        "stop": { "after": "100ms", "within": "3s" },
+        "update": { "healthy_for": "500ms", "within": "20s" },
+    });
+    if is_system {
+        manifest["everywhere"] = selector(rng);
+    } else {
+        (manifest["where"], manifest["instances"]) = (selector(rng), rng.random_range(1..=4).into());
+        if rng.random_bool(0.5) {
+            manifest["per_cell"] = rng.random_range(1..=2).into();
+        }
+    }
+    manifest
+}
+
+/// Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
+pub(super) fn task(rng: &mut SmallRng) -> Value {
+    let (guid, ms) = (mark(rng), rng.random_range(20..1_500).to_string());
+    json!({
+        "task_guid": guid,
+        "annotation": guid,
+        "domain": "batch",
+        "rootfs": "preloaded:sim",
+        "action": { "run": { "path": "work", "args": [ms, "0"], "user": "app" } },
+        "where": selector(rng),
+    })
+}

@@ -1,0 +1,79 @@
+//! The services of a server for the other servers.
+
+use std::sync::Arc;
+
+use capstan_model::{
+    auth::token::SecretHash,
+    ids::NodeId,
+    members::{InvitationId, KeyHash},
+};
+use capstan_node::{
+    gateway::Gateway,
+    keyring::Keyring,
+    peer_calls::{GET_KEY, STORE_KEY},
+};
+use capstan_raft_store::peer::{
+    Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest, PeerService,
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+
+/// The service of the store, and the calls about keys and workers.
+pub(super) struct PeerServices {
+    pub(super) store: Arc<dyn PeerService>,
+    pub(super) keyring: Keyring,
+    pub(super) gateway: Gateway,
+}
+
+impl PeerService for PeerServices {
+    fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
+        if let PeerRequest::Application(message) = &request {
+            if let Some(reply) = self.gateway.serve_call(from, message) {
+                return reply;
+            }
+            if let Some(id) = GET_KEY.read_request(message) {
+                return ready(GET_KEY.reply(&self.keyring.own(id))).boxed();
+            }
+            if let Some(key) = STORE_KEY.read_request(message) {
+                let keyring = self.keyring.clone();
+                return async move { STORE_KEY.reply(&keyring.store(key).await) }.boxed();
+            }
+        }
+        self.store.handle(from, request)
+    }
+
+    fn identity(&self) -> PeerIdentity {
+        self.store.identity()
+    }
+
+    fn admit(&self, peer: &Introduction) -> Result<(), String> {
+        self.store.admit(peer)
+    }
+
+    fn has_removed(&self, node: NodeId) -> bool {
+        self.store.has_removed(node)
+    }
+
+    fn report_removal(&self, from: KeyHash, reason: &str) {
+        self.store.report_removal(from, reason);
+    }
+
+    fn address_of(&self, node: NodeId) -> Option<String> {
+        self.store.address_of(node)
+    }
+
+    fn allows_plain(&self) -> bool {
+        self.store.allows_plain()
+    }
+
+    fn knows_keys(&self) -> bool {
+        self.store.knows_keys()
+    }
+
+    fn invitation(&self, id: InvitationId) -> Result<SecretHash, JoinRefusal> {
+        self.store.invitation(id)
+    }
+
+    fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<Joined, JoinRefusal>> {
+        self.store.join(request)
+    }
+}

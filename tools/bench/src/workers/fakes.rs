@@ -1,0 +1,202 @@
+//! Processes that cost nothing: an instance runs until it gets a signal, and a job succeeds at once.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::{Incarnation, RequestId},
+    lrp::{
+        action::{Download, Upload},
+        actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+        definition::Definition,
+        version::Health,
+    },
+    task::Task,
+    workflow::command::TryEnd,
+};
+use capstan_node::{
+    cell::{Driven, Drivers},
+    clock::SystemClock,
+    executor::{
+        BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
+        Registered, StartRefused, StartSpec, Started,
+    },
+    instance::{
+        driver::{
+            Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
+            Stream, UploadError,
+        },
+        steps::Scope,
+    },
+};
+use capstan_raft_store::ports::Clock;
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::sync::{Notify, broadcast};
+
+/// The ends of jobs that a worker has not read yet. It has fewer slots.
+const ENDS_MAX: usize = 64;
+
+/// What all workers together have started.
+#[derive(Debug, Default)]
+pub(super) struct Starts {
+    pub(super) instances: AtomicUsize,
+    pub(super) jobs: AtomicUsize,
+}
+
+/// The processes of one worker.
+pub(super) struct FakeProcesses {
+    starts: Arc<Starts>,
+    ends: broadcast::Sender<ExecEvent>,
+}
+
+struct FakeInstance {
+    starts: Arc<Starts>,
+    signal: Arc<Notify>,
+}
+
+impl FakeProcesses {
+    pub(super) fn new(starts: Arc<Starts>) -> Self {
+        Self { starts, ends: broadcast::Sender::new(ENDS_MAX) }
+    }
+
+    fn driver(&self) -> Arc<dyn Driver> {
+        Arc::new(FakeInstance { starts: Arc::clone(&self.starts), signal: Arc::default() })
+    }
+}
+
+fn unsupported<T: Send + 'static>() -> BoxFuture<'static, Result<T, String>> {
+    ready(Err("the workers of the benchmark have no files and no network".to_owned())).boxed()
+}
+
+fn success() -> Arc<Outcome> {
+    let now = SystemClock.wall();
+    Arc::new(Outcome::plain(TryEnd::Complete, now, now))
+}
+
+impl Drivers for FakeProcesses {
+    fn kept(&self) -> Vec<u128> {
+        Vec::new()
+    }
+
+    fn end_kept(&self, _guid: u128, _within: Duration) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+
+    fn instance(&self, _key: &ActualKey, _instance: InstanceKey, of: &Definition) -> Result<Driven, String> {
+        let ports = of.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
+        let net = NetInfo { address: "127.0.0.1".into(), ports: ports.collect(), ..NetInfo::default() };
+        Ok(Driven { driver: self.driver(), net: Arc::new(net) })
+    }
+
+    fn task(&self, _task: &Task) -> Result<Arc<dyn Driver>, String> {
+        Ok(self.driver())
+    }
+
+    fn has_volume(&self, _name: &str) -> BoxFuture<'static, Result<bool, String>> {
+        unsupported()
+    }
+
+    fn create_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), String>> {
+        unsupported()
+    }
+
+    fn delete_volume(&self, _name: &str) -> BoxFuture<'static, Result<(), String>> {
+        unsupported()
+    }
+}
+
+impl Driver for FakeInstance {
+    fn open(&self, _secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
+        ready(Ok(())).boxed()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+
+    fn start(&self, _process: Process) -> BoxFuture<'_, Result<Running, String>> {
+        self.starts.instances.fetch_add(1, Ordering::Relaxed);
+        let signal = Arc::clone(&self.signal);
+        let end = async move {
+            signal.notified().await;
+            ProcessEnd::Exited { status: 0, out_of_memory: false, held: Vec::new() }
+        };
+        ready(Ok(Running { process: ProcessNo(1), executed: ready(true).boxed(), end: end.boxed() })).boxed()
+    }
+
+    fn signal(&self, _process: ProcessNo, _signal: Signal) {
+        self.signal.notify_one();
+    }
+
+    fn fetch<'a>(&'a self, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<Fetched, String>> {
+        unsupported()
+    }
+
+    fn unpack<'a>(&'a self, _: Fetched, _: &'a Download, _: &'a Scope) -> BoxFuture<'a, Result<(), String>> {
+        unsupported()
+    }
+
+    fn upload<'a>(&'a self, _: &'a Upload, _: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>> {
+        ready(Err(UploadError::NoFile)).boxed()
+    }
+
+    fn check<'a>(&'a self, _health: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+        unsupported()
+    }
+
+    fn since(&self, _step: StepId) -> BoxFuture<'_, Duration> {
+        ready(Duration::ZERO).boxed()
+    }
+
+    fn say(&self, _source: &str, _stream: Stream, _text: &str, _step: Option<StepId>) {}
+}
+
+impl Executor for FakeProcesses {
+    fn begin(&self, _incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
+        ready(Ok(())).boxed()
+    }
+
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {
+        self.starts.jobs.fetch_add(1, Ordering::Relaxed);
+        // A killed worker reads no ends.
+        let _ = self.ends.send(ExecEvent::Ended { key: spec.key, outcome: success() });
+        ready(Ok(Started::Now)).boxed()
+    }
+
+    fn stop(&self, _key: ProcessKey, _grace: Duration) {}
+
+    fn forget(&self, _key: ProcessKey) {}
+
+    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>> {
+        ready(Ok(Vec::new())).boxed()
+    }
+
+    fn status(&self, _key: ProcessKey) -> BoxFuture<'static, Option<String>> {
+        ready(None).boxed()
+    }
+
+    fn output(&self, _key: ProcessKey, _after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {
+        ready(Vec::new()).boxed()
+    }
+
+    fn call(&self, _: StartSpec, _: Duration) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>> {
+        ready(Ok(success())).boxed()
+    }
+
+    fn workspace(&self, _request: RequestId) -> BoxFuture<'static, Result<String, String>> {
+        unsupported()
+    }
+
+    fn keep_workspaces(&self, _is_kept: &dyn Fn(RequestId) -> bool) {}
+
+    fn renew_lease(&self, _until: BootTime) {}
+
+    fn events(&self) -> broadcast::Receiver<ExecEvent> {
+        self.ends.subscribe()
+    }
+}

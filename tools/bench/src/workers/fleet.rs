@@ -1,0 +1,150 @@
+//! Many workers in this process. Each has its own key, TLS connection and actors.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail};
+use capstan_model::{
+    ids::{DiskId, Incarnation},
+    lrp::{
+        cell::{Capacity, RootfsProviders},
+        isolation::Isolation,
+    },
+    members::JoinToken,
+    versions,
+};
+use capstan_node::{
+    actors::{
+        Alarm,
+        host::{self, HostTools},
+    },
+    cell::{CellTools, Shutdown},
+    clock::SystemClock,
+    entropy::SystemEntropy,
+    instance::monitor::check_permits,
+    jobs::JobTypes,
+    link::Link,
+    peer_net::workers::TlsDialer,
+    tls::NodeKey,
+    worker::connection::{Ended, WorkerLink, WorkerParts},
+};
+use capstan_raft_store::{
+    peer::{Joined, NodeFacts, PeerReply},
+    timing::Timing,
+};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::ready, stream};
+use tokio::{
+    task::{JoinHandle, spawn_local},
+    time::sleep,
+};
+
+use super::{
+    fakes::{FakeProcesses, Starts},
+    outage::{DialerOn, Network},
+};
+
+/// The machines that join at the same time.
+const JOINING_MAX: usize = 128;
+const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_AGAIN: Duration = Duration::from_millis(200);
+const SLOTS: u32 = 32;
+const CAPACITY: Capacity = Capacity { memory_mb: 65_536, disk_mb: 65_536, containers: 1_024 };
+
+/// Lives in a `LocalSet`, which runs the actors of all workers.
+#[derive(Default)]
+pub(super) struct Fleet {
+    pub(super) network: Network,
+    pub(super) starts: Arc<Starts>,
+    workers: Vec<Worker>,
+}
+
+struct Worker {
+    link: WorkerLink,
+    connection: JoinHandle<Ended>,
+    actors: JoinHandle<()>,
+}
+
+impl Fleet {
+    /// Joins more workers with this token, and starts them.
+    pub(super) async fn grow(&mut self, token: &JoinToken, count: usize) -> anyhow::Result<()> {
+        let numbers = stream::iter(self.workers.len()..).take(count);
+        let joining = numbers.map(|number| self.join(token, number)).buffer_unordered(JOINING_MAX);
+        let workers: Vec<Worker> = joining.try_collect().await?;
+        self.workers.extend(workers);
+        Ok(())
+    }
+
+    /// Whether all workers are connected, and the cluster knows them as cells. Fails if one has ended.
+    pub(super) fn is_up(&mut self) -> anyhow::Result<bool> {
+        for worker in self.workers.iter_mut().filter(|worker| worker.connection.is_finished()) {
+            if let Some(ended) = (&mut worker.connection).now_or_never() {
+                bail!("worker {} has ended: {}", worker.link.incarnation().node, ended?);
+            }
+        }
+        let is_up = |link: &WorkerLink| *link.is_connected().borrow() && link.assignment().standing.is_cell;
+        Ok(self.workers.iter().all(|worker| is_up(&worker.link)))
+    }
+
+    /// Ends a worker without a word to the cluster, and returns the number of its instances.
+    pub(super) fn kill_one(&mut self) -> anyhow::Result<usize> {
+        let worker = self.workers.pop().context("no worker is left")?;
+        Ok(worker.link.assignment().instances.len())
+    }
+
+    async fn join(&self, token: &JoinToken, number: usize) -> anyhow::Result<Worker> {
+        let (dialer, begun) = (TlsDialer::new(&NodeKey::generate()?), Instant::now());
+        loop {
+            match dialer.join(token, &format!("worker-{number}")).await {
+                Ok((joined, _)) => return Ok(self.start(dialer, joined)),
+                Err(error) if begun.elapsed() > JOIN_PATIENCE => return Err(error.into()),
+                Err(_busy) => sleep(JOIN_AGAIN).await,
+            }
+        }
+    }
+
+    fn start(&self, dialer: TlsDialer, joined: Joined) -> Worker {
+        let jobs = JobTypes::built_in();
+        let job_types = jobs.names().map(Arc::from).collect();
+        let (link, connection) = WorkerLink::new(WorkerParts {
+            dialer: Arc::new(DialerOn(self.network.clone(), dialer)),
+            incarnation: Incarnation { node: joined.node, boot: 1, nonce: rand::random() },
+            disk: DiskId(rand::random()),
+            facts: NodeFacts { peer_address: "".into(), http_address: "".into(), slots: SLOTS, job_types },
+            newest: versions::NEWEST,
+            servers: joined.peers,
+            seeds: Vec::new(),
+            clock: Arc::new(SystemClock),
+            entropy: Arc::new(SystemEntropy),
+            timing: Timing::default(),
+        });
+        let processes = Arc::new(FakeProcesses::new(Arc::clone(&self.starts)));
+        let cell = CellTools {
+            zone: "bench".into(),
+            capacity: CAPACITY,
+            rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: Vec::new() },
+            isolation: Isolation::default(),
+            drivers: Arc::clone(&processes) as _,
+            checks: check_permits(),
+            shutdown: Shutdown::default(),
+        };
+        let actors = spawn_local(host::run(HostTools {
+            link: Arc::new(link.clone()),
+            executor: processes,
+            jobs,
+            clock: Arc::new(SystemClock),
+            cell: Some(cell),
+            alarm: Alarm::default(),
+        }));
+        let refuse = |_call| ready(PeerReply::Failed("fake processes have no output".to_owned())).boxed();
+        Worker { link, connection: tokio::spawn(connection.run(Arc::new(refuse))), actors }
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.connection.abort();
+        self.actors.abort();
+    }
+}

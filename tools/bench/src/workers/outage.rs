@@ -1,0 +1,85 @@
+//! A network between workers and servers that can fail. Its connections then hang until one end closes them.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll},
+};
+
+use capstan_model::members::KeyHash;
+use capstan_node::{gateway::Stream, peer_net::workers::TlsDialer, worker::connection::Dialer};
+use futures::future::{BoxFuture, FutureExt, pending};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Counts its failures and repairs, so it works while the count is even.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Network(Arc<AtomicU64>);
+
+pub(super) struct DialerOn(pub(super) Network, pub(super) TlsDialer);
+
+/// Works until the next failure of its network.
+struct Connection {
+    stream: Box<dyn Stream>,
+    network: Network,
+    changes_at_dial: u64,
+}
+
+impl Network {
+    /// Fails a working network, and repairs a failed one.
+    pub(super) fn toggle(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn changes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Dialer for DialerOn {
+    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+        let (network, changes_at_dial) = (self.0.clone(), self.0.changes());
+        if changes_at_dial % 2 == 1 {
+            return pending().boxed();
+        }
+        let dialed = self.1.dial(address);
+        async move {
+            let (stream, key) = dialed.await?;
+            Ok((Box::new(Connection { stream, network, changes_at_dial }) as Box<dyn Stream>, key))
+        }
+        .boxed()
+    }
+}
+
+impl Connection {
+    fn poll<T>(&mut self, poll: impl FnOnce(Pin<&mut Box<dyn Stream>>) -> Poll<T>) -> Poll<T> {
+        if self.network.changes() == self.changes_at_dial {
+            poll(Pin::new(&mut self.stream))
+        } else {
+            Poll::Pending
+        }
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().poll(|stream| stream.poll_read(cx, buf))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().poll(|stream| stream.poll_write(cx, buf))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().poll(|stream| stream.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().poll(|stream| stream.poll_shutdown(cx))
+    }
+}

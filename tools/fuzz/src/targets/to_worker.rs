@@ -1,0 +1,106 @@
+//! Sends the messages of a gateway to a worker. Its assignment never goes back.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use capstan_model::{
+    assignment::{Assignment, Report, Standing},
+    ids::{DiskId, Incarnation, NodeId},
+    members::KeyHash,
+    task::{Phase, Task},
+    time::Timestamp,
+    versions,
+};
+use capstan_node::{
+    gateway::{
+        Stream,
+        protocol::{Acknowledgement, Closure, Response, ToWorker},
+    },
+    link::{Link, Reported},
+    worker::connection::{Dialer, WorkerLink, WorkerParts},
+};
+use capstan_raft_store::{
+    peer::{KnownPeer, PeerReply},
+    runtime::spawn,
+    timing::Timing,
+};
+use capstan_testing::alone::{FixedEntropy, VirtualClock};
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::io::duplex;
+
+use super::worker_wire::{self, BUFFER_BYTES, facts};
+use crate::{Seed, Target, Verdict, runtime};
+
+pub(crate) const TARGET: Target = Target { name: "to_worker", run, seeds };
+
+const KEY: KeyHash = KeyHash([1; 32]);
+
+/// Has one connection.
+struct Once(Mutex<Option<Box<dyn Stream>>>);
+
+impl Dialer for Once {
+    fn dial(&self, _: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+        let stream = self.0.lock().expect("no holder panics").take();
+        ready(stream.map(|stream| (stream, KEY)).ok_or_else(|| "it is down".to_owned())).boxed()
+    }
+}
+
+fn run(input: &[u8]) -> Verdict {
+    runtime::block_on(async {
+        let (mut near, far) = duplex(BUFFER_BYTES);
+        let (link, connection) = WorkerLink::new(WorkerParts {
+            dialer: Arc::new(Once(Mutex::new(Some(Box::new(far))))),
+            incarnation: Incarnation { node: NodeId(2), boot: 1, nonce: 7 },
+            disk: DiskId(1),
+            facts: facts(),
+            newest: versions::NEWEST,
+            servers: servers(),
+            seeds: vec![],
+            clock: Arc::new(VirtualClock::default()),
+            entropy: Arc::new(FixedEntropy::default()),
+            timing: Timing::default(),
+        });
+        spawn(connection.run(Arc::new(|call| ready(PeerReply::Application(call)).boxed())));
+        spawn(link.report(Report::Away));
+        let watch = async {
+            let (mut changes, mut index) = (link.changes(), 0);
+            while changes.changed().await.is_ok() {
+                let assignment = link.assignment();
+                assert!(assignment.index >= index, "the assignment has gone back");
+                index = assignment.index;
+                assignment.hash();
+            }
+        };
+        tokio::select! {
+            () = worker_wire::send(input, &mut near) => {}
+            () = watch => {}
+        }
+        Verdict::of(link.lease().borrow().is_some() && link.assignment().index > 0)
+    })
+}
+
+fn servers() -> Vec<KnownPeer> {
+    vec![KnownPeer { node: NodeId(1), key: Some(KEY), address: "server:8841".into() }]
+}
+
+fn seeds() -> Vec<Seed> {
+    let (timing, wall) = (Timing::default().workers(), Timestamp(1));
+    let standing = Standing { is_admitted: true, ..Standing::default() };
+    let first = Assignment { index: 5, standing, ..Assignment::default() };
+    let mut second = Assignment { index: 6, ..first.clone() };
+    let (guid, definition) = ("t".parse().expect("a guid"), Arc::default());
+    let task = Task { guid, definition, created_at: wall, updated_at: wall, phase: Phase::Pending };
+    second.tasks.insert(task.guid.clone(), Arc::new(task));
+    let messages = [
+        ToWorker::Acknowledged(Acknowledgement { sent: Duration::ZERO, timing, wall, workers: 1 }),
+        ToWorker::Servers(servers()),
+        ToWorker::Assignment(first.clone().into()),
+        ToWorker::Difference(first.difference(&second).into()),
+        ToWorker::Response(1, Response::Reported(Reported::Accepted, 6).into()),
+        ToWorker::Call(1, (9, vec![0].into()), Duration::from_secs(1)),
+        ToWorker::Closed(Closure::Retry("it has too many workers".to_owned())),
+    ];
+    vec![Seed::new("session", worker_wire::input(&messages))]
+}
