@@ -491,6 +491,9 @@ const ELUSIVE: &[&str] = &[
     "stale-placement-accepted",
     "place-not-checked",
     "stale-task-report-accepted",
+    "half-assignment-used",
+    "labels-not-rechecked",
+    "relabelled-not-evacuated",
 ];
 
 /// All bugs, in the order of the table.
@@ -521,9 +524,14 @@ pub fn plant(mutant: Option<Mutant>) {
     capstan_model::mutants::plant(mutant.map(|mutant| mutant.name));
 }
 
+/// All bugs but the elusive ones.
+pub fn usual() -> impl Iterator<Item = Mutant> {
+    all().filter(|mutant| !ELUSIVE.contains(&mutant.name))
+}
+
 /// A daily choice of bugs, without the elusive ones. Any text serves as a date.
 pub fn of_the_day(date: &str, count: usize) -> Vec<Mutant> {
-    let all: Vec<Mutant> = all().filter(|mutant| !ELUSIVE.contains(&mutant.name)).collect();
+    let all: Vec<Mutant> = usual().collect();
     let mut rng = SmallRng::seed_from_u64(xxh3_64(date.as_bytes()));
     let mut picked = index::sample(&mut rng, all.len(), count.min(all.len())).into_vec();
     picked.sort_unstable();

@@ -134,7 +134,7 @@ impl WorkerFault {
                 let _ = timeout(patience, strike.world.run_copy(chosen(which))).await;
             }
             Self::AllWorkersApart(ms) => {
-                strike.under(apart(&workers, &servers), Duration::from_millis(ms)).await
+                strike.under(apart(&workers, &servers), Duration::from_millis(ms)).await;
             }
         }
     }

@@ -57,7 +57,7 @@ impl Invariant for WorkerLeasesAreTrue {
                 );
             }
             Observation::WorkerDialled { worker } => {
-                self.of(worker).for_each(|silence| silence.has_dialled = true)
+                self.of(worker).for_each(|silence| silence.has_dialled = true);
             }
             Observation::GatewayLost { worker, silent_after } => {
                 self.of(worker)

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::ids::NodeId;
+use capstan_model::{ids::NodeId, nodes::NodeRecord};
 use capstan_raft_store::handle::View;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{task::JoinSet, time::Instant};
@@ -331,7 +331,7 @@ pub(crate) async fn settle(world: &World) {
         let serving = [world.serving(), world.machines.workers()].concat();
         let (state, running) = (oracle.committed_state(), processes.running());
         let are_back =
-            serving.iter().filter_map(|node| state.record(NodeId(*node))).all(|record| record.is_available());
+            serving.iter().filter_map(|node| state.record(NodeId(*node))).all(NodeRecord::is_available);
         let units = instances.running();
         let is_settled = state.requests.is_empty()
             && state.triggers.pending().next().is_none()

@@ -68,7 +68,7 @@ impl PlacingClient {
             }
             22 => self.send(Method::DELETE, &format!("/v1/desired_lrps/{guid}"), &Value::Null).await,
             23..25 => {
-                self.send(Method::POST, "/cluster/v1/rebalance", &json!({ "process_guid": guid })).await
+                self.send(Method::POST, "/cluster/v1/rebalance", &json!({ "process_guid": guid })).await;
             }
             25..31 => {
                 let task = work::task(&mut self.rng);

@@ -145,7 +145,7 @@ fn end_as_told(Watcher { node, incarnation_no, machines }: &Watcher, ended: &End
         Ended::Lost => machines.begin_again(*node, Loss::Process),
         // The copy has taken its place. Its supervisor starts it again.
         Ended::Refused { .. } if machines.machine(*node).was_copied() => {
-            machines.begin_again(*node, Loss::Process)
+            machines.begin_again(*node, Loss::Process);
         }
         _ => machines.stopped(
             *node,
