@@ -182,7 +182,8 @@ async fn wait_until_ready(place: &MachineLayout, is_new: bool) {
     let client = match place {
         MachineLayout::Server(place) => client_of(place),
         MachineLayout::Worker(place, servers) => {
-            while !place.is_ready(servers).await {
+            let begun = Instant::now();
+            while !place.is_ready(servers, begun.elapsed()).await {
                 sleep(CALL_EVERY).await;
             }
             return;

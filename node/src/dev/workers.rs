@@ -1,6 +1,9 @@
 //! The workers of a development cluster. They start once the servers are ready, and join as any worker does.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use capstan_client::{
     Client,
@@ -16,6 +19,8 @@ use crate::{
 
 /// The most workers. They share the host ports of one machine.
 pub(super) const WORKERS_MAX: usize = 32;
+/// A worker that has stopped looks like a drained one until its next process has connected, which takes less.
+const DRAINED_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WorkerLayout {
@@ -35,11 +40,13 @@ impl WorkerLayout {
         Some(WorkerIdentity::read(&self.directory).ok()??.node)
     }
 
-    /// Whether the cluster has it as running. If callers need a token, its join has to be enough.
-    pub(super) async fn is_ready(&self, client: &Client) -> bool {
+    /// Whether the cluster has its process of this `age` as running. If callers need a token, its join has to
+    /// be enough.
+    pub(super) async fn is_ready(&self, client: &Client, age: Duration) -> bool {
         let Some(id) = self.id() else { return false };
         match client.machine(&id.to_string()).await {
-            Ok(machine) => matches!(machine.state, MachineState::Up | MachineState::Draining),
+            Ok(machine) if machine.state == MachineState::Draining => age > DRAINED_AFTER,
+            Ok(machine) => machine.state == MachineState::Up,
             Err(error) => matches!(error.status(), Some(401 | 403)),
         }
     }
