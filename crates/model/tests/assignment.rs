@@ -457,7 +457,7 @@ fn oversized_values_do_not_enter_the_log() {
     let given = |worker| Some((worker, world.assignment(worker).tries.values().next()?.id));
     let (worker, id) = (0..WORKERS).find_map(given).unwrap();
     let (huge, ended) = ("x".repeat(1 << 20), report(TryEnd::Complete, world.steps.now()));
-    let net = Arc::new(NetInfo { address: huge.as_str().into(), ..NetInfo::default() });
+    let net = Arc::new(NetInfo { address: huge[..256].into(), ..NetInfo::default() });
     let outcome = Outcome { result: huge.as_str().into(), ..Outcome::default() };
     for report in [
         Report::Running { key: ActualKey::new(&guid(0), 0), instance_guid: 1, net },
@@ -472,6 +472,23 @@ fn oversized_values_do_not_enter_the_log() {
     let kept = finish.report.stdout.kept();
     assert_eq!((kept.text.len(), kept.dropped as usize), (STREAM_BYTES_MAX, (1 << 20) - STREAM_BYTES_MAX));
     world.steps.apply(command.unwrap()).unwrap();
+}
+
+#[test]
+fn a_worker_cannot_set_the_outputs_of_another_step() {
+    let mut world = World::new();
+    world.start_request();
+    world.place();
+    let given = |worker| Some((worker, world.assignment(worker).tries.values().next()?.id));
+    let (worker, id) = (0..WORKERS).find_map(given).unwrap();
+    let live = world.state().requests.get(&id.request).unwrap();
+    let own = live.step(live.chain().place(id.job).unwrap()).unwrap().output_key("image");
+    let job_data = [own.clone(), "other.image".into()].map(|key| (key, JsonText::string("x"))).into();
+    let ended = TryReport { job_data, ..report(TryEnd::Complete, world.steps.now()) };
+    let Ok(Command::FinishTry(finish)) = world.command(worker, try_ended(id, ended)) else {
+        panic!("the report is refused")
+    };
+    assert_eq!(finish.report.job_data.keys().collect::<Vec<_>>(), [&own]);
 }
 
 #[test]

@@ -35,6 +35,8 @@ use crate::{
 pub const REPORT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest announcement of a cell, address of an instance, or outcome of a task, in encoded bytes.
 const REPORTED_VALUE_BYTES_MAX: usize = 64 * 1024;
+/// The longest DNS name. The address of an instance goes to every worker in its network.
+const HOST_BYTES_MAX: usize = 255;
 
 /// Workers of older releases send these, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,6 +141,7 @@ impl Report {
             }
             Self::Running { key, instance_guid, net } => {
                 check_value(&net)?;
+                check_size(net.address.len(), HOST_BYTES_MAX)?;
                 Command::Lrp(LrpCommand::Running { instance: instance(&key, instance_guid)?, key, net })
             }
             Self::Crashed { key, instance_guid, reason } => {
@@ -185,6 +188,11 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
         live.runs_on(live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?)
     });
     id.incarnation = sender(id.incarnation, holder)?;
+    if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
+        // Later steps would take other keys for the outputs of other steps.
+        let own = step.output_key("");
+        report.job_data.retain(|key, _| key.starts_with(&*own));
+    }
     let bytes_max = output::stream_bytes_max(live.map_or(0, |live| live.tally().output_bytes));
     report.stdout.cut_to(bytes_max);
     report.stderr.cut_to(bytes_max);

@@ -102,7 +102,9 @@ impl Output {
     pub fn kept(&self) -> Kept {
         let text = self.text();
         let cut = text.split_once('\n').and_then(|(mark, rest)| {
-            let dropped = mark.strip_prefix('[')?.split(' ').next()?.parse().ok()?;
+            let dropped = mark.strip_prefix('[')?.split(' ').next()?.parse::<i64>().ok()?;
+            // Readers add to this number, so a larger one is only text.
+            let dropped = u64::try_from(dropped).ok()?;
             // A stream that was cut is longer than this. If a shorter one begins with such a line, the job
             // wrote that line.
             let is_cut = mark == cut_mark(dropped) && rest.len() + 3 >= STREAM_BYTES_LEFT;
@@ -166,6 +168,12 @@ mod tests {
             let output = Output::new(Tail { bytes: whole.as_bytes(), dropped: 0 }, STREAM_BYTES_LEFT);
             assert_eq!(output.kept(), Kept { dropped: 0, text: whole.to_owned() });
         }
+    }
+
+    #[test]
+    fn a_mark_with_an_impossible_number_is_text() {
+        let text = format!("{}\n{}", cut_mark(u64::MAX), "x".repeat(STREAM_BYTES_LEFT));
+        assert_eq!(Output::Plain(text.clone().into()).kept(), Kept { dropped: 0, text });
     }
 
     #[test]
