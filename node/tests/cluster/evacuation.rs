@@ -45,7 +45,8 @@ next: make room (capstan lrp explain {GUID} lists the missing resources), or cap
     let shown = user.done(&["cell", "show", &cell]).await;
     assert!(shown.contains("no other cell: insufficient resources: memory\n"), "{shown}");
     let explained = user.done(&["lrp", "explain", GUID]).await;
-    let still = format!("index 0 still runs on {cell} in zone default, until another cell runs it");
+    let name = cluster.node(1).client().machine(&node.to_string()).await.unwrap().name;
+    let still = format!("index 0 still runs on {cell} ({name}) in zone default, until another cell runs it");
     assert!(explained.lines().any(|line| line.starts_with(&still)), "{explained}");
 
     let now = actual(&mut cluster).await;

@@ -160,12 +160,13 @@ async fn explain_names_the_reason_if_an_lrp_does_not_run() {
     assert!(ran.err.contains("index 0 finds no cell: insufficient resources: memory\n"), "{}", ran.err);
     assert!(ran.err.ends_with("next: capstan lrp explain some-app\n"), "{}", ran.err);
     let explained = user.done(&["lrp", "explain", GUID]).await;
+    let name = cluster.node(1).client().machine("3").await.unwrap().name;
     let expected = [
         "some-app has 1 desired instance with a container and 1073741824 MiB of memory, from preloaded:host\n",
         "\nindex 0 found no cell ",
         ": insufficient resources: memory; the next try follows when a cell joins or has more room, at the latest after 30 s\n",
         "\nOne more instance would find no cell: insufficient resources: memory.\n",
-        "\ncell-3  default        0        0  has too little memory\n",
+        &format!("\ncell-3  default        0        0  has too little memory  {name}\n"),
     ];
     for part in expected {
         assert!(explained.contains(part), "{part} is not in {explained}");

@@ -293,6 +293,9 @@ fn reason(old: &Old, Difference { at, was, now }: &Difference) -> Option<&'stati
     if at.starts_with("/cluster/v1/volumes") && member == "state" && now == "lost" {
         return Some("volumes belong to removed nodes");
     }
+    if ["node_name", "cell_name"].contains(&member) && now.is_null() {
+        return Some("the names of removed servers are free");
+    }
     if at.contains(RUNNING_TASK) && of_task.contains(&member) {
         return Some("a task that ran has failed");
     }

@@ -81,7 +81,7 @@ fn errors_name_the_place_and_the_remedy() {
             "node = { id = 1, date = \"/d\" }",
             &[],
             "capstan.toml:1:18: in `node = { id = 1, date = \"/d\" }`: unknown key `date`; did you mean `data`? \
-             (known here: id, data, worker_threads)",
+             (known here: id, name, data, worker_threads)",
         ),
         ("noode = { id = 1 }", &[], "unknown key `noode`; did you mean `node`?"),
         (
