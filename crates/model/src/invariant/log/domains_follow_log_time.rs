@@ -11,7 +11,12 @@ use super::{Committed, Invariant};
 use crate::{
     command::Command,
     event::Event,
-    lrp::{actual::StopCause, command::LrpCommand, event::LrpEvent, guid::ProcessGuid},
+    lrp::{
+        actual::{ActualKey, Presence, StopCause},
+        command::LrpCommand,
+        event::LrpEvent,
+        guid::ProcessGuid,
+    },
     time::Timestamp,
 };
 
@@ -44,6 +49,8 @@ impl Invariant for DomainsFollowLogTime {
                     if [&committed.before, &committed.after]
                         .iter()
                         .any(|state| state.lrps.is_system(&key.guid)) => {}
+                Event::Lrp(LrpEvent::StopAsked { key, cause: StopCause::Killed, .. })
+                    if is_evicted(committed, key) => {}
                 // An update stops instances without a further command of its owner.
                 Event::Lrp(LrpEvent::StopAsked { key, cause, .. })
                     if *cause != StopCause::Renewed && !has_owner_command(committed, &key.guid) =>
@@ -83,6 +90,13 @@ fn commanded_ends(committed: &Committed, domain: &str) -> impl Iterator<Item = O
         }
         _ => None,
     })
+}
+
+/// Whether an instance is pinned to a node that an operator is removing.
+fn is_evicted(committed: &Committed, key: &ActualKey) -> bool {
+    let record = committed.before.lrps.group(key).and_then(|group| group.get(Presence::Ordinary));
+    let pinned = record.filter(|record| record.is_pinned()).and_then(|record| record.instance());
+    pinned.is_some_and(|instance| committed.before.is_leaving(instance.cell.node))
 }
 
 /// Whether the entry has a command of an owner for this LRP.
