@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{disk::Loss, net::Place, restart_load::Mishap};
 
-/// A worker that is cut off for this much longer than the limit has been declared lost.
+/// A worker that is partitioned for this much longer than the limit has been declared lost.
 const LOST_WITHIN: Duration = Duration::from_secs(3);
 /// A fault waits for reports this much longer than it lasts.
 const WAITS_LONGER: Duration = Duration::from_secs(6);
@@ -35,10 +35,10 @@ pub enum WorkerFault {
     GatewayLost(u64),
     /// A follower receives no entries, and all workers reconnect a few times. Then it is the only server that any worker reaches.
     GatewayLags(u64),
-    /// The worker with the process that will run for longest, and its gateway, are cut off from all others until
+    /// The worker with the process that will run for longest, and its gateway, are partitioned until
     /// the worker is declared lost.
     ApartWithGateway,
-    /// That worker alone is cut off until it is declared lost.
+    /// That worker alone is partitioned until it is declared lost.
     RunnerApart,
     /// The connection of a worker breaks whenever the end of some of its work is committed, so it gets no response.
     BreaksAfterCommit(u64),

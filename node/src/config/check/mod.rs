@@ -119,7 +119,7 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
         return Err([problems, doubts].concat());
     };
     let invitation = wishes.join.clone().or(directory.join);
-    // A server must not trust whoever knows the token of workers.
+    // A server ignores a worker token: any worker knows it, and could use it to pose as a server.
     let invitation = invitation.filter(|token| token.is_worker == is_worker);
     let of_token = invitation.iter().flat_map(|token| token.addresses.clone());
     Ok(Config {

@@ -32,7 +32,7 @@ pub(crate) struct WorkersArgs {
     /// LRPs of one instance to start, one after the other
     #[arg(long, default_value_t = 200)]
     starts: usize,
-    /// Seconds for which all workers are cut off
+    /// Seconds for which all workers are partitioned from the servers
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     outage: u64,
     /// Also write the figures to this file, as JSON
