@@ -10,7 +10,9 @@ use capstan_model::{
     failpoint,
     ids::Incarnation,
     mutant,
+    rejection::Rejection,
     secrets::SecretName,
+    workflow::command::TryId,
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
@@ -21,7 +23,7 @@ use super::{
     protocol::{REQUESTS_MAX, Request, Response},
     wire::WireError,
 };
-use crate::link;
+use crate::link::{self, Reported};
 
 /// A worker may send 100 requests a second.
 const REQUEST_EVERY: Duration = Duration::from_millis(10);
@@ -29,6 +31,9 @@ const REQUEST_EVERY: Duration = Duration::from_millis(10);
 const REQUEST_BURST: u32 = 200;
 /// A message counts once more against a rate for each of these.
 const BYTES_PER_TURN: usize = 16 * 1024;
+/// The bytes of other reports than the end of a try count so many times. Honest ones are small, and all enter the
+/// log, so this bounds a worker without work to 100 KiB of log a second.
+const SMALL_REPORT_WEIGHT: usize = 16;
 /// The most bytes of the unfinished requests of a worker.
 const REQUEST_BYTES_MAX: usize = 2 * REPORT_BYTES_MAX;
 /// The most instances of a name that a worker gets.
@@ -71,18 +76,29 @@ impl Default for Requests {
     }
 }
 
+impl Request {
+    /// How many times its bytes count against the rate.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Self::Report(Report::TryEnded { .. }) | Self::Secret(_) | Self::Endpoints(_) => 1,
+            Self::Report(_) => SMALL_REPORT_WEIGHT,
+        }
+    }
+}
+
 impl Requests {
-    /// Begins a request of this size, which `response` serves.
+    /// Begins a request of this size and weight, which `response` serves.
     pub(super) fn begin(
         &mut self,
         id: u64,
         bytes: usize,
+        weight: usize,
         response: impl Future<Output = Response> + Send + 'static,
     ) -> Result<(), WireError> {
         if self.running.len() + self.finished.len() >= REQUESTS_MAX {
             return Err(WireError::invalid(format!("more than {REQUESTS_MAX} requests at once")));
         }
-        let due = self.rate.take(bytes);
+        let due = self.rate.take(bytes * weight);
         let response = (self.running_bytes + bytes <= REQUEST_BYTES_MAX).then_some(response);
         let bytes = if response.is_some() { bytes } else { 0 };
         self.running_bytes += bytes;
@@ -128,10 +144,13 @@ impl Shared {
     }
 
     async fn report(&self, from: Incarnation, report: Report) -> Result<Response, String> {
-        let turn = self.reports.acquire().await.map_err(|closed| closed.to_string())?;
-        let proposed = link::propose(&self.parts.cluster, report, from, self.parts.entropy.u128()).await;
-        drop(turn);
-        let (reported, index) = proposed.map_err(|error| error.to_string())?;
+        let (reported, index) = if let Some(refused) = self.refuse_stale_try(from, &report) {
+            refused
+        } else {
+            let _turn = self.reports.acquire().await.map_err(|closed| closed.to_string())?;
+            let proposed = link::propose(&self.parts.cluster, report, from, self.parts.entropy.u128()).await;
+            proposed.map_err(|error| error.to_string())?
+        };
         failpoint!("gateway: report committed");
         if mutant!("report-answered-before-assignment") {
             return Ok(Response::Reported(reported, 0));
@@ -140,6 +159,18 @@ impl Shared {
         let is_reached = |now: &Option<Followed>| now.as_ref().is_some_and(|now| now.state.index() >= index);
         self.followed.subscribe().wait_for(is_reached).await.map_err(|closed| closed.to_string())?;
         Ok(Response::Reported(reported, index))
+    }
+
+    /// Keeps the end of a try that the worker does not run out of the log. Returns the refusal with its log index.
+    ///
+    /// A session takes requests only after this server has reached the index of the worker's assignment. So even a
+    /// server that lags has the start of every try that the worker knows, and a missing try is over.
+    fn refuse_stale_try(&self, from: Incarnation, report: &Report) -> Option<(Reported, u64)> {
+        let Report::TryEnded { request, job, try_no, epoch, .. } = *report else { return None };
+        let (id, view) =
+            (TryId { request, job, try_no, epoch, incarnation: from }, self.parts.cluster.view());
+        let runs = view.state().placed_under(from).any(|running| running.id == id);
+        (!runs).then(|| (Reported::Rejected(Rejection::TryOver { job, try_no }), view.index()))
     }
 
     /// The newest state decides, because a worker that does not read could keep an old assignment.

@@ -234,8 +234,9 @@ impl<'a> Session<'a> {
             FromWorker::Request(id, request) => {
                 let assignment =
                     self.assignment.clone().ok_or_else(|| invalid("a request came too early"))?;
+                let weight = request.weight();
                 let response = Arc::clone(self.shared).respond(self.hello.incarnation, assignment, request);
-                self.requests.begin(id, bytes, response)?;
+                self.requests.begin(id, bytes, weight, response)?;
             }
             FromWorker::Reply(id, reply) => {
                 let caller = self.calls.remove(&id).ok_or_else(|| invalid("a reply without a call"))?;

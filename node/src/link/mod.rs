@@ -46,7 +46,7 @@ pub trait Link: Send + Sync {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reported {
     Accepted,
-    /// Apply has refused it, usually because the work is over.
+    /// Apply or the gateway has refused it, usually because the work is over.
     Rejected(Rejection),
     /// It did not enter the log.
     Foreign(ForeignReport),

@@ -4,8 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     assignment::{Assignment, Report},
+    ids::{Epoch, JobId, RequestId, TryNo},
     members::KeyHash,
     task::definition::TaskDefinition,
+    time::Timestamp,
+    workflow::command::{TryEnd, TryReport},
 };
 use capstan_raft_store::{peer::PeerReply, runtime, timing::Timing};
 use futures::future::{BoxFuture, FutureExt, join_all, ready};
@@ -79,6 +82,42 @@ fn many_reports_are_slowed_down_without_losing_the_connection() {
         assert!(reported.iter().all(Result::is_ok) && !connected.has_changed().unwrap());
         let took = (world.clock.monotonic() - began).as_secs_f64();
         assert!((2.9..4.0).contains(&took), "200 at once, then 100 a second: {took}");
+    });
+}
+
+#[test]
+fn a_worker_without_work_cannot_fill_the_log() {
+    run(async |world| {
+        let machine = world.admit(1).await;
+        let link = world.start_cell(machine).await.link;
+        let mut repeated = world.place("t", TaskDefinition::default(), machine).await;
+        assert_eq!(link.report(repeated.clone()).await, Ok(Reported::Accepted));
+
+        let report = Box::new(TryReport {
+            end: TryEnd::Complete,
+            exit: 0,
+            error: "".into(),
+            stdout: Default::default(),
+            stderr: Default::default(),
+            started_at: Timestamp::ZERO,
+            finished_at: Timestamp::ZERO,
+            job_data: Default::default(),
+            skipped: false,
+        });
+        let (request, job) = (RequestId([1; 12]), JobId(*b"jobA"));
+        let stale = Report::TryEnded { request, job, try_no: TryNo(1), epoch: Epoch(1), report };
+        let index = world.cluster.view().index();
+        assert!(matches!(link.report(stale).await, Ok(Reported::Rejected(_))));
+        assert_eq!(world.cluster.view().index(), index);
+
+        let Report::TaskEnded { outcome, .. } = &mut repeated else { panic!("{repeated:?}") };
+        outcome.result = "x".repeat(49 * 1024).into();
+        let began = world.clock.monotonic();
+        for _ in 0..10 {
+            assert!(matches!(link.report(repeated.clone()).await, Ok(Reported::Rejected(_))));
+        }
+        let took = (world.clock.monotonic() - began).as_secs_f64();
+        assert!((2.9..4.0).contains(&took), "200 KiB at once, then 100 KiB a second: {took}");
     });
 }
 
