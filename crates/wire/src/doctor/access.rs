@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Finding, Problem, list, named, seen::Observations};
+use super::{Finding, Problem, list, seen::Observations};
 use crate::{cluster::CertificateStatus, words};
 
 /// The time that an operator may need to get a new certificate.
@@ -40,9 +40,9 @@ fn work_is_admin(seen: &Observations<'_>) -> Option<Finding> {
     (!nodes.is_empty()).then(|| {
         Finding::new(
             Problem::WorkIsAdmin,
-            format!("jobs, tasks and instances can read the keys of {}", named(&nodes)),
+            format!("jobs, tasks and instances can read the keys of {}", seen.named(&nodes)),
             "they run as the user of the node, or cell.allow_root lets them run as root",
-            format!("on {}, as root: capstan isolate", named(&nodes)),
+            format!("on {}, as root: capstan isolate", seen.named(&nodes)),
         )
     })
 }
@@ -62,10 +62,11 @@ fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
 fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) -> Option<Finding> {
     let CertificateStatus { file, expires_at } = certificate;
     let left = words::between(seen.now, *expires_at);
+    let named = seen.named(&[node]);
     let problem = match left {
-        None => format!("the certificate of node {node} has expired: callers refuse it"),
+        None => format!("the certificate of {named} has expired: callers refuse it"),
         Some(left) if left < EXPIRES_IN => {
-            format!("the certificate of node {node} expires in {}", words::duration(left))
+            format!("the certificate of {named} expires in {}", words::duration(left))
         }
         Some(_) => return None,
     };

@@ -17,7 +17,7 @@ pub(super) fn unexplained(seen: &Observations<'_>, found: &[Finding]) -> Vec<Fin
         let node = status.node_id;
         unexplained.extend(texts.into_iter().map(|text| {
             let next = format!("journalctl -u capstan on node {node} has more about it");
-            Finding::new(Problem::Alarm, text, format!("an alarm of node {node}"), next)
+            Finding::new(Problem::Alarm, text, format!("an alarm of {}", seen.named(&[node])), next)
         }));
     }
     unexplained

@@ -46,7 +46,7 @@ fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<
     words::between(pull.since, seen.now).filter(|time| *time > PULL_FAILS_MAX)?;
     Some(Finding::new(
         Problem::PullFails,
-        format!("node {node} cannot pull the image {}", pull.image),
+        format!("{} cannot pull the image {}", seen.named(&[node]), pull.image),
         format!("it has tried since {}: {error}", words::when(pull.since, seen.now)),
         format!("check the registry, and the network and free disk space of node {node}: it keeps trying"),
     ))

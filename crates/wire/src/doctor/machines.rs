@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Finding, Problem, named, seen::Observations};
+use super::{Finding, Problem, seen::Observations};
 use crate::{
     cluster::{DiskSpace, NextVersion, StateBudget},
     input::search::quoted,
@@ -21,11 +21,10 @@ const STATE_PERCENT_MAX: u64 = 80;
 const FSYNC_MS_MAX: u64 = 200;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
+    let disks = seen.diagnoses().filter_map(|(node, facts)| disk(seen, node, facts.disk.as_ref()?));
     // A machine for development is busy with other work too, so the speed of its disk says little.
-    let is_local = seen.is_local();
-    let disks = seen.diagnoses().filter_map(|(node, facts)| disk(node, facts.disk.as_ref()?, is_local));
-    let slow = seen.diagnoses().filter(|_| !is_local);
-    let slow = slow.filter_map(|(node, facts)| slow_disk(node, facts.fsync_ms?));
+    let slow = seen.diagnoses().filter(|_| !seen.is_local());
+    let slow = slow.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
     let of_cluster = [state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
     clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
 }
@@ -45,19 +44,19 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     let evidence =
         format!("{} of {}: {}", words::size(*used_bytes), words::size(*budget_bytes), largest.join(", "));
     let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
-    let next = format!("{remedy}give node {node} more memory and restart it");
+    let next = format!("{remedy}give {} more memory and restart it", seen.named(&[*node]));
     Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next))
 }
 
 fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
-    seen.best.nodes.iter().filter(|node| !node.lost).filter_map(|node| {
+    seen.best.nodes.iter().filter(|node| !node.lost).filter_map(move |node| {
         let (id, skew_ms) = (node.id, node.clock_skew_ms?);
         (skew_ms.unsigned_abs() > SKEW_MS_MAX).then(|| {
             let off = words::duration(Duration::from_millis(skew_ms.unsigned_abs()));
             let direction = if skew_ms > 0 { "fast" } else { "slow" };
             Finding::new(
                 Problem::WrongClock,
-                format!("the clock of node {id} is {off} {direction}"),
+                format!("the clock of {} is {off} {direction}", seen.named(&[id])),
                 "compared with the median of all voters; beyond 2 s, the node is not ready",
                 format!("on node {id}: timedatectl set-ntp true"),
             )
@@ -65,16 +64,17 @@ fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn disk(node: u64, disk: &DiskSpace, is_local: bool) -> Option<Finding> {
+fn disk(seen: &Observations<'_>, node: u64, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
+    let named = seen.named(&[node]);
     let problem = if free_bytes < reserve_bytes {
-        format!("the disk of node {node} is full: the node cannot lead, and may stop")
+        format!("the disk of {named} is full: the node cannot lead, and may stop")
     } else if *free_bytes < RESERVES_MIN * reserve_bytes {
-        format!("the disk of node {node} is nearly full")
+        format!("the disk of {named} is nearly full")
     } else {
-        let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !is_local)?;
+        let hours = full_in_hours.filter(|hours| *hours < FULL_IN_HOURS && !seen.is_local())?;
         let left = Duration::from_secs(hours * 3_600);
-        format!("the disk of node {node} will be full in {}", words::duration(left))
+        format!("the disk of {named} will be full in {}", words::duration(left))
     };
     let evidence = format!(
         "{} of {} are free, and {} must stay free",
@@ -90,11 +90,11 @@ fn disk(node: u64, disk: &DiskSpace, is_local: bool) -> Option<Finding> {
     Some(Finding::new(Problem::DiskFills, problem, evidence, next))
 }
 
-fn slow_disk(node: u64, fsync_ms: u64) -> Option<Finding> {
+fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Finding> {
     (fsync_ms > FSYNC_MS_MAX).then(|| {
         Finding::new(
             Problem::SlowDisk,
-            format!("the disk of node {node} is slow"),
+            format!("the disk of {} is slow", seen.named(&[node])),
             format!("an fsync takes {fsync_ms} ms, and every write waits for a majority of the disks"),
             format!("capstan node invite --replaces {node}, and the printed command where disks are faster"),
         )
@@ -106,7 +106,7 @@ fn differs(seen: &Observations<'_>) -> Option<Finding> {
     let node = nodes.first()?;
     Some(Finding::new(
         Problem::StateDiffers,
-        format!("the state of {} differs from that of the majority", named(&nodes)),
+        format!("the state of {} differs from that of the majority", seen.named(&nodes)),
         "their checksums at the same log index are different",
         format!(
             "stop node {node} and empty its data directory; then capstan node invite --replaces {node}, and \
@@ -120,7 +120,7 @@ fn bug(seen: &Observations<'_>) -> Option<Finding> {
     (!nodes.is_empty()).then(|| {
         Finding::new(
             Problem::Bug,
-            format!("a command has failed because of a bug at {}", named(&nodes)),
+            format!("a command has failed because of a bug at {}", seen.named(&nodes)),
             "their logs have the reason, and they are not ready before their next start",
             "capstan cluster bundle support.tar.gz, for the developers; then restart these nodes in turn",
         )
@@ -135,15 +135,15 @@ fn version(seen: &Observations<'_>) -> Option<Finding> {
         return Some(Finding::new(
             Problem::VersionBlocked,
             format!("the cluster cannot change to version {to}"),
-            format!("{} did not report support for it", named(&missing)),
-            format!("install the new binary on {}, one node at a time", named(&missing)),
+            format!("{} did not report support for it", seen.named(&missing)),
+            format!("install the new binary on {}, one node at a time", seen.named(&missing)),
         ));
     }
     (!held_by.is_empty()).then(|| {
         Finding::new(
             Problem::VersionHeld,
             format!("the cluster does not change to version {to}, although all nodes support it"),
-            format!("an operator holds it at {}", named(held_by)),
+            format!("an operator holds it at {}", seen.named(held_by)),
             "capstan cluster finalize",
         )
     })

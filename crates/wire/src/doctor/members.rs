@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    Finding, Problem, list, named,
+    Finding, Problem, list,
     seen::{self, Observations},
 };
 use crate::{
@@ -18,7 +18,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let majority = voters.len() / 2 + 1;
     if !seen.has_leader() {
         let has_majority = up.len() >= majority || voters.is_empty();
-        return vec![if has_majority { no_leader(seen, &up) } else { no_majority(&up, &down) }];
+        return vec![if has_majority { no_leader(seen, &up) } else { no_majority(seen, &up, &down) }];
     }
     let is_last_loss = up.len() == majority;
     let stalled = seen.best.members.iter().filter_map(|member| Some((member.id, stalled(seen, member)?)));
@@ -48,7 +48,7 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
         )
     } else if seen.answered(*id) {
         (
-            format!("node {id} runs, but does not replicate the log"),
+            format!("{} runs, but does not replicate the log", seen.named(&[*id])),
             format!("{check}; if its data directory is a copy: capstan node invite --replaces {id}"),
         )
     } else {
@@ -64,22 +64,22 @@ fn unchecked(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option
     let first = ids.first()?;
     Some(Finding::new(
         Problem::UncheckedNode,
-        format!("{} could not be checked", named(&ids)),
+        format!("{} could not be checked", seen.named(&ids)),
         "a node that does not send its status may have problems that no other node shows",
         format!("on node {first}: capstan cluster doctor"),
     ))
 }
 
-fn no_majority(up: &[u64], down: &[u64]) -> Finding {
+fn no_majority(seen: &Observations<'_>, up: &[u64], down: &[u64]) -> Finding {
     let all = up.len() + down.len();
     Finding::new(
         Problem::NoMajority,
         format!("no majority: {} of {all} voters are up, so the cluster takes no writes", up.len()),
-        format!("no response from {}", named(down)),
+        format!("no response from {}", seen.named(down)),
         format!(
             "start {}; if their disks are lost for good, stop the other nodes, and run on each: \
              sudo -u capstan capstan recover --plan --data /var/lib/capstan",
-            named(down)
+            seen.named(down)
         ),
     )
 }
@@ -88,7 +88,7 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
     Finding::new(
         Problem::NoLeader,
         "no node leads, so the cluster takes no writes",
-        format!("{} respond, but no leader responds to them in term {}", named(up), seen.best.term),
+        format!("{} respond, but no leader responds to them in term {}", seen.named(up), seen.best.term),
         "open the peer port (8741) between all nodes; journalctl -u capstan on a node names those that it \
          cannot reach",
     )
@@ -100,6 +100,7 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
     if !seen.is_led() || seen::reports(node) {
         return None;
     }
+    let named = seen.named(&[id]);
     let silence = node.last_seen_ms.map(|ms| words::duration(Duration::from_millis(ms)));
     let evidence = match &silence {
         Some(silence) => format!("its last report to the leader was {silence} ago"),
@@ -111,7 +112,7 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
         if silence.is_none() && !node.lost {
             return None;
         }
-        let problem = format!("node {id} serves API calls, but does not reach the leader");
+        let problem = format!("{named} serves API calls, but does not reach the leader");
         let next = format!(
             "open the peer port (8741) between node {id} and the others; if a copy of its data directory has \
              run, stop both: capstan node invite --replaces {id}"
@@ -120,9 +121,9 @@ fn silent_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -
     }
     let is_voter = seen.best.voters.contains(&id);
     let problem = if is_voter && is_last_loss {
-        format!("node {id} is down, and the loss of another voter would stop the cluster")
+        format!("{named} is down, and the loss of another voter would stop the cluster")
     } else {
-        format!("node {id} is down")
+        format!("{named} is down")
     };
     let member = seen.best.members.iter().find(|member| member.id == id);
     let evidence = match member.and_then(|member| member.replication_error.as_ref()) {
@@ -156,7 +157,10 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
     let (problem, next) = match voters[..] {
         [_] if is_one_enough => return None,
         [only] => (
-            format!("only node {only} votes: the cluster stops with it, and only its disk has every write"),
+            format!(
+                "only {} votes: the cluster stops with it, and only its disk has every write",
+                seen.named(&[only])
+            ),
             if learners == 0 {
                 "capstan node invite --uses 2, and the printed command on two machines; if one node is \
                  enough: capstan settings set voters 1"
@@ -165,7 +169,7 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
             },
         ),
         [one, other] => (
-            format!("only nodes {one} and {other} vote: the cluster stops with either of them"),
+            format!("only {} vote: the cluster stops with either of them", seen.named(&[one, other])),
             "capstan node invite, and the printed command on a third machine",
         ),
         _ => return None,
@@ -207,12 +211,12 @@ fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
 
 /// Nodes that cannot vote, although the cluster needs their votes.
 fn blocked(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
-    seen.best.members.iter().filter(|member| member.is_blocked).map(|member| {
+    seen.best.members.iter().filter(|member| member.is_blocked).map(move |member| {
         let id = member.id;
         let reason = member.no_vote_reason.as_deref().unwrap_or("it is not fit");
         Finding::new(
             Problem::BlockedVoter,
-            format!("the cluster needs the vote of node {id}, which cannot vote"),
+            format!("the cluster needs the vote of {}, which cannot vote", seen.named(&[id])),
             reason,
             format!(
                 "journalctl -u capstan on node {id} has the reason; or: capstan node invite --replaces {id}"

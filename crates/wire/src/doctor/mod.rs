@@ -180,12 +180,6 @@ pub fn lasting(first: &[Finding], mut second: Vec<Finding>) -> Vec<Finding> {
     second
 }
 
-/// Nodes in words, such as `nodes 2, 3 and 4`.
-fn named(nodes: &[u64]) -> String {
-    let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-    format!("{noun} {}", list(nodes))
-}
-
 /// A list in words, such as `2, 3 and 4`.
 fn list(all: &[impl ToString]) -> String {
     let texts: Vec<String> = all.iter().map(ToString::to_string).collect();

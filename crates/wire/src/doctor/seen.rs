@@ -1,8 +1,10 @@
 //! The cluster, as its nodes describe it.
 
+use super::list;
 use crate::{
     cluster::{ClusterStatus, Diagnosis, NodeStatus, Role},
     spin_cycle::UtcTime,
+    words,
 };
 
 /// Nodes report every second, and a busy machine may miss some reports.
@@ -47,6 +49,13 @@ impl<'a> Observations<'a> {
 
     pub(super) fn node(&self, node: u64) -> Option<&'a NodeStatus> {
         self.best.nodes.iter().find(|status| status.id == node)
+    }
+
+    /// Nodes with the names of their machines, such as `nodes 2 (db-7) and 3 (db-8)`.
+    pub(super) fn named(&self, nodes: &[u64]) -> String {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        let machine = |id: &u64| words::machine(id, self.node(*id).and_then(|node| node.name.as_deref()));
+        format!("{noun} {}", list(&nodes.iter().map(machine).collect::<Vec<_>>()))
     }
 
     /// The facts of each node that answered, with its id. Nodes of older releases have none.

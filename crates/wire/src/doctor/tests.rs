@@ -451,6 +451,17 @@ fn a_node_that_fails_between_two_polls_is_a_lasting_problem() {
 }
 
 #[test]
+fn a_finding_has_the_names_of_its_servers() {
+    let mut all = healthy(3);
+    all.truncate(1);
+    all[0].nodes[1].name = Some("db-7".to_owned());
+    assert_eq!(found(&all)[0].problem, "nodes 2 (db-7) and 3 could not be checked");
+    all[0].nodes[1].clock_skew_ms = Some(5_000);
+    let problem = found(&all).swap_remove(1).problem;
+    assert!(problem.starts_with("the clock of node 2 (db-7) is "), "{problem}");
+}
+
+#[test]
 fn a_finding_names_ten_workers_and_counts_the_others() {
     let cases = [
         (1, "1 of 10000 workers is unreachable", "w1"),

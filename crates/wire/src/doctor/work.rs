@@ -46,7 +46,7 @@ fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Opt
         return None;
     }
     let newest = newest_at.map_or_else(|| "there is none yet".to_owned(), |at| words::when(at, seen.now));
-    let text = format!("the backups of node {node} are not up to date");
+    let text = format!("the backups of {} are not up to date", seen.named(&[node]));
     let evidence = problem.clone().unwrap_or_else(|| format!("the newest one in {directory}: {newest}"));
     let next = format!(
         "give node {node} room and access to {directory}: it tries again within a minute; for a backup \
@@ -119,7 +119,7 @@ fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
         is_long.then(|| {
             Finding::new(
                 Problem::Drained,
-                format!("node {} takes no work", node.id),
+                format!("{} takes no work", seen.named(&[node.id])),
                 format!("it has been drained since {}", words::when(since, seen.now)),
                 format!("capstan node undrain {}", node.id),
             )
