@@ -157,7 +157,11 @@ async fn machines_are_listed_in_pages_and_selected_by_their_labels() {
     let status = cluster.json("/cluster/v1/status").await;
     assert_eq!((&status["workers"], status["nodes"].as_array().unwrap().len()), (&json!(WORKERS), 1));
 
+    let drained = cluster.json("/cluster/v1/events?kind=node&node=7&limit=1").await;
+    assert_eq!(drained["events"][0]["node_name"], "web-7", "{drained}");
+
     let pages = [
+        ("/ui/events?node=7", "node 7</a> (web-7) was drained", "web-8"),
         ("/ui/cluster", "?after=50#machines-head", "web-51"),
         ("/ui/cluster?where=role%3Ddb", "role=db (reserved)", "web-2"),
         ("/ui/cluster?where=role%3Dbd", "labels: role=db|web", "web-2"),

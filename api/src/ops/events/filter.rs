@@ -150,22 +150,31 @@ fn process_of(event: &PublicEvent) -> Option<&str> {
 }
 
 fn names_node(event: &PublicEvent, node: NodeId) -> bool {
-    let hosts = |actual: &Actual| actual.instance().is_some_and(|instance| instance.cell.node == node);
+    node_of(event) == Some(node)
+        || matches!(event, PublicEvent::Lrp(LrpEvent::ActualChanged { before, .. }) if host(before) == Some(node))
+}
+
+fn host(actual: &Actual) -> Option<NodeId> {
+    actual.instance().map(|instance| instance.cell.node)
+}
+
+/// The node that an event is about, or that has its work afterwards.
+pub(super) fn node_of(event: &PublicEvent) -> Option<NodeId> {
     match event {
-        PublicEvent::Node(news) => news.incarnation.node == node,
-        PublicEvent::Request(RequestNews::Owned { owner, .. }) => *owner == node,
-        PublicEvent::Task(TaskNews::Changed { cell, .. }) => *cell == Some(node),
+        PublicEvent::Node(news) => Some(news.incarnation.node),
+        PublicEvent::Request(RequestNews::Owned { owner, .. }) => Some(*owner),
+        PublicEvent::Task(TaskNews::Changed { cell, .. }) => *cell,
         PublicEvent::Lrp(LrpEvent::ActualCreated { actual, .. } | LrpEvent::ActualRemoved { actual, .. }) => {
-            hosts(actual)
+            host(actual)
         }
-        PublicEvent::Lrp(LrpEvent::ActualChanged { before, after, .. }) => hosts(before) || hosts(after),
+        PublicEvent::Lrp(LrpEvent::ActualChanged { after, .. }) => host(after),
         PublicEvent::Request(_)
         | PublicEvent::Job(_)
         | PublicEvent::Variable(_)
         | PublicEvent::Task(_)
         | PublicEvent::Trigger(_)
         | PublicEvent::Secret(_)
-        | PublicEvent::Lrp(_) => false,
+        | PublicEvent::Lrp(_) => None,
     }
 }
 

@@ -12,7 +12,10 @@ use crate::{
     http::{error::InputError, query},
     ops::{
         self,
-        events::{Frame, filter::EventFilter},
+        events::{
+            Frame,
+            filter::{EventFilter, node_of},
+        },
     },
 };
 
@@ -45,7 +48,7 @@ pub(crate) fn select(
     let is_found = |event: &PublicEvent| filter.matches(event) && is_wanted(event);
     let found = history::find_events(view, range, place, limit, is_found)?;
     let mut causes = Causes::new(view.state(), view);
-    let events = found.events.iter().filter_map(|recorded| shown(&mut causes, recorded).transpose());
+    let events = found.events.iter().filter_map(|recorded| shown(view, &mut causes, recorded).transpose());
     Ok(EventPage {
         events: events.collect::<Result<_, _>>()?,
         next: found.older.map(|id| id.to_string()),
@@ -53,12 +56,13 @@ pub(crate) fn select(
     })
 }
 
-fn shown(causes: &mut Causes<'_>, recorded: &Recorded) -> Result<Option<PastEvent>, LoadError> {
+fn shown(view: &View, causes: &mut Causes<'_>, recorded: &Recorded) -> Result<Option<PastEvent>, LoadError> {
     let Some(Frame { name, data: json }) = ops::events::shapes::shown(recorded) else { return Ok(None) };
     // The routes of an LRP may be nested more deeply than `serde_json` reads.
     let data: Value = serde_json::from_slice(&json).unwrap_or_else(|_| String::from_utf8_lossy(&json).into());
     let by = causes.caller_of(recorded)?.map(|by| by.to_string());
-    Ok(Some(PastEvent { id: recorded.id.to_string(), event: name.to_owned(), data, by }))
+    let node_name = node_of(&recorded.event).and_then(|node| ops::machines::name(view.state(), node));
+    Ok(Some(PastEvent { id: recorded.id.to_string(), event: name.to_owned(), data, by, node_name }))
 }
 
 pub(crate) fn event_id(name: &str, text: &str) -> Result<EventId, InputError> {

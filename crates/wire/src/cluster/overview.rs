@@ -70,6 +70,9 @@ pub struct PastEvent {
     /// The user who caused the event; null if the cluster did, or if the user is not known.
     #[serde(default)]
     pub by: Option<String>,
+    /// The present name of the node or cell in the event; absent if it has none, or was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
 }
 
 /// One element of the body of `GET /cluster/v1/nodes`, which is ordered by id.

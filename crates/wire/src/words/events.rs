@@ -110,13 +110,18 @@ impl Sentence {
         Self { at: time(data), effect, parts }
     }
 
-    /// The sentence about a past event.
+    /// The sentence about a past event, with the name of its machine.
     pub fn of_past(event: &PastEvent) -> Self {
-        match &event.data {
+        let mut sentence = match &event.data {
             // Data that is nested too deeply for a `Value` comes as text.
             Value::String(data) => Self::of(&event.event, data),
             data => Self::of(&event.event, &data.to_string()),
+        };
+        let machine = sentence.parts.iter().position(|part| matches!(part, Part::Node(_) | Part::Cell(_)));
+        if let Some((position, name)) = machine.zip(event.node_name.as_deref()) {
+            sentence.parts.insert(position + 1, text(format!(" ({name})")));
         }
+        sentence
     }
 
     /// The guid of the LRP that the event is about.

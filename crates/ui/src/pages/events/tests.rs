@@ -8,7 +8,13 @@ const REQUEST: &str = "dc05ckj8di16o61bq710";
 
 fn event(number: u64, name: &str, mut data: Value, by: Option<&str>) -> PastEvent {
     data["at"] = json!(at(10 * number));
-    PastEvent { id: format!("{number}-0"), event: name.to_owned(), data, by: by.map(str::to_owned) }
+    PastEvent {
+        id: format!("{number}-0"),
+        event: name.to_owned(),
+        data,
+        by: by.map(str::to_owned),
+        node_name: None,
+    }
 }
 
 /// Events of all kinds, the newest first.

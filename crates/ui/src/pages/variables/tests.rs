@@ -32,6 +32,7 @@ fn a_variable_is_changed_only_at_the_revision_on_the_page() {
         event: "variable_set".to_owned(),
         data: json!({ "at": at(0), "name": "greeting", "revision": 7 }),
         by: Some(ODD.to_owned()),
+        node_name: None,
     };
     let shown = |entry: Option<VariableEntry>, refused: Option<String>| {
         let changes = entry.iter().map(|_| change.clone()).collect();

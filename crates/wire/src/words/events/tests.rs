@@ -4,10 +4,24 @@ use super::*;
 
 fn told(name: &str, mut data: Value) -> (String, Effect) {
     data["at"] = json!("2026-11-21T02:50:00Z");
-    let event = PastEvent { id: "7-0".to_owned(), event: name.to_owned(), data, by: None };
+    let event = PastEvent { id: "7-0".to_owned(), event: name.to_owned(), data, by: None, node_name: None };
     let sentence = Sentence::of_past(&event);
     assert_eq!(sentence.at, UtcTime::parse("2026-11-21T02:50:00Z"), "{name}");
     (sentence.to_string(), sentence.effect)
+}
+
+#[test]
+fn the_name_of_a_machine_follows_its_id() {
+    let at = "2026-11-21T02:50:00Z";
+    let task = json!({ "at": at, "task_guid": "t", "domain": "d", "state": "RUNNING", "cell_id": "cell-3" });
+    let cases = [
+        ("node_lost", json!({ "at": at, "id": 3, "incarnation": 1 }), "node 3 (db-7) was lost"),
+        ("task_changed", task, "task t runs on cell-3 (db-7)"),
+    ];
+    for (name, data, expected) in cases {
+        let event = json!({ "id": "7-0", "event": name, "data": data, "node_name": "db-7" });
+        assert_eq!(Sentence::of_past(&serde_json::from_value(event).unwrap()).to_string(), expected);
+    }
 }
 
 #[test]
