@@ -23,7 +23,7 @@ use crate::{
     failure::{Exit, Failure},
     lrp::{
         progress::{Done, Progress},
-        settle::{is_settled, look, pulls},
+        settle::{check_system_cells, is_settled, look, pulls},
     },
     options::CallOptions,
     task::create::until_ended,
@@ -202,6 +202,9 @@ impl<'a> Starter<'a> {
                 Ok(update)
                     if is_settled(&update, version) || (dependant.is_some() && is_healthy(&update)) =>
                 {
+                    if update.instances == 0 {
+                        check_system_cells(self.client, guid).await?;
+                    }
                     return Ok(());
                 }
                 Ok(update) => {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use capstan_client::input::search::quoted;
 
 use super::{
-    settle::note_no_cell,
+    settle::check_system_cells,
     wait::{self, Goal, Wait},
 };
 use crate::{
@@ -41,8 +41,8 @@ pub(super) async fn run(
         if exists { failure.suggesting(next) } else { failure }
     })?;
     note_not_enforced(&not_enforced, console)?;
-    if create.everywhere.is_some() && client.desired_lrp(guid).await?.instances() == 0 {
-        note_no_cell(&client, guid, console).await?;
+    if create.everywhere.is_some() && !args.wait.no_wait {
+        check_system_cells(&client, guid).await?;
     }
     wait_and_show(guid, "desired", args.wait, options, console).await
 }

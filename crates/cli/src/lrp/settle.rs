@@ -48,7 +48,11 @@ pub(super) async fn wait_and_show(
     let update = if wait.no_wait {
         client.lrp_versions(guid, Some(1)).await.map_err(|error| about_update(error, guid))?.update
     } else {
-        until_settled(&client, applied, wait, console).await?
+        let update = until_settled(&client, applied, wait, console).await?;
+        if update.instances == 0 {
+            check_system_cells(&client, guid).await?;
+        }
+        update
     };
     let LrpApplied { version, created, .. } = *applied;
     match options.output {
@@ -75,28 +79,25 @@ pub(super) async fn wait_and_show(
         Output::Table if update.instances == 0 => {
             let version = words::version(update.version, update.label.as_deref());
             console.line(format!("{guid}: {version}, with 0 instances"))?;
-            if !note_no_cell(&client, guid, console).await? {
-                console.note(&format!("next: capstan lrp scale {guid} 1"))?;
-            }
+            console.note(&format!("next: capstan lrp scale {guid} 1"))?;
         }
         Output::Table => show_complete(guid, &update, console)?,
     }
     Ok(())
 }
 
-/// Says why a system LRP has no instances. Returns `false` for any other LRP.
-pub(super) async fn note_no_cell(
-    client: &Client,
-    guid: &str,
-    console: &mut Console,
-) -> Result<bool, Failure> {
-    let Some(desired) = client.explain_lrp(guid).await?.desired.filter(|desired| desired.everywhere) else {
-        return Ok(false);
+/// Fails if a system LRP has no cell, as the wait for any other LRP does whose instances find none.
+pub(crate) async fn check_system_cells(client: &Client, guid: &str) -> Result<(), Failure> {
+    let desired = client.explain_lrp(guid).await?.desired;
+    let Some(desired) = desired.filter(|desired| desired.everywhere && desired.instances == 0) else {
+        return Ok(());
     };
     let reason = desired.unmatched.unwrap_or_else(|| "no matching machine has an open cell".to_owned());
-    console.note(&escape::line(&reason))?;
-    console.note("next: capstan node ls; an instance starts as soon as a cell matches")?;
-    Ok(true)
+    Err(Failure::new(
+        Exit::Refused,
+        format!("{guid} is stored, but runs nowhere: {}", escape::line(&reason)),
+        format!("{LABELS}; an instance starts as soon as a cell matches"),
+    ))
 }
 
 /// Suggests the next step after a refused change of an update.

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{actual, instances, update};
 use crate::{
     console::Terminal,
+    failure::Exit,
     testing::{Reply, node, ok, run, run_with_input},
 };
 
@@ -31,7 +32,7 @@ async fn a_rebalance_waits_for_each_round_of_moves() {
 }
 
 #[tokio::test]
-async fn apply_says_that_a_system_lrp_matches_no_machine() {
+async fn apply_fails_if_a_system_lrp_matches_no_machine() {
     let unmatched = "no machine matches role=bd; labels: role=db";
     let mut complete = update(1, "complete", 0);
     complete["instances"] = 0.into();
@@ -53,8 +54,8 @@ async fn apply_says_that_a_system_lrp_matches_no_machine() {
     let manifest = "name: web\nrun: agent\neverywhere: {role: bd}\n";
     let ran =
         run_with_input(manifest, Terminal::default(), &node(replies).await, &["lrp", "apply", "-"]).await;
-    assert_eq!(ran.out, "web: version 1, with 0 instances\n");
-    assert!(ran.err.starts_with(unmatched) && !ran.err.contains("lrp scale"), "{}", ran.err);
+    assert_eq!((&*ran.out, ran.exit), ("", Exit::Refused));
+    assert!(ran.err.contains(&format!("web is stored, but runs nowhere: {unmatched}")), "{}", ran.err);
 }
 
 #[tokio::test]
