@@ -80,6 +80,7 @@ fn in_diegos_words(rejection: &Rejection) -> Option<(&'static str, String)> {
         Rejection::LrpTagMismatch { guid, .. } => {
             ("ResourceConflict", format!("Desired LRP with guid '{guid}' failed to update"))
         }
+        Rejection::SystemLrpScaled { .. } => ("ResourceConflict", rejection.to_string()),
         Rejection::NoSuchIndex { guid, index } => (
             "ActualLRPIndexNotFound",
             format!("process-guid '{guid}' does not exist or has no instance at index {index}"),
