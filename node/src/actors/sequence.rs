@@ -41,7 +41,7 @@ use self::{
 use super::Alarm;
 use crate::{
     executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
-    jobs::{NODE_NAME, Run, RunInput, container},
+    jobs::{MACHINE_NAME, Run, RunInput, container},
     traces::ids::{self, TRACEPARENT},
 };
 
@@ -219,7 +219,7 @@ impl Sequence {
                     spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, held.trace_parent)));
                 }
                 if let Source::Host(assignment) = &self.tools.source {
-                    spec.env.push((NODE_NAME.to_owned(), assignment.borrow().name.to_string()));
+                    spec.env.push((MACHINE_NAME.to_owned(), assignment.borrow().name.to_string()));
                 }
                 held.stage = Stage::Process { stopping: false };
                 self.start_process(key, spec, ctx);

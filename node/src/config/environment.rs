@@ -113,6 +113,12 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_a_job_starts_ignores_the_name_of_the_machine() {
+        let (name, known) = (crate::jobs::MACHINE_NAME, known());
+        assert_eq!((known.contains(name), problem(name, &known)), (false, None));
+    }
+
+    #[test]
     fn variables_of_other_programs_are_not_errors() {
         let given = [
             ("CAPSTAN_ADDR", "127.0.0.1:1"),

@@ -35,8 +35,8 @@ use tokio::sync::watch;
 use self::container::Containers;
 use crate::executor::{Outcome, StartSpec, TryKey};
 
-/// The variable with the name of the machine, for placed tries.
-pub const NODE_NAME: &str = "CAPSTAN_NODE_NAME";
+/// The variable with the name of the machine, for placed tries. It is no setting, because a job may start a node.
+pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
 
 pub trait JobType: Send + Sync {
     fn describe(&self) -> Description;

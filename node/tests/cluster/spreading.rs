@@ -20,14 +20,14 @@ async fn jobs_run_on_the_machines_that_their_labels_choose() {
         folder.join(name).to_str().unwrap().to_owned()
     };
 
-    let script = r#"echo "on $CAPSTAN_NODE_NAME as $item"; test "$item" != db-3"#;
+    let script = r#"echo "on $CAPSTAN_MACHINE_NAME as $item"; test "$item" != db-3"#;
     let ran = user.run(&["run", "--everywhere", "role=db", "--", "sh", "-c", script]).await;
     assert_eq!(ran.code, 1, "{}", ran.err);
     for line in ["db-2 | on db-2 as db-2\n", "db-3 | on db-3 as db-3\n", "db-3 FAIL"] {
         assert!(ran.out.contains(line), "{}", ran.out);
     }
     assert!(ran.err.contains("machines: 1 complete, 1 failed (db-3)\n"), "{}", ran.err);
-    let out = user.done(&["run", "--where", "name=db-3", "--", "printenv", "CAPSTAN_NODE_NAME"]).await;
+    let out = user.done(&["run", "--where", "name=db-3", "--", "printenv", "CAPSTAN_MACHINE_NAME"]).await;
     assert_eq!(out, "command | db-3\n");
 
     let list = write("list.yaml", "steps: {nap: {each: [1, 2, 3, 4, 5, 6], run: echo hello; sleep 600}}");
@@ -52,6 +52,8 @@ async fn jobs_run_on_the_machines_that_their_labels_choose() {
     let id = user.done(&["run", "--detach", &typo]).await.trim().to_owned();
     let shown = user.done(&["request", "show", &id]).await;
     assert!(between(&shown, "no machine matches role=bd", "\n").contains("role=db|web"), "{shown}");
+    let running = user.done(&["request", "running"]).await;
+    assert!(running.contains("(waiting for a machine) no machine matches role=bd"), "{running}");
     user.done(&["node", "label", "2", "role=bd"]).await;
     user.done(&["request", "wait", &id]).await;
     let shown = user.done(&["request", "show", &id]).await;

@@ -15,14 +15,14 @@ use capstan_container::{
 };
 
 use super::{Launch, SECRETS};
-use crate::jobs::NODE_NAME;
+use crate::jobs::MACHINE_NAME;
 
 /// The directory with the files of a step.
 const WORK: &str = "/capstan/work";
 const SECRET_FILES: &str = "/run/secrets";
 /// The variables of the guardian that a job can use in a container.
 const PASSED_ON: [&str; 6] =
-    ["CAPSTAN_REQUEST_ID", "CAPSTAN_JOB_ID", "CAPSTAN_TRY", "CAPSTAN_EPOCH", NODE_NAME, "TRACEPARENT"];
+    ["CAPSTAN_REQUEST_ID", "CAPSTAN_JOB_ID", "CAPSTAN_TRY", "CAPSTAN_EPOCH", MACHINE_NAME, "TRACEPARENT"];
 
 /// The command that runs the container. The caller adds the secrets to its environment.
 ///
