@@ -1,15 +1,17 @@
 //! `GET /api/v1/status/running`: the jobs that run now, with the status that they report.
 //!
-//! Jobs that wait for a retry or a slot are listed too. The status of a job comes from the node that runs it,
-//! and is empty if that node does not respond in time, or is not among the first 100.
+//! Jobs that wait for a retry, a slot or a machine are listed too. The status of a job comes from the node
+//! that runs it, and is empty if that node does not respond in time, or is not among the first 100.
 
 use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::{JobId, RequestId},
+    state::State,
     workflow::{
         chain::{JobPlace, JobSpec},
         job::{Job, Phase, is_child},
+        parts::Needs,
         request::{LiveRequest, RequestState},
     },
 };
@@ -25,6 +27,21 @@ use crate::{
 /// The status that running jobs report.
 type Statuses = BTreeMap<(RequestId, JobId), String>;
 
+/// Why no machine can host the jobs with some needs. Many jobs share them, and finding a reason scans all machines.
+struct Unmatched<'a> {
+    state: &'a State,
+    reasons: BTreeMap<&'a Needs, Option<String>>,
+}
+
+impl<'a> Unmatched<'a> {
+    /// The status of a job that no available machine can host.
+    fn status(&mut self, live: &'a LiveRequest, place: JobPlace) -> Option<String> {
+        let (needs, state) = (&**live.awaited_host(place)?, self.state);
+        let reason = self.reasons.entry(needs).or_insert_with(|| state.why_no_host(needs)).as_ref()?;
+        Some(format!("(waiting for a machine) {reason}"))
+    }
+}
+
 pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let only = query::first(head.query, "requestId").filter(|id| !id.is_empty());
     let view = read::view(&api.parts.cluster, head).await?;
@@ -36,10 +53,14 @@ pub(crate) async fn running(api: &Context, head: &Head<'_>) -> Result<Response, 
         .collect();
     let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;
     let mut status = RunningStatus { jobs: Vec::new(), requests: BTreeMap::new() };
+    let mut unmatched = Unmatched { state, reasons: BTreeMap::new() };
     for live in wanted {
         let jobs = live.chain().places().zip(live.jobs());
         let shown = jobs.filter(|(_, (spec, job))| job.phase.is_active() && !is_child(&spec.job_type));
-        status.jobs.extend(shown.map(|(place, (spec, job))| job_status(live, place, spec, job, &statuses)));
+        status.jobs.extend(shown.map(|(place, (spec, job))| {
+            let listed = job_status(live, place, spec, job, &statuses);
+            JobStatus { status: unmatched.status(live, place).unwrap_or(listed.status), ..listed }
+        }));
         // The jobs of a child count as those of its root.
         let live = state.requests.get(&live.root()).unwrap_or(live);
         let mut summary = shapes::summary(&live.summary(), &state.nodes);

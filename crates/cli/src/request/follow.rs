@@ -37,9 +37,15 @@ const LOG_PAUSE: u32 = 10;
 const ORDERED_TRIES: usize = 200;
 /// The most streams at a time. The output of further tries appears when they end.
 const STREAMS_MAX: usize = 64;
-/// The statuses of jobs that do not run now.
-const WAITING: [&str; 5] =
-    ["(waiting for a slot)", "(waiting for a lock)", "(retry sleep) ", "(paused)", "(waiting for approval)"];
+/// The beginnings of the statuses of jobs that do not run now.
+const WAITING: [&str; 6] = [
+    "(waiting for a slot)",
+    "(waiting for a machine) ",
+    "(waiting for a lock)",
+    "(retry sleep) ",
+    "(paused)",
+    "(waiting for approval)",
+];
 
 /// The id of a job, and the number of its try.
 type Key = (String, u64);
@@ -138,6 +144,10 @@ pub(super) async fn run(
     follower.show_ended(console).await.map(drop)
 }
 
+fn waits(job: &JobStatus) -> bool {
+    WAITING.iter().any(|status| job.status.starts_with(status))
+}
+
 impl Follower<'_> {
     /// Follows the tries that run now, and shows those that have ended. Returns whether the request has
     /// ended.
@@ -146,9 +156,8 @@ impl Follower<'_> {
         // This must not wait for a leader, because the streams do not need one either.
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let status = self.client.running(Some(id), options).await?;
-        let is_new = |job: &JobStatus| {
-            !WAITING.contains(&&*job.status) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no))
-        };
+        let is_new =
+            |job: &JobStatus| !waits(job) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no));
         if self.log.is_run && self.tries.len() < ORDERED_TRIES && status.jobs.iter().any(is_new) {
             // The output of a step comes after that of the steps before it.
             if !self.show_ended(console).await? {
@@ -156,7 +165,7 @@ impl Follower<'_> {
             }
         }
         for job in &status.jobs {
-            let runs = !WAITING.contains(&&*job.status);
+            let runs = !waits(job);
             // Without the outline, its lines would lack their item.
             let is_named =
                 !self.log.is_run || self.steps.knows(&job.job_id) || self.tries.len() < ORDERED_TRIES;
