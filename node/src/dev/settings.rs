@@ -77,7 +77,12 @@ impl Given {
         put(&mut table, "work", "isolate", Value::from(false));
         put(&mut table, "cell", "ports", Value::from(instance_ports(position, layout)));
         remove(&mut table, "peer", "address");
-        remove(&mut table, "endpoints", "dns");
+        if position == 0 {
+            remove(&mut table, "endpoints", "dns");
+        } else {
+            // Only one node can have the default port. Containers find any other.
+            put(&mut table, "endpoints", "dns", Value::from("127.0.0.1:0"));
+        }
         remove(&mut table, "cell", "volumes");
         table
     }
@@ -233,11 +238,14 @@ mod tests {
             assert_eq!((config.seeds.len(), config.host.as_deref()), (0, Some("127.0.0.1")));
             assert_eq!((config.voters.len(), config.settings.peer.dial.len()), (2, 0));
             let Settings { log, cell, endpoints, .. } = config.settings;
-            assert_eq!(endpoints.dns, None, "only one node can have it");
+            assert_eq!(endpoints.dns.map(|dns| dns.port()), (place.id > 1).then_some(0));
             assert_eq!((log.level.as_str(), log.color), ("debug", Some(true)));
             assert_eq!((cell.zone.as_str(), cell.rootfs), ("a", vec!["host".to_owned()]));
             assert!(*cell.ports.start() > 2, "{:?}", cell.ports);
         }
+        let worker = WorkerLayout { number: 1, directory: directory.path().join("w1") };
+        let settings = Settings::parse(&given.text_for_worker(&worker, &layout), &file).unwrap();
+        assert_eq!(settings.endpoints.dns.map(|dns| dns.port()), Some(0));
         fs::write(&file, "cell = { netsn = true }").unwrap();
         let error = Given::read(&DevArgs { config: Some(file), ..DevArgs::default() }).unwrap_err();
         assert!(error.to_string().contains("did you mean `netns`?"), "{error}");

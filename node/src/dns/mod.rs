@@ -32,6 +32,8 @@ use crate::worker::connection::WorkerLink;
 
 /// The address if `endpoints.dns` is not set.
 const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8653);
+/// The most attempts to find a port that is free for UDP and TCP.
+const PORTS_TRIED_MAX: usize = 50;
 
 /// Tasks that answer over UDP. A long answer in one does not delay the others.
 const UDP_TASKS: usize = 4;
@@ -94,7 +96,13 @@ impl DnsServer {
         Self::bind(DEFAULT).inspect_err(not_serving).ok()
     }
 
+    /// With port 0, the system chooses a port that is free for UDP, and TCP may have it. So this tries several.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
+        let more = if address.port() == 0 { PORTS_TRIED_MAX - 1 } else { 0 };
+        (0..more).find_map(|_| Self::bind_once(address).ok()).map_or_else(|| Self::bind_once(address), Ok)
+    }
+
+    fn bind_once(address: SocketAddr) -> io::Result<Self> {
         let udp = std::net::UdpSocket::bind(address)?;
         // Both have the same port, also if the system chooses it.
         let tcp = std::net::TcpListener::bind(udp.local_addr()?)?;

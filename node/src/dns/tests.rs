@@ -289,7 +289,7 @@ fn the_order_of_records_changes() {
 
 #[tokio::test]
 async fn a_server_answers_over_udp_and_tcp_as_long_as_it_follows_the_cluster() {
-    let server = bound();
+    let server = DnsServer::bind(LOCAL).unwrap();
     let address = server.udp.local_addr().unwrap();
     let (newest, tables) = watch::channel(None);
     server.serve(Lists::Own(tables.clone())).unwrap();
@@ -316,15 +316,9 @@ async fn a_server_answers_over_udp_and_tcp_as_long_as_it_follows_the_cluster() {
     assert_eq!(codes().await, [ResponseCode::ServFail; 2]);
 }
 
-/// A server on a port that is free for UDP and TCP. The system chooses one that is free for UDP.
-fn bound() -> DnsServer {
-    let mut attempts = std::iter::repeat_with(|| DnsServer::bind(LOCAL)).take(50);
-    attempts.find_map(Result::ok).expect("one of 50 ports is free")
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_silent_client_loses_its_connection() {
-    let server = bound();
+    let server = DnsServer::bind(LOCAL).unwrap();
     let address = server.udp.local_addr().unwrap();
     let (_newest, tables) = watch::channel(None);
     server.serve(Lists::Own(tables.clone())).unwrap();
@@ -338,7 +332,7 @@ async fn a_silent_client_loses_its_connection() {
 
 #[test]
 fn a_configured_address_must_be_free() {
-    let taken = bound();
+    let taken = DnsServer::bind(LOCAL).unwrap();
     let address = taken.udp.local_addr().unwrap();
     assert!(DnsServer::bind(address).is_err());
 }
