@@ -15,7 +15,7 @@ use capstan_model::{
 };
 use capstan_node::{
     peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
-    peer_net::message::{Applicant, Hello, Hello2, Message, PROTOCOL, PeerMessage},
+    peer_net::message::{Applicant, Hello, Hello2, Message, PROTOCOL, PeerMessage, WorkerApplicant},
 };
 use capstan_raft_store::peer::{
     Batch, Channel, FetchStep, ForwardError, GivenVote, Heartbeat, HeartbeatReply, Joined, KnownPeer,
@@ -28,6 +28,8 @@ pub(crate) const INCARNATION: Incarnation = Incarnation { node: NodeId(2), boot:
 /// One message of each kind, with its name.
 pub(crate) fn all() -> Vec<(&'static str, PeerMessage)> {
     let joined = Joined { cluster: ClusterId(3), node: NodeId(4), peers: members(), learner: true };
+    let (secret, newest) = (join_token().secret, versions::NEWEST);
+    let worker = WorkerApplicant { secret, name: "db-7".into(), newest, known_as: Some(NodeId(41)) };
     let messages = [
         ("hello", hello()),
         ("refused", Message::Refused { reason: "no".to_owned() }),
@@ -38,6 +40,7 @@ pub(crate) fn all() -> Vec<(&'static str, PeerMessage)> {
         ("joined", Message::Joined(joined)),
         ("removed", Message::Removed { reason: "no".to_owned() }),
         ("not-now", Message::NotNow { reason: "no".to_owned() }),
+        ("worker-request", Message::WorkerRequest(worker)),
     ];
     let calls = requests()
         .into_iter()
