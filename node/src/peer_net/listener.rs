@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_model::members::SERVERS_MAX;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -26,9 +27,10 @@ use super::{
     workers::{self, WorkerPort},
 };
 
-/// The most connections of peers at a time. A node opens four at most, so this is enough for 32 other nodes.
-/// `server::descriptors` reserves descriptors for them.
-const CONNECTIONS_MAX: usize = 128;
+/// The most connections of peers at a time. Every other server keeps two to the leader. The rest lets the leader of
+/// a full cluster still accept workers, and refuse a further server. `server::descriptors` reserves descriptors
+/// for them.
+const CONNECTIONS_MAX: usize = 2 * (SERVERS_MAX - 1) + 32;
 /// The pause after a failed `accept`. Usually the process has no free file descriptor then.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -4,16 +4,16 @@ use std::sync::atomic::Ordering;
 
 use capstan_model::{
     ids::{ClusterId, NodeId},
-    members::{InvitationId, JoinToken},
+    members::{InvitationId, JoinToken, SERVERS_MAX},
     versions,
 };
 use capstan_node::{
     peer_net::join::{JoinError, join},
     tls::NodeKey,
 };
-use capstan_raft_store::peer::{JoinRequest, Joined, Transport};
+use capstan_raft_store::peer::{Channel, JoinRequest, Joined, PeerRequest, Transport};
 
-use crate::peer_net::ends::{A, B, End, members, pair, silent, token};
+use crate::peer_net::ends::{A, B, End, PATIENCE, members, pair, silent, token};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_names_all_members() {
@@ -70,6 +70,21 @@ async fn a_machine_joins_at_the_first_member_that_answers() {
     assert_eq!(*b.service.joined.lock().unwrap(), [request]);
     let (_, address) = join(&key, &token, Some("c.example"), 8741).await.unwrap();
     assert_eq!(address, "c.example:8741");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_of_a_full_cluster_still_responds_to_a_machine_that_joins() {
+    let (leader, mut followers) = (End::start(B, "127.0.0.1:0", &[]).await, Vec::new());
+    for id in (10..).take(SERVERS_MAX - 1) {
+        let follower = End::start(NodeId(id), "127.0.0.1:0", &[(B, leader.address)]).await;
+        for channel in [Channel::Forward, Channel::Heartbeat] {
+            follower.net.call(B, channel, PeerRequest::Members, PATIENCE).await.unwrap();
+        }
+        followers.push(follower);
+    }
+    join(&NodeKey::generate().unwrap(), &token(&[leader.address]), None, 8741).await.unwrap();
+    // Their connections had to stay open until here.
+    drop(followers);
 }
 
 #[tokio::test(flavor = "multi_thread")]
