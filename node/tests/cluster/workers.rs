@@ -1,12 +1,19 @@
 //! The life of a worker as a real process.
 
-use std::{fs, net::SocketAddr, process::Stdio, time::Duration};
+use std::{
+    fs::{self, Permissions},
+    net::SocketAddr,
+    os::unix::fs::{PermissionsExt, symlink},
+    process::Stdio,
+    time::Duration,
+};
 
 use capstan_client::{ReadOptions, cluster::MachineState};
 use hickory_proto::{
     op::{Message, Query},
     rr::{Name, RData, RecordType},
 };
+use nix::unistd::geteuid;
 use serde_json::json;
 use tokio::{net::UdpSocket, time::timeout};
 
@@ -14,7 +21,7 @@ use crate::harness::{
     Cluster, Node, Plan,
     cli::User,
     lrps::{GUID, SERVES, all_dead, call, completed, desire, node_of, pid, running, script, serving},
-    server, until,
+    program, server, until,
 };
 
 /// The host ports that the DNS server at `dns` lists for the LRP.
@@ -150,5 +157,66 @@ async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
         assert!(refused_start(&mut cluster, id).contains(&format!("worker {id} was removed")));
     }
     all_dead(&[process]).await;
+    cluster.end().await;
+}
+
+/// Prints its machine, whether it runs as root, and whether it can read the directory `DATA`.
+const PLUGIN: &str = r#"#!/bin/sh
+[ "$1" = describe ] && echo '{}' && exit
+cat >/dev/null
+[ "$(id -u)" = 0 ] && user=root || user=other
+ls DATA >/dev/null 2>&1 && data=open || data=closed
+echo "machine=$CAPSTAN_MACHINE_NAME user=$user data=$data"
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_isolated_worker_runs_a_plugin_and_keeps_its_instance_through_an_upgrade() {
+    if !geteuid().is_root() {
+        return capstan_testing::skip("only root can run work as another user");
+    }
+    let jobs = tempfile::tempdir().unwrap();
+    let plugin = jobs.path().join("probe");
+    fs::write(&plugin, PLUGIN).unwrap();
+    for path in [jobs.path(), plugin.as_path()] {
+        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    }
+    let tables: &str = format!("jobs = {{ directory = {:?} }}\n", jobs.path()).leak();
+    let mut cluster = Cluster::start_newest(Plan { tables, ..Plan::default() }).await;
+    let (user, token) = (User::of(&cluster.addresses(&[1])), cluster.invite_workers(1).await);
+    let [binary, new_binary, steps] =
+        ["capstan", "capstan-new", "steps.yaml"].map(|name| cluster.directory.path().join(name));
+    symlink(program(), &binary).unwrap();
+    let id = cluster.place_worker("");
+    let worker = cluster.worker(id);
+    fs::write(&worker.config, fs::read_to_string(&worker.config).unwrap() + tables).unwrap();
+    fs::write(&plugin, PLUGIN.replace("DATA", worker.data.to_str().unwrap())).unwrap();
+    worker.program.clone_from(&binary);
+    worker.isolate();
+    cluster.join_worker(id, &token).await;
+
+    fs::write(&steps, "steps: {a: {uses: probe, where: {kind: worker}}}").unwrap();
+    let probe = async || {
+        let request = user.done(&["run", "--detach", steps.to_str().unwrap()]).await.trim().to_owned();
+        user.done(&["request", "wait", &request]).await;
+        let log = user.done(&["request", "log", &request]).await;
+        assert!(log.contains("machine=w4 user=other data=closed"), "{log}");
+    };
+    probe().await;
+    let mut lrp = serving(1);
+    lrp["where"] = json!({ "kind": "worker" });
+    desire(&mut cluster, &lrp).await;
+    let instances = running(&mut cluster, 1, |lrp| node_of(lrp) == id).await;
+    let process = pid(&instances[0]).await;
+
+    // A package puts another file at the path of the binary, and restarts only the node.
+    tokio::fs::copy(program(), &new_binary).await.unwrap();
+    fs::rename(&new_binary, &binary).unwrap();
+    cluster.worker(id).stop_to_restart().await;
+    cluster.worker(id).start();
+    cluster.worker_is_up(id).await;
+    assert_eq!(cluster.worker(id).logged("continuing with a new binary"), 1);
+    probe().await;
+    assert_eq!(running(&mut cluster, 1, |_| true).await, instances);
+    assert_eq!(pid(&instances[0]).await, process);
     cluster.end().await;
 }
