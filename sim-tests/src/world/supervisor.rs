@@ -1,0 +1,156 @@
+//! Starts and stops the incarnations of nodes, and drops the tasks of those that have crashed.
+
+use std::{
+    rc::Rc,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use capstan_model::sometimes;
+use rand::RngExt;
+use tokio::{
+    sync::mpsc,
+    task::{LocalSet, spawn_local},
+};
+
+use super::{NodeParts, World, host::Host};
+use crate::{disk::Loss, net::Place};
+
+/// The pause before a supervisor starts a node again that has stopped by itself.
+const STARTED_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+impl World {
+    /// Starts a node that is down.
+    pub fn boot(&self, node: Place) {
+        let is_kept_down =
+            self.machines.kept_down.lock().expect("nothing panics while holding it").contains(&node);
+        let had_its_last =
+            self.machines.last_incarnations.lock().expect("nothing panics while holding it").contains(&node);
+        if !is_kept_down && !had_its_last && !self.machines.is_gone(node) {
+            self.start(node);
+        }
+    }
+
+    /// Starts all nodes that are down.
+    pub fn boot_all(&self) {
+        self.machines.all().into_iter().for_each(|node| self.boot(node));
+    }
+
+    /// Starts a node after a while, if it is down then.
+    pub fn boot_later(&self, node: Place, wait: Duration) {
+        let world = self.clone();
+        spawn_local(async move {
+            tokio::time::sleep(wait).await;
+            world.boot(node);
+        });
+    }
+
+    /// Starts a node that is gone, on the data that it had.
+    pub(crate) fn recall(&self, node: Place) {
+        self.start(node);
+    }
+
+    fn start(&self, node: Place) {
+        if self.machines.incarnation_of(node).is_some() {
+            return;
+        }
+        self.bury_dead();
+        let machine = self.machines.machine(node);
+        let setup = machine.setup();
+        let scarcity = machine.scarcity.load(Ordering::Relaxed);
+        let needs_guardian = !self.machines.has_guardian(node);
+        if scarcity > 0 && needs_guardian && self.rng.borrow_mut().random_ratio(scarcity, 1_000) {
+            sometimes!("a node does not start, because its guardian cannot");
+            self.machines.trace.event(node, "guardian not made", &[], &[]);
+            return self.boot_later(node, STARTED_AGAIN_AFTER);
+        }
+        let incarnation_no = self.machines.next_incarnation.fetch_add(1, Ordering::Relaxed);
+        self.machines.trace.event(node, "booted", &[incarnation_no], &[]);
+        self.machines.oracle.booted(node, setup.endpoint.newest);
+        self.machines
+            .incarnations
+            .lock()
+            .expect("nothing panics while holding it")
+            .insert(node, incarnation_no);
+        let (jobs, given) = mpsc::unbounded_channel();
+        let transport = self.machines.net.connect(node, incarnation_no, setup.endpoint.clone(), jobs);
+        let (executor, drivers) = self.reach_guardian(node, incarnation_no, &machine);
+        let started = NodeParts {
+            node,
+            incarnation_no,
+            machines: Arc::clone(&self.machines),
+            disk: machine.disk.handle(),
+            setup,
+            clock: Arc::clone(&machine.clock),
+            executor,
+            drivers,
+            has_service: self.has_service(node),
+            transport,
+            entropy_seed: self.rng.borrow_mut().random(),
+            ground: self.ground.clone(),
+        };
+        let tasks = LocalSet::new();
+        if machine.is_worker() {
+            tasks.spawn_local(started.run_worker(given));
+        } else {
+            tasks.spawn_local(started.run(given));
+        }
+        let host = Rc::new(Host::new(node, tasks, self.rng.borrow_mut().random()));
+        self.hosts.borrow_mut().insert(node, Rc::clone(&host));
+        let machines = Arc::clone(&self.machines);
+        spawn_local(host.run(move || machines.is_current(node, incarnation_no)));
+    }
+
+    /// Stops a node, and keeps it down until [`Self::release`].
+    pub(crate) fn keep_down(&self, node: Place) {
+        self.machines.kept_down.lock().expect("nothing panics while holding it").insert(node);
+        self.machines.strike(node, Loss::Process);
+    }
+
+    /// Allows all nodes to start again.
+    pub(crate) fn release(&self) {
+        self.machines.kept_down.lock().expect("nothing panics while holding it").clear();
+    }
+
+    /// Cuts the power of all nodes for good.
+    pub(crate) fn switch_off(&self) {
+        let all = self.machines.all();
+        all.iter().for_each(|node| self.machines.strike(*node, Loss::Power));
+        all.into_iter().for_each(|node| self.keep_down(node));
+        self.bury_dead();
+    }
+
+    /// Ends all nodes, at the end of a run.
+    pub fn end(&self) {
+        for node in self.machines.all().into_iter().chain(self.machines.gone()) {
+            self.machines.strike(node, Loss::Process);
+        }
+        self.bury_dead();
+    }
+
+    /// Drops the tasks of nodes that were struck, for as long as the world exists. Starts nodes again that
+    /// may stop by themselves.
+    pub(super) async fn bury(self) {
+        loop {
+            self.machines.struck.notified().await;
+            self.bury_dead();
+        }
+    }
+
+    fn bury_dead(&self) {
+        let dead: Vec<(Place, Rc<Host>)> = {
+            let mut hosts = self.hosts.borrow_mut();
+            let dead: Vec<Place> =
+                hosts.keys().copied().filter(|node| self.machines.incarnation_of(*node).is_none()).collect();
+            dead.into_iter().filter_map(|node| Some((node, hosts.remove(&node)?))).collect()
+        };
+        for (node, host) in dead {
+            host.bury();
+            let starts_again =
+                self.machines.to_start_again.lock().expect("nothing panics while holding it").remove(&node);
+            if starts_again {
+                self.boot_later(node, STARTED_AGAIN_AFTER);
+            }
+        }
+    }
+}
