@@ -82,6 +82,7 @@ mod tests {
             event: name.to_owned(),
             data: json!({ "number": number }),
             by: None,
+            node_name: None,
         };
         let page = |events: &[PastEvent], is_last: bool| {
             let next = (!is_last).then(|| "x".to_owned());
