@@ -156,9 +156,12 @@ const OF_VOLUMES: &[&str] = &[
 ];
 
 const HAS_WORKERS: &str = "a run has workers";
+/// The oracle learns of the brake from this place.
+pub(crate) const BRAKED_AUCTION: &str = "an auction leaves out the workers";
 /// Runs with workers and their clients reach these.
 const OF_WORKERS: &[&str] = &[
     HAS_WORKERS,
+    BRAKED_AUCTION,
     "a connection breaks between a commit and its response",
     "a connection of a worker displaces an older one",
     "a gateway lacks the state that its worker has seen",

@@ -22,6 +22,7 @@ use capstan_raft_store::{
 use tokio::sync::{Notify, mpsc};
 
 use crate::{
+    coverage::BRAKED_AUCTION,
     disk::{Loss, SimDisk},
     events::{EventLog, Seen, TailPlace},
     history::registers::Registers,
@@ -30,6 +31,7 @@ use crate::{
     ledger::{Broken, Committed, Ledger},
     lrps::Called,
     net::Place,
+    probes,
     processes::Process,
     requests::listing::Lifetimes,
     tally::{LogCounter, Tally},
@@ -241,6 +243,8 @@ struct Inner {
     log: Option<Vec<Committed>>,
     /// Whether any clock was wrong.
     was_clock_off: bool,
+    /// The number of auctions during the brake, as of the last entry.
+    braked_auctions: u64,
     /// Whether the cluster was made of another one. The models of answers and events know no such clusters.
     is_made_anew: bool,
 }
@@ -286,6 +290,7 @@ impl Oracle {
             memberships: Memberships::default(),
             log: None,
             was_clock_off: false,
+            braked_auctions: 0,
             is_made_anew,
         };
         Arc::new(Self {
@@ -383,7 +388,10 @@ impl Oracle {
         }
         let heeded = self.lock().ledger.heed(step);
         match heeded {
-            Ok(Some(committed)) => {
+            Ok(Some(mut committed)) => {
+                let braked = probes::times(BRAKED_AUCTION);
+                committed.follows_brake =
+                    std::mem::replace(&mut self.lock().braked_auctions, braked) != braked;
                 for event in &committed.events {
                     if let Event::NodeJoined(joined) = event
                         && is_copy(joined.incarnation)

@@ -4,7 +4,7 @@
 //! In a run, a quarter of the `buggify!` places are active. Each of these takes the rarer path with its own
 //! probability. Everything follows from one seed.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
+use std::{cell::RefCell, collections::BTreeMap};
 
 use capstan_model::probes::{self, Blow, Probe};
 use capstan_raft_store::runtime;
@@ -45,6 +45,17 @@ pub(crate) struct Ambush {
 thread_local! {
     /// The waiting faults of the run on this thread, by number.
     static AMBUSHES: RefCell<BTreeMap<u64, Ambush>> = const { RefCell::new(BTreeMap::new()) };
+    /// The counts of the run on this thread.
+    static COUNTS: RefCell<Counts> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// The number of times that this run has reached a place so far.
+pub(crate) fn times(name: &str) -> u64 {
+    COUNTS.with_borrow(|counts| counts.get(name).copied().unwrap_or(0))
+}
+
+fn count(name: &'static str) {
+    COUNTS.with_borrow_mut(|counts| *counts.entry(name).or_default() += 1);
 }
 
 /// Lets a fault wait at a failpoint. Each fault waits at one place at most.
@@ -82,44 +93,34 @@ fn sprung(name: &'static str) -> Option<(Place, Ambush)> {
 }
 
 /// Counts on this thread until [`Self::end`].
-pub(crate) struct Counting {
-    counts: Rc<RefCell<Counts>>,
-}
+pub(crate) struct Counting;
 
 impl Counting {
     /// Starts to count for a run. Replaces any earlier count on this thread.
     pub(crate) fn start(buggify: Buggify) -> Self {
-        let counts = Rc::<RefCell<Counts>>::default();
-        let probe = RunProbe { counts: Rc::clone(&counts), buggify, places: BTreeMap::new() };
-        probes::install(Some(Box::new(probe)));
+        COUNTS.take();
+        probes::install(Some(Box::new(RunProbe { buggify, places: BTreeMap::new() })));
         lift_all();
-        Self { counts }
+        Self
     }
 
     /// Returns the counts.
     pub(crate) fn end(self) -> Counts {
         probes::install(None);
         lift_all();
-        self.counts.take()
+        COUNTS.take()
     }
 }
 
 struct RunProbe {
-    counts: Rc<RefCell<Counts>>,
     buggify: Buggify,
     /// All places so far; active ones with their probability and their random numbers.
     places: BTreeMap<&'static str, Option<(f64, SmallRng)>>,
 }
 
-impl RunProbe {
-    fn count(&self, name: &'static str) {
-        *self.counts.borrow_mut().entry(name).or_default() += 1;
-    }
-}
-
 impl Probe for RunProbe {
     fn reached(&mut self, name: &'static str) {
-        self.count(name);
+        count(name);
     }
 
     fn disturbs(&mut self, name: &'static str) -> bool {
@@ -132,14 +133,14 @@ impl Probe for RunProbe {
         });
         let fires = place.as_mut().is_some_and(|(odds, rng)| rng.random_bool(*odds));
         if fires {
-            self.count(name);
+            count(name);
         }
         fires
     }
 
     fn passed(&mut self, name: &'static str) -> Option<Blow> {
         let (node, ambush) = sprung(name)?;
-        self.count(name);
+        count(name);
         Some(Box::new(move || (ambush.blow)(node)))
     }
 }

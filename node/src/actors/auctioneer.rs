@@ -17,6 +17,7 @@ use capstan_model::{
     command::Command,
     failpoint,
     lrp::tag::as_uuid_v4,
+    sometimes,
     state::State,
     time::Timestamp,
 };
@@ -174,6 +175,7 @@ impl Auctioneer {
         }
         let at = self.clock.at(&view, now);
         let is_braked = self.tools.workers.is_braking();
+        sometimes!("an auction leaves out the workers", is_braked);
         let work = self.round.work(state, at, is_braked);
         let begun = self.tools.clock.monotonic();
         let outcomes = self.round.plan(work, is_braked);

@@ -341,7 +341,17 @@ mod tests {
             let applied = apply(&mut state, index, &Entry::V1 { time, settled: vec![], commands: vec![it] });
             let commands = vec![(command, applied.replies[0].1.clone())];
             let (events, rows, after) = (applied.events, applied.rows, state.clone());
-            Committed { index, term: 1, sent: vec![sent], commands, events, rows, before, after }
+            Committed {
+                index,
+                term: 1,
+                sent: vec![sent],
+                commands,
+                events,
+                rows,
+                before,
+                after,
+                follows_brake: false,
+            }
         });
         committed.collect()
     }

@@ -84,6 +84,7 @@ mod tests {
                 rows: vec![],
                 before,
                 after,
+                follows_brake: false,
             };
             kept.observe(&Observation::Committed(&committed)).expect("nothing was acknowledged");
             let applying =

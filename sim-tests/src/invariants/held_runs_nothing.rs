@@ -65,7 +65,17 @@ mod tests {
         after.nodes.insert(node, Arc::new(record));
         after.unreleased = is_held.then_some(Unreleased { since: Timestamp::ZERO });
         let (before, sent, commands, events, rows) = (State::default(), vec![], vec![], vec![], vec![]);
-        let committed = Committed { index: 1, term: 1, sent, commands, events, rows, before, after };
+        let committed = Committed {
+            index: 1,
+            term: 1,
+            sent,
+            commands,
+            events,
+            rows,
+            before,
+            after,
+            follows_brake: false,
+        };
         HeldRunsNothing::default().observe(&Observation::Committed(&committed)).is_ok()
     }
 

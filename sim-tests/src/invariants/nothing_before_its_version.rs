@@ -191,8 +191,17 @@ mod tests {
     ) -> bool {
         let commands = commands.into_iter().map(|command| (command, Ok(CommandOutput::Done))).collect();
         let (index, term, sent) = (1, 1, vec![]);
-        let committed =
-            Committed { index, term, sent, commands, events, rows, before: at(from), after: at(to) };
+        let committed = Committed {
+            index,
+            term,
+            sent,
+            commands,
+            events,
+            rows,
+            before: at(from),
+            after: at(to),
+            follows_brake: false,
+        };
         NothingBeforeItsVersion::default().observe(&Observation::Committed(&committed)).is_ok()
     }
 

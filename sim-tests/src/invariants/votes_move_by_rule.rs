@@ -117,7 +117,17 @@ mod tests {
             stepped(&mut property, 1, &StorageChange::Appended(&[row])).expect("it is not committed yet");
             let (before, after) = (State::default(), State::default());
             let (sent, commands, events, rows) = Default::default();
-            let committed = Committed { index, term: 1, sent, commands, events, rows, before, after };
+            let committed = Committed {
+                index,
+                term: 1,
+                sent,
+                commands,
+                events,
+                rows,
+                before,
+                after,
+                follows_brake: false,
+            };
             property.observe(&Observation::Committed(&committed)).is_ok()
         };
         (0..).zip(configurations).take_while(|(index, sets)| holds(*index, sets)).count()

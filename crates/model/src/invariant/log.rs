@@ -107,6 +107,9 @@ pub struct Committed {
     pub rows: Vec<RowChange>,
     pub before: State,
     pub after: State,
+    /// Whether the brake has kept an auction from the workers since the entry before. The log does not show the
+    /// brake, so whoever observes the leader sets this.
+    pub follows_brake: bool,
 }
 
 /// The sender of a command, and the keys that make its repeats harmless.
@@ -132,7 +135,7 @@ impl Committed {
             sent.push(Sent { id: sealed.id, idempotency, author });
             commands.push((command, reply));
         }
-        Self { index: after.index(), term, sent, commands, events, rows, before, after }
+        Self { index: after.index(), term, sent, commands, events, rows, before, after, follows_brake: false }
     }
 
     /// The events of requests, in order.

@@ -1,6 +1,5 @@
 //! An index goes to a cell in the zone with the fewest instances of its LRP, and there to the cell with the
-//! fewest. Only cells with room count. While the leader's brake holds, only servers count; the log does not show
-//! the brake.
+//! fewest. Only cells with room count. While the leader's brake holds, only servers count.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +24,8 @@ pub(crate) struct InstancesAreSpread {
     changed: u64,
     /// The log index at which each record got its present form.
     formed: BTreeMap<ActualKey, u64>,
+    /// Whether the brake has held in any auction since `changed`. That auction's placement may be committed late.
+    was_braked: bool,
 }
 
 impl Invariant for InstancesAreSpread {
@@ -34,8 +35,11 @@ impl Invariant for InstancesAreSpread {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
-        let judged = self.judge(committed, |_| true);
-        let judged = judged.or_else(|found| self.judge(committed, is_server).map_err(|_| found));
+        self.was_braked |= committed.follows_brake;
+        let judged = match self.judge(committed, |_| true) {
+            Err(_) if self.was_braked && self.judge(committed, is_server).is_ok() => Ok(()),
+            judged => judged,
+        };
         for event in &committed.events {
             if let Event::Lrp(
                 LrpEvent::ActualCreated { key, presence: Presence::Ordinary, .. }
@@ -45,7 +49,7 @@ impl Invariant for InstancesAreSpread {
                 self.formed.insert(key.clone(), committed.index);
             }
             if matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }) {
-                self.changed = committed.index;
+                (self.changed, self.was_braked) = (committed.index, false);
             }
         }
         judged
