@@ -158,10 +158,13 @@ const OF_VOLUMES: &[&str] = &[
 const HAS_WORKERS: &str = "a run has workers";
 /// The oracle learns of the brake from this place.
 pub(crate) const BRAKED_AUCTION: &str = "an auction leaves out the workers";
+/// Without this place, hardly any simulated message has several pieces.
+pub(crate) const SMALL_PIECE: &str = "buggify: a piece of a message is small";
 /// Runs with workers and their clients reach these.
 const OF_WORKERS: &[&str] = &[
     HAS_WORKERS,
     BRAKED_AUCTION,
+    SMALL_PIECE,
     "a connection breaks between a commit and its response",
     "a connection of a worker displaces an older one",
     "a gateway lacks the state that its worker has seen",
@@ -180,6 +183,7 @@ const OF_WORKERS: &[&str] = &[
     "a worker connects while its former incarnation seems connected",
     "a worker is forgotten",
     "a worker learns that it was removed, and ends",
+    "a worker loses its labels between an auction and its commit",
     "a worker needs a token to find its servers",
     "a worker receives the mark of its work",
     "a worker reconnects and keeps its assignment",
@@ -187,7 +191,6 @@ const OF_WORKERS: &[&str] = &[
     "a worker sends nonsense",
     "an instance leaves a cell whose labels have changed",
     "buggify: a gateway follows the state late",
-    "buggify: a piece of a message is small",
     "no machine matches a part",
     "placed tries continue while their request changes its owner",
     "the cell of a worker is unreachable",

@@ -491,9 +491,6 @@ const ELUSIVE: &[&str] = &[
     "stale-placement-accepted",
     "place-not-checked",
     "stale-task-report-accepted",
-    "half-assignment-used",
-    "labels-not-rechecked",
-    "relabelled-not-evacuated",
 ];
 
 /// All bugs, in the order of the table.

@@ -27,6 +27,25 @@ pub enum Buggify {
     Seeded(u64),
 }
 
+impl Buggify {
+    /// If any places are active, then the place with this name is one of them.
+    pub(crate) fn including(self, name: &str) -> Self {
+        let Self::Seeded(mut seed) = self else { return self };
+        while activate(name, seed).is_none() {
+            seed = seed.wrapping_add(1);
+        }
+        Self::Seeded(seed)
+    }
+}
+
+/// The probability and the random numbers of a place, if it is active. Each place has its own, so that a new place
+/// in the code does not change the others.
+fn activate(name: &str, seed: u64) -> Option<(f64, SmallRng)> {
+    let mut rng = SmallRng::seed_from_u64(xxh3_64_with_seed(name.as_bytes(), seed));
+    let (least, most) = FIRING_ODDS;
+    rng.random_bool(ACTIVE_ODDS).then(|| (rng.random_range(least..most), rng))
+}
+
 /// The number of times that each place was reached or took the rarer path.
 pub type Counts = BTreeMap<&'static str, u64>;
 
@@ -125,12 +144,7 @@ impl Probe for RunProbe {
 
     fn disturbs(&mut self, name: &'static str) -> bool {
         let Buggify::Seeded(seed) = self.buggify else { return false };
-        // Each place has its own random numbers, so that a new place in the code does not change the others.
-        let place = self.places.entry(name).or_insert_with(|| {
-            let mut rng = SmallRng::seed_from_u64(xxh3_64_with_seed(name.as_bytes(), seed));
-            let (least, most) = FIRING_ODDS;
-            rng.random_bool(ACTIVE_ODDS).then(|| (rng.random_range(least..most), rng))
-        });
+        let place = self.places.entry(name).or_insert_with(|| activate(name, seed));
         let fires = place.as_mut().is_some_and(|(odds, rng)| rng.random_bool(*odds));
         if fires {
             count(name);

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{Plan, narrow};
 use crate::{
+    coverage::SMALL_PIECE,
     faults::{Moment, Swarm},
     worker_load::WorkerLoad,
 };
@@ -33,7 +34,8 @@ pub(super) fn draw(seed: u64) -> Plan {
         liars: rng.random_bool(0.5).into(),
         removes: rng.random_bool(0.5),
     };
-    Plan { workers, ..narrow::draw(seed, Moment::Workers) }
+    let plan = narrow::draw(seed, Moment::Workers);
+    Plan { workers, buggify: plan.buggify.including(SMALL_PIECE), ..plan }
 }
 
 /// Gives half of the plans one to eight workers, and their faults.

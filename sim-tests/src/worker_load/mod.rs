@@ -2,6 +2,7 @@
 //!
 //! * `joining.rs`: machines join, and operators remove and replace them.
 //! * `placing.rs`: clients that run the parts and LRPs of `work.rs` and `placed.yaml`, change labels and call workers.
+//! * `relabelling.rs`: an operator who changes labels between an auction and its commit.
 //! * `lying.rs`: workers that report the work of others, or send nonsense.
 //! * `settling.rs`: the workers of a healed cluster.
 //!
@@ -10,10 +11,11 @@
 mod joining;
 mod lying;
 mod placing;
+mod relabelling;
 mod settling;
 mod work;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -51,7 +53,7 @@ impl WorkerLoad {
     }
 }
 
-/// Starts the clients, the liars and the operator, for as long as the faults last.
+/// Starts the clients, the liars and the operators, for as long as the faults last.
 pub(crate) fn operate(tasks: &mut JoinSet<()>, world: &World, load: WorkerLoad, seed: u64) {
     if load.machines == 0 {
         return;
@@ -62,6 +64,9 @@ pub(crate) fn operate(tasks: &mut JoinSet<()>, world: &World, load: WorkerLoad, 
     }
     for (liar, seed) in (0..load.liars as usize).zip(&mut seeds) {
         tasks.spawn_local(lying::lie(world.clone(), liar, seed));
+    }
+    if load.clients > 0 {
+        tasks.spawn_local(relabelling::operate(Arc::clone(&world.machines), !seed));
     }
     if load.removes {
         tasks.spawn_local(joining::replace(world.clone(), seed));

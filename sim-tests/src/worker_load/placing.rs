@@ -63,8 +63,7 @@ impl PlacingClient {
             }
             16..22 => {
                 let manifest = work::lrp(&mut self.rng, guid, is_system);
-                let (path, mut other) = (format!("/cluster/v1/lrps/{guid}"), self.another());
-                tokio::join!(self.send(Method::PUT, &path, &manifest), other.reserve_briefly(machine));
+                self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
             }
             22 => self.send(Method::DELETE, &format!("/v1/desired_lrps/{guid}"), &Value::Null).await,
             23..25 => {
@@ -81,23 +80,6 @@ impl PlacingClient {
                 let path = format!("/cluster/v1/{}", paths[self.rng.random_range(0..paths.len())]);
                 self.send(Method::GET, &path, &Value::Null).await;
             }
-        }
-    }
-
-    fn another(&mut self) -> Self {
-        let rng = SmallRng::seed_from_u64(self.rng.random());
-        Self { world: self.world.clone(), calls: self.calls.clone(), rng }
-    }
-
-    /// Reserves a worker at about the time of an auction, which may just have chosen it.
-    async fn reserve_briefly(&mut self, machine: Place) {
-        if !self.world.machines.is_worker(machine) {
-            return;
-        }
-        sleep(Duration::from_micros(500 << self.rng.random_range(0..8))).await;
-        let path = format!("/cluster/v1/nodes/{machine}/labels");
-        for is_reserved in [true, false] {
-            self.send(Method::PATCH, &path, &json!({ "reserved": is_reserved })).await;
         }
     }
 
