@@ -159,6 +159,10 @@ check_sweep() {
   run_sim determinism --count "$SIM_TWICE"
 }
 
+check_workers() {
+  run_sim --schedule "$ROOT/sim-tests/plans/thousand-workers.ron"
+}
+
 check_bugs() {
   run_sim mutants --count "$SIM_BUG_SEEDS" --until-caught 1
 }
