@@ -1,10 +1,13 @@
 //! Equal seeds give equal runs. Otherwise a seed could not repeat a failure.
 
-use capstan_sim_tests::{plan::Plan, run::run};
+use capstan_sim_tests::{
+    plan::{Plan, WORKER_SEEDS},
+    run::run,
+};
 
 #[test]
 fn the_same_seed_gives_the_same_events() {
-    for seed in [1, 5, 9] {
+    for seed in [1, 5, 9, WORKER_SEEDS.start] {
         let plan = Plan::from_seed(seed);
         let (first, second) = (run(&plan), run(&plan));
         assert!(first.trace.events > 500, "seed {seed} had {} events", first.trace.events);
