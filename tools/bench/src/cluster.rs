@@ -93,10 +93,20 @@ impl Cluster {
 
     /// Like [`Self::start`], with request specs.
     pub(crate) async fn start_with_specs(args: &ClusterArgs, specs: &str) -> anyhow::Result<Self> {
+        Self::start_with_spec_files(args, &[("specs.yaml", specs)]).await
+    }
+
+    /// Like [`Self::start_with_specs`], with the name and the content of each file.
+    pub(crate) async fn start_with_spec_files(
+        args: &ClusterArgs,
+        files: &[(&str, impl AsRef<[u8]>)],
+    ) -> anyhow::Result<Self> {
         let scratch = Scratch::below(&args.data)?;
         let folder = scratch.path().join("specs");
         fs::create_dir(&folder)?;
-        fs::write(folder.join("specs.yaml"), specs)?;
+        for (name, content) in files {
+            fs::write(folder.join(name), content)?;
+        }
         Self::start_in(scratch, args, &["--specs".as_ref(), folder.as_os_str()]).await
     }
 

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use crate::{
     cluster::beside_this_program,
-    process::Memory,
+    process::{Memory, descendants},
     report::{finish, median, ms, table, write_json},
     scratch::Scratch,
 };
@@ -143,12 +143,4 @@ fn start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
     let status = child.wait()?;
     ensure!(line == "ready\n" && status.success(), "it has failed: {status}");
     Ok((ms(took), mib))
-}
-
-fn descendants(process: &str) -> Vec<String> {
-    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let lists: Vec<_> =
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
-    let children = lists.iter().flat_map(|list| list.split_whitespace());
-    children.flat_map(|child| descendants(child).into_iter().chain([child.to_owned()])).collect()
 }

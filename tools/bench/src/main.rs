@@ -3,6 +3,7 @@
 //! | modules | hold |
 //! |---|---|
 //! | [`throughput`], [`failover`], [`requests`], [`lrps`] | benchmarks of a cluster |
+//! | [`processes`] | the same, with jobs that are processes, beside `xargs`, a shell and Temporal |
 //! | [`growth`], [`backup`], [`pages`] | the same, with much content or many open pages |
 //! | [`workers`] | the same, with thousands of workers |
 //! | [`cluster`], [`calls`] | the processes of that cluster, and calls of its API |
@@ -36,6 +37,7 @@ mod lrps;
 mod pages;
 mod planner;
 mod process;
+mod processes;
 mod raft;
 mod report;
 mod requests;
@@ -73,6 +75,8 @@ enum Bench {
     Raft(raft::RaftArgs),
     /// Requests created and finished per second
     Requests(requests::RequestsArgs),
+    /// Time and memory of jobs that are processes, beside xargs, a shell, and Temporal if it is installed
+    Processes(processes::ProcessesArgs),
     /// Time until long-running processes run, and run again after a process or node was killed
     Lrps(lrps::LrpsArgs),
     /// CPU time and memory of servers with thousands of workers, and the time to place and replace their work
@@ -145,6 +149,7 @@ async fn measure(bench: &Bench) -> anyhow::Result<()> {
         Bench::Failover(args) => failover::run(args).await,
         Bench::Raft(args) => raft::run(args).await,
         Bench::Requests(args) => requests::run(args).await,
+        Bench::Processes(args) => processes::run(args).await,
         Bench::Lrps(args) => lrps::run(args).await,
         Bench::Workers(args) => workers::run(args).await,
         Bench::Restarts(args) => restarts::run(args).await,

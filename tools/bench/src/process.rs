@@ -102,6 +102,15 @@ impl Drop for Process {
     }
 }
 
+/// The ids of all processes below `process`, which is an id, or `self` for this process.
+pub(crate) fn descendants(process: &str) -> Vec<String> {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let lists: Vec<_> =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
+    let children = lists.iter().flat_map(|list| list.split_whitespace());
+    children.flat_map(|child| descendants(child).into_iter().chain([child.to_owned()])).collect()
+}
+
 /// The resident memory of a process. `process` is its id, or `self` for this process.
 pub(crate) fn resident_mib(process: impl Display) -> anyhow::Result<f64> {
     mib_in(&format!("/proc/{process}/status"), "VmRSS:")
