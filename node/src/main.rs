@@ -68,7 +68,7 @@ fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(|first| first.to_str()) {
         Some("__guardian") => return capstan_guardian::command::main(args),
-        Some("__keep") => return capstan_guardian::keeper::main(args),
+        Some("__keep") => return capstan_guardian::keeper::main(),
         Some(host::TRANSFER_ARGUMENT) => return host::main_transfer(),
         Some(launcher::ARGUMENT) => return launcher::main(args),
         Some(launcher::PARENT_ARGUMENT) => return launcher::main_parent(args),

@@ -295,11 +295,7 @@ async fn a_keeper_ignores_signals_and_does_not_look_like_its_job() {
     let env = vec![("SECRET".to_owned(), "x".to_owned())];
     let outcome = world.run(StartSpec { env, ..script(1, text) }).await;
     assert_eq!(outcome.end, TryEnd::Complete, "{outcome:?}");
-    let words = stdout(&outcome).split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    assert!(
-        matches!(&*words, [capstan, keep, _, _] if capstan == "capstan" && keep == "__keep"),
-        "{words:?}"
-    );
+    assert_eq!(stdout(&outcome), "capstan __keep ");
 }
 
 #[tokio::test]
@@ -316,7 +312,7 @@ async fn a_job_whose_keeper_is_killed_fails_and_leaves_nothing() {
 #[tokio::test]
 async fn a_key_is_started_once() {
     let mut world = World::new().await;
-    let text = "echo run >> ../../runs; while ! [ -e ../../go ]; do sleep 0.01; done";
+    let text = "touch file; echo run >> ../../runs; while ! [ -e ../../go ]; do sleep 0.01; done";
     world.start(script(1, text)).await;
     let again = world.executor.start(script(1, text)).await.unwrap();
     assert!(matches!(again, Started::Before(Standing::Running)), "{again:?}");

@@ -19,6 +19,7 @@ mod guardian;
 mod guardian_fencing;
 mod guardian_service;
 mod instances;
+mod keepers;
 mod limits;
 mod peer_net;
 mod plugins;

@@ -17,7 +17,7 @@ use capstan_model::lrp::isolation::{Limit, Unlimited};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::instance::Resources;
+use crate::{processes::descends_from, protocol::instance::Resources};
 
 /// The folder in which the kernel shows control groups.
 const MOUNT: &str = "/sys/fs/cgroup";
@@ -279,8 +279,9 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
     if !own.as_os_str().is_empty() {
         let members = group.join("cgroup.procs");
         let members = fs::read_to_string(&members).map_err(about("reading", &members))?;
-        let ours = [Pid::this(), Pid::parent()].map(|pid| pid.to_string());
-        if !members.lines().all(|pid| ours.iter().any(|our| our == pid)) {
+        // Idle keepers are below this process.
+        let is_ours = |pid| [Pid::this(), Pid::parent()].contains(&pid) || descends_from(pid, Pid::this());
+        if !members.lines().all(|pid| pid.parse().map(Pid::from_raw).is_ok_and(is_ours)) {
             return Err(io::Error::other(
                 "other processes are in the cgroup of this node: run it as a service with Delegate=yes",
             ));

@@ -3,9 +3,8 @@
 use std::{
     ffi::OsString,
     fs::File,
-    io::{self, Write},
+    io::{self, Write, pipe},
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    process::Stdio,
     time::Duration,
 };
 
@@ -17,13 +16,12 @@ use crate::{
     clock::{self, BootTime},
     defaults::ProcessDefaults,
     drain::{Drain, Sink, unblocked},
-    keeper::{
-        self, Ending, Report, Survivors,
-        exec::{Isolation, Plan},
-    },
+    keeper::{self, Ending, Files, Isolation, Keeper, KeeperPool, Plan, Report, Survivors, Task},
     output::Stream,
-    processes::has_ended,
-    protocol::{Cut, End, EndReport, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep},
+    processes::{self, has_ended},
+    protocol::{
+        Cut, End, EndReport, OutputPiece, OutputPlace, StartFailure, StartSpec, StartStep, key::ProcessKey,
+    },
     scratch,
     signals::Order,
     timed::TimedTail,
@@ -34,12 +32,14 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The longest wait for the death of everything that a process left. The guardian may lack the right to kill
 /// it.
 const DEATH_MAX: Duration = Duration::from_secs(5);
+/// The time for a keeper to react to the order to kill. It cannot while the start of its process hangs.
+const OBEY_MAX: Duration = Duration::from_secs(2);
 
 /// A started process, until its end is reported.
 #[derive(Debug)]
 pub(crate) struct Child {
-    keeper: std::process::Child,
-    pid: Pid,
+    /// `None` once it is reaped.
+    keeper: Option<Keeper>,
     stdin: Option<Input>,
     stdout: Drain<TimedTail>,
     stderr: Drain<TimedTail>,
@@ -47,11 +47,13 @@ pub(crate) struct Child {
     started_at: Timestamp,
     cut: Option<Cut>,
     kill_at: Option<(BootTime, Cut)>,
+    /// When a keeper that has reported nothing is killed itself.
+    kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
     keeper_end: Option<KeeperEnd>,
 }
 
-/// The end of a keeper.
+/// The end of a keeper's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KeeperEnd {
     /// Nothing was left below it.
@@ -86,41 +88,46 @@ struct Exit {
 }
 
 impl Child {
-    /// Starts a keeper for the process. The keeper starts the process and reports its end through a pipe.
+    /// Gives the process to a keeper, which starts it and reports its end through a pipe.
     pub(crate) fn start(
+        keepers: &mut KeeperPool,
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: StartSpec,
     ) -> io::Result<Self> {
-        let plan = plan(defaults, incarnation, &spec);
-        let (mut keeper, report) = keeper::start(defaults, Survivors::Kill, &plan, None, |command| {
-            command
-                .stdin(if spec.stdin.is_empty() { Stdio::null() } else { Stdio::piped() })
-                .stdout(Stdio::piped())
-                .stderr(Stdio::piped());
-        })?;
-        let stdin = keeper.stdin.take().map(OwnedFd::from);
-        let stdout = tail_of(keeper.stdout.take().expect("stdout is piped"));
-        let stderr = tail_of(keeper.stderr.take().expect("stderr is piped"));
-        let pid = i32::try_from(keeper.id()).expect("process ids are positive");
+        let (stdin_end, stdin) = match spec.stdin.is_empty() {
+            true => (File::open("/dev/null")?.into(), None),
+            false => pipe().map(|(reader, writer)| (reader.into(), Some(writer.into())))?,
+        };
+        let ((stdout, stdout_end), (stderr, stderr_end)) = (pipe()?, pipe()?);
+        let task = Task {
+            survivors: Survivors::Kill,
+            plan: plan(defaults, incarnation, &spec),
+            files: Files { streams: [stdin_end, stdout_end.into(), stderr_end.into()], network: None },
+        };
+        let (keeper, report) = keepers.start(defaults, &task)?;
         Ok(Self {
-            pid: Pid::from_raw(pid),
-            keeper,
+            keeper: Some(keeper),
             stdin: stdin.map(|pipe| Input { pipe: unblocked(pipe), bytes: spec.stdin, written: 0 }),
-            stdout,
-            stderr,
+            stdout: tail_of(stdout),
+            stderr: tail_of(stderr),
             report: tail_of(report),
             started_at: clock::wall(),
             cut: None,
             kill_at: spec.deadline.map(|wait| (BootTime::now().after(wait), Cut::DeadlineOver)),
+            kill_keeper_at: None,
             exit: None,
             keeper_end: None,
         })
     }
 
     /// The process id of its keeper.
-    pub(crate) fn pid(&self) -> Pid {
-        self.pid
+    pub(crate) fn pid(&self) -> Option<Pid> {
+        self.keeper.as_ref().map(|keeper| keeper.pid)
+    }
+
+    fn order(&self, order: Order) {
+        self.pid().into_iter().for_each(|keeper| order.send(keeper));
     }
 
     /// The open pipes, with the events to wait for.
@@ -142,8 +149,12 @@ impl Child {
             Pipe::Stderr => self.stderr.read(buffer),
             Pipe::Report => {
                 self.report.read(buffer);
-                if let Some(ending) = Report::read(self.report.sink().bytes()).ending {
+                let report = Report::read(self.report.sink().bytes());
+                if let Some(ending) = report.ending {
                     self.note_exit(ending);
+                }
+                if report.is_idle {
+                    self.keeper_end = Some(KeeperEnd::Done);
                 }
             }
             Pipe::Stdin => {
@@ -169,7 +180,7 @@ impl Child {
         }
         if self.cut.is_none() {
             self.cut = Some(Cut::Stopped);
-            Order::Stop.send(self.pid);
+            self.order(Order::Stop);
         }
         let wanted = (now.after(grace), Cut::Killed);
         self.kill_at = Some(self.kill_at.map_or(wanted, |known| known.min(wanted)));
@@ -179,7 +190,7 @@ impl Child {
     pub(crate) fn due_at(&self) -> Option<BootTime> {
         match &self.exit {
             Some(exit) => Some(self.report_at(exit)),
-            None => self.kill_at.map(|(at, _)| at),
+            None => self.kill_at.map(|(at, _)| at).into_iter().chain(self.kill_keeper_at).min(),
         }
     }
 
@@ -191,6 +202,9 @@ impl Child {
         {
             self.kill(cut);
         }
+        if self.kill_keeper_at.take_if(|at| *at <= now).is_some() && self.report.sink().bytes().is_empty() {
+            processes::kill_all(self.pid().as_slice());
+        }
     }
 
     /// Kills the process and everything that it started.
@@ -198,7 +212,8 @@ impl Child {
         if self.exit.is_none() {
             self.cut = self.cut.max(Some(cut));
             self.kill_at = None;
-            Order::EndAll.send(self.pid);
+            self.kill_keeper_at.get_or_insert(BootTime::now().after(OBEY_MAX));
+            self.order(Order::EndAll);
         }
     }
 
@@ -207,23 +222,26 @@ impl Child {
     /// # Errors
     /// Its exit status cannot be read.
     pub(crate) fn reap(&mut self, buffer: &mut [u8]) -> io::Result<()> {
-        if self.keeper_end.is_some() || !has_ended(self.pid) {
-            return Ok(());
-        }
-        let Some(status) = self.keeper.try_wait()? else { return Ok(()) };
+        let Some(keeper) = self.keeper.take_if(|keeper| has_ended(keeper.pid)) else { return Ok(()) };
+        processes::reap(keeper.pid)?;
         // By now the pipes have all output.
         for pipe in [Pipe::Stdout, Pipe::Stderr, Pipe::Report] {
             self.transfer(pipe, buffer);
         }
-        self.keeper_end = Some(if status.success() { KeeperEnd::Done } else { KeeperEnd::Killed });
+        self.keeper_end.get_or_insert(KeeperEnd::Killed);
         // No effect if the keeper has reported the end.
         self.note_exit(Ending { end: keeper::ENDED_WITH_KEEPER, got_sigterm: true });
         Ok(())
     }
 
-    /// Whether the process itself has ended.
-    pub(crate) fn has_exited(&self) -> bool {
-        self.exit.is_some()
+    /// Whether processes may be left that were below its killed keeper.
+    pub(crate) fn has_lost_keeper(&self) -> bool {
+        self.keeper_end == Some(KeeperEnd::Killed)
+    }
+
+    /// Its keeper, if that can serve another job. An order may still be on its way to any other one.
+    pub(crate) fn take_idle_keeper(&mut self) -> Option<Keeper> {
+        self.keeper.take_if(|_| self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none())
     }
 
     /// Whether its end can be reported: nothing below its keeper is alive and its output is read, or that
@@ -234,7 +252,7 @@ impl Child {
             Some(KeeperEnd::Done) => true,
             Some(KeeperEnd::Killed) => !has_orphans,
         };
-        let is_drained = !self.stdout.is_open() && !self.stderr.is_open() && !self.report.is_open();
+        let is_drained = !self.stdout.is_open() && !self.stderr.is_open();
         let is_overdue = self.exit.as_ref().is_some_and(|exit| self.report_at(exit) <= now);
         (is_alone && is_drained) || is_overdue
     }
@@ -254,6 +272,7 @@ impl Child {
             cut: self.cut.filter(|cut| *cut != Cut::Stopped || ending.got_sigterm),
             started_at: self.started_at,
             finished_at: seen_at,
+            is_scratch_removed: Report::read(self.report.sink().bytes()).is_scratch_removed,
             stdout: self.stdout.into_sink().finish(),
             stderr: self.stderr.into_sink().finish(),
         })
@@ -276,6 +295,7 @@ pub(crate) fn not_made(error: &io::Error) -> EndReport {
         cut: None,
         started_at: now,
         finished_at: now,
+        is_scratch_removed: false,
         stdout: Captured::default(),
         stderr: Captured::default(),
     }
@@ -291,6 +311,8 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
         parent: Pid::this().as_raw(),
         open_files: spec.limits.open_files.map_or(defaults.open_files, |most| (most, most)),
         scratch: scratch::folder(defaults.jobs_in(), &spec.key).into(),
+        // The folder of a call may become a workspace.
+        removes_scratch: matches!(spec.key, ProcessKey::Try(_)),
         directory: spec.directory.clone().unwrap_or_default().into(),
         user: user.unwrap_or_default().into(),
         isolation: if user.is_some() { Isolation::Job } else { Isolation::None },

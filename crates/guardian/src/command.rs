@@ -148,7 +148,7 @@ fn prepare_process() -> io::Result<()> {
 /// Takes the limits for processes, and then raises those of this process.
 fn defaults_of(data: &Path) -> io::Result<ProcessDefaults> {
     let defaults = ProcessDefaults::of(data)?;
-    // The guardian needs four descriptors for each process.
+    // The guardian needs five descriptors for each process.
     setrlimit(Resource::RLIMIT_NOFILE, defaults.open_files.1, defaults.open_files.1)?;
     Ok(defaults)
 }

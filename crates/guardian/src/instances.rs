@@ -18,6 +18,7 @@ use crate::{
     clock::BootTime,
     defaults::ProcessDefaults,
     instance::{Ended, Event, Instance, SavedInstance, Slot},
+    keeper::KeeperPool,
     log::log_line,
     protocol::{
         End, QuestionId, Stage, StartAnswer, StartFailure, StartStep, ToNode,
@@ -99,6 +100,7 @@ impl Instances {
     /// before the answer.
     pub(crate) fn start(
         &mut self,
+        keepers: &mut KeeperPool,
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: &InstanceSpec,
@@ -111,7 +113,7 @@ impl Instances {
             return (answer, Vec::new());
         }
         let known = spec.step.and_then(|step| instance.replay(step, process.number));
-        let events = known.unwrap_or_else(|| match self.try_start(defaults, incarnation, spec) {
+        let events = known.unwrap_or_else(|| match self.try_start(keepers, defaults, incarnation, spec) {
             Ok(()) => Vec::new(),
             Err((step, error)) => vec![Event::Ended(self.note_not_made(spec, step, &error))],
         });
@@ -120,6 +122,7 @@ impl Instances {
 
     fn try_start(
         &mut self,
+        keepers: &mut KeeperPool,
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: &InstanceSpec,
@@ -128,7 +131,7 @@ impl Instances {
         let instance = self.all.entry(id).or_default();
         instance.limit(id, &self.cgroups, &spec.resources).map_err(|error| (StartStep::Limits, error))?;
         let network = instance.network_at(&spec.place).map_err(|error| (StartStep::Network, error))?;
-        let made = instance.make(defaults, incarnation, spec, network, &mut self.recorder);
+        let made = instance.make(keepers, defaults, incarnation, spec, network, &mut self.recorder);
         made.map_err(|error| (StartStep::Spawn, error))
     }
 
@@ -252,6 +255,10 @@ impl Instances {
         let ended = self.all.extract_if(.., |_, instance| instance.has_ended());
         let questions = ended.flat_map(|(_, instance)| instance.close(&self.recorder));
         questions.map(|id| ToNode::InstanceGone { id }).collect()
+    }
+
+    pub(crate) fn have_keepers(&self) -> bool {
+        self.all.values().any(|instance| instance.keepers().next().is_some())
     }
 
     /// The keepers of all instances. Only [`Instances::reap`] may reap them.

@@ -1,8 +1,8 @@
 //! The scratch folder of a registered process: `jobs/KEY` in the work directory, or in the data directory if
 //! work is not isolated.
 //!
-//! The new process makes it, its program writes there, and the node reads and removes it. So the guardian
-//! never waits for a disk.
+//! The keeper makes it, and removes it if it stays empty. Otherwise the node reads and removes it. So the
+//! guardian never waits for a disk.
 
 use std::{
     ffi::OsString,

@@ -5,7 +5,7 @@
 //! never runs in the simulator, so it may spawn tasks with tokio directly.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
     process::{Child, ExitStatus},
@@ -81,6 +81,8 @@ struct Known {
     /// Every process that has not ended, with the words for its outcome.
     started: BTreeMap<ProcessKey, Origin>,
     ended: BTreeMap<ProcessKey, Arc<Outcome>>,
+    /// The ended tries whose scratch folders are gone.
+    removed: BTreeSet<ProcessKey>,
     /// A workspace is the scratch folder of a call that has ended.
     workspaces: BTreeMap<RequestId, Arc<OnceCell<ProcessKey>>>,
 }
@@ -379,6 +381,7 @@ impl Shared {
             known.calls.clear();
             known.started.clear();
             known.ended.clear();
+            known.removed.clear();
             known.workspaces.clear();
         }
         let (root, shared) = (scratch::root(self.jobs_in()), Arc::clone(self));
@@ -394,17 +397,23 @@ impl Shared {
     }
 
     async fn note_end(self: &Arc<Self>, key: ProcessKey, report: EndReport) {
-        let shared = Arc::clone(self);
-        let decided = spawn_blocking(move || shared.decide(key, report)).await;
-        let outcome = Arc::new(decided.expect("deciding an outcome does not panic"));
-        let call = {
+        let result = if report.is_scratch_removed {
+            self.known().removed.insert(key);
+            Ok(None)
+        } else {
+            let path = scratch::result_file(self.jobs_in(), &key);
+            spawn_blocking(move || result_file::read(&path)).await.expect("reading a result does not panic")
+        };
+        let (outcome, call) = {
             let mut known = self.known();
-            known.started.remove(&key);
-            let call = known.calls.remove(&key);
+            let origin = known.started.remove(&key).unwrap_or_default();
+            let context =
+                Context { node: known.node, program: &origin.program, directory: &origin.directory };
+            let outcome = Arc::new(Outcome::decide(&context, report, result));
             if matches!(key, ProcessKey::Try(_)) {
                 known.ended.insert(key, Arc::clone(&outcome));
             }
-            call
+            (outcome, known.calls.remove(&key))
         };
         match key {
             ProcessKey::Try(_) => {
@@ -421,19 +430,12 @@ impl Shared {
         }
     }
 
-    fn decide(&self, key: ProcessKey, report: EndReport) -> Outcome {
-        let result = result_file::read(&scratch::result_file(self.jobs_in(), &key));
-        let (node, origin) = {
-            let known = self.known();
-            (known.node, known.started.get(&key).cloned().unwrap_or_default())
-        };
-        let context = Context { node, program: &origin.program, directory: &origin.directory };
-        Outcome::decide(&context, report, result)
-    }
-
     /// Removes an ended process from the guardian's register and from the disk.
     fn discard(self: &Arc<Self>, key: ProcessKey) {
         self.client.forget(key);
+        if self.known().removed.remove(&key) {
+            return;
+        }
         let (folder, shared) = (scratch::folder(self.jobs_in(), &key), Arc::clone(self));
         spawn_blocking(move || shared.remove_folder(&folder));
     }

@@ -236,6 +236,7 @@ mod tests {
             finished_at: Timestamp(2),
             stdout: Captured { bytes: b"out".to_vec(), dropped: 0 },
             stderr: Captured::default(),
+            is_scratch_removed: false,
         }
     }
 

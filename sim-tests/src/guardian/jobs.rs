@@ -126,6 +126,7 @@ impl Guardian {
             finished_at: self.post.clock.wall(),
             stdout: Captured { bytes: child.stdout.into_bytes(), dropped: child.flooded },
             stderr: Captured::default(),
+            is_scratch_removed: false,
         };
         let context = Context { node: NodeId(self.post.node), program: &child.program, directory: "" };
         self.reports.ended(key, Outcome::decide(&context, report, Ok(result)));

@@ -15,7 +15,7 @@ pub mod start_failure;
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    fs, io, mem,
     os::unix,
     path::{Path, PathBuf},
     sync::{
@@ -300,9 +300,12 @@ impl Client {
     }
 }
 
+/// Writes the frames that wait together, because each write wakes the guardian.
 async fn write_frames(mut writer: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
-    while let Some(frame) = frames.recv().await {
-        if writer.write_all(&frame).await.is_err() {
+    const FRAMES_AT_ONCE: usize = 32;
+    let mut waiting = Vec::new();
+    while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
+        if writer.write_all(&mem::take(&mut waiting).concat()).await.is_err() {
             // The reader sees the end of the socket and reports it.
             return;
         }

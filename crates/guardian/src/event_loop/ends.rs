@@ -9,7 +9,6 @@ use nix::{
 
 use super::EventLoop;
 use crate::{
-    child::Child,
     clock::BootTime,
     processes,
     protocol::{ToNode, key::ProcessKey},
@@ -25,6 +24,7 @@ impl EventLoop {
         for report in self.instances.reap(buffer)? {
             self.send(&report);
         }
+        self.keepers.forget_ended();
         let orphans = self.orphans()?;
         processes::kill_all(&orphans);
         for orphan in orphans {
@@ -36,18 +36,20 @@ impl EventLoop {
 
     /// Reports the processes that have ended, each when nothing below its keeper is alive.
     pub(super) fn settle_ended(&mut self, now: BootTime) -> io::Result<()> {
-        if !self.register.running().any(|(_, child)| child.has_exited()) {
-            return Ok(());
-        }
-        let has_orphans = self.has_orphans()?;
+        let has_orphans =
+            self.register.running().any(|(_, child)| child.has_lost_keeper()) && self.has_orphans()?;
         let settled: Vec<ProcessKey> = self
             .register
             .running()
-            .filter(|(_, child)| child.has_exited() && child.is_settled(now, has_orphans))
+            .filter(|(_, child)| child.is_settled(now, has_orphans))
             .map(|(key, _)| key)
             .collect();
         for key in settled {
-            if let Some(report) = self.register.end(&key).and_then(Child::into_report) {
+            let Some(mut child) = self.register.end(&key) else { continue };
+            if let Some(keeper) = child.take_idle_keeper().filter(|_| self.purge.is_none()) {
+                self.keepers.put_back(keeper, now);
+            }
+            if let Some(report) = child.into_report() {
                 self.send(&ToNode::Ended { key, report });
             }
         }
@@ -63,10 +65,11 @@ impl EventLoop {
         Ok(())
     }
 
-    /// The children that the guardian did not start. They were below a keeper that was killed.
+    /// The children for which the guardian has no use. They were below a killed keeper, or have left the pool.
     fn orphans(&self) -> io::Result<Vec<Pid>> {
         let mut keepers = self.instances.keepers();
-        keepers.extend(self.register.running().map(|(_, child)| child.pid()));
+        keepers
+            .extend(self.register.running().filter_map(|(_, child)| child.pid()).chain(self.keepers.pids()));
         Ok(processes::own_children()?.into_iter().filter(|pid| !keepers.contains(pid)).collect())
     }
 

@@ -35,6 +35,7 @@ use crate::{
     defaults::ProcessDefaults,
     instance::Slot,
     instances::Instances,
+    keeper::KeeperPool,
     lease::Lease,
     link::Link,
     lock::Lock,
@@ -60,6 +61,7 @@ pub(crate) struct EventLoop {
     timer: TimerFd,
     register: Register<Child>,
     instances: Instances,
+    keepers: KeeperPool,
     lease: Lease,
     incarnation: Option<Incarnation>,
     purge: Option<Purge>,
@@ -125,6 +127,7 @@ impl EventLoop {
             timer: timer?,
             register: Register::default(),
             instances,
+            keepers: KeeperPool::default(),
             lease: Lease::default(),
             incarnation: None,
             purge: None,
@@ -185,6 +188,7 @@ impl EventLoop {
             self.reap(buffer)?;
         }
         self.instances.tick(now);
+        self.keepers.tick(now);
         self.settle_ended(now)?;
         self.settle_instances()?;
         self.settle_purge()
@@ -249,6 +253,7 @@ impl EventLoop {
             .chain(lease_end)
             .chain(sweep)
             .chain(self.instances.due_at())
+            .chain(self.keepers.due_at())
             .chain(self.service.as_ref().and_then(Service::due_at))
             .min();
         let at = due.map_or(Duration::ZERO, |at| at.since_boot().max(Duration::from_nanos(1)));

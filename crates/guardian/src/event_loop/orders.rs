@@ -116,7 +116,7 @@ impl EventLoop {
         if !self.has_lock() {
             return StartAnswer::EarlierProcessesAlive;
         }
-        match Child::start(&self.defaults, &incarnation, spec) {
+        match Child::start(&mut self.keepers, &self.defaults, &incarnation, spec) {
             Ok(child) => {
                 self.register.enter(key, child);
             }
@@ -139,7 +139,7 @@ impl EventLoop {
         if let Some(service) = &mut self.service {
             service.note_instance_run();
         }
-        let (answer, events) = self.instances.start(&self.defaults, &incarnation, spec);
+        let (answer, events) = self.instances.start(&mut self.keepers, &self.defaults, &incarnation, spec);
         events.iter().for_each(|event| self.send(event));
         answer
     }

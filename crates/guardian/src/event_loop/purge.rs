@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use super::{Ending, EventLoop};
 use crate::{
     clock::BootTime,
+    keeper::KeeperPool,
     lease::Lease,
     processes,
     protocol::{Cut, QuestionId, ToNode},
@@ -79,6 +80,7 @@ impl EventLoop {
     pub(super) fn start_purge(&mut self, spared: Spared) {
         if spared > Spared::Instances {
             self.incarnation = None;
+            self.keepers = KeeperPool::default();
         }
         if self.purge.is_some_and(|purge| purge.spared >= spared) {
             return;
@@ -101,6 +103,7 @@ impl EventLoop {
             Spared::Steps => self.instances.kept_keepers(),
             Spared::Nothing => BTreeSet::new(),
         };
+        spared.extend(self.keepers.pids());
         let all = processes::all()?;
         let mut condemned = processes::descendants([Pid::this()], &all);
         spared.extend(processes::descendants(spared.clone(), &all));
@@ -111,15 +114,12 @@ impl EventLoop {
 
     /// Releases the lock when nothing is left, and ends a purge when everything that had to end is gone.
     pub(super) fn settle_purge(&mut self) -> io::Result<()> {
-        if !self.lock.is_held() && self.purge.is_none() {
-            return Ok(());
-        }
-        let is_alone = processes::has_no_children();
-        if is_alone && self.service.is_none() {
+        let may_release = self.lock.is_held() && self.service.is_none();
+        if may_release && !self.instances.have_keepers() && self.jobs_are_gone()? {
             self.lock.release()?;
         }
         if let Some(Purge { spared, .. }) = self.purge
-            && (is_alone || self.is_purged(spared)?)
+            && (processes::has_no_children() || self.is_purged(spared)?)
         {
             self.finish_purge(spared);
         }

@@ -15,7 +15,6 @@ use std::{
     io::{self, pipe},
     os::fd::BorrowedFd,
     path::PathBuf,
-    process::Stdio,
 };
 
 use capstan_model::ids::Incarnation;
@@ -33,10 +32,7 @@ use crate::{
     cgroup::{Cgroup, Cgroups},
     clock::BootTime,
     defaults::ProcessDefaults,
-    keeper::{
-        self, Survivors,
-        exec::{Isolation, Plan},
-    },
+    keeper::{self, Files, Isolation, KeeperPool, Plan, Survivors, Task},
     output::Stream,
     processes::{self, has_ended},
     protocol::{
@@ -188,6 +184,7 @@ impl Instance {
     /// No process can be made.
     pub(crate) fn make(
         &mut self,
+        keepers: &mut KeeperPool,
         defaults: &ProcessDefaults,
         incarnation: &Incarnation,
         spec: &InstanceSpec,
@@ -204,10 +201,15 @@ impl Instance {
             // One pipe for both keeps their order.
             Output::Held => (None, stdout_end.try_clone()?),
         };
-        let plan = self.plan(defaults, incarnation, spec);
-        let (keeper, report) = keeper::start(defaults, Survivors::Keep, &plan, network, |command| {
-            command.stdin(Stdio::null()).stdout(stdout_end).stderr(stderr_end);
-        })?;
+        let task = Task {
+            survivors: Survivors::Keep,
+            plan: self.plan(defaults, incarnation, spec),
+            files: Files {
+                streams: [File::open("/dev/null")?.into(), stdout_end.into(), stderr_end.into()],
+                network,
+            },
+        };
+        let (keeper, report) = keepers.start(defaults, &task)?;
         let mut slots = Vec::new();
         let kinds = [(Some(stdout), Stream::Stdout), (stderr, Stream::Stderr)];
         for (pipe, kind) in kinds {
@@ -222,8 +224,7 @@ impl Instance {
             slots.push(self.streams.add(pipe.into(), kept));
         }
         let main = Main {
-            // Not the `Child`: another program may have to continue with it.
-            keeper: i32::try_from(keeper.id()).expect("process ids are positive"),
+            keeper: keeper.pid.as_raw(),
             step: spec.step,
             was_executed: false,
             is_inside: matches!(spec.place, ProcessPlacement::Inside { .. }),
@@ -410,6 +411,7 @@ impl Instance {
             parent: Pid::this().as_raw(),
             open_files: spec.open_files.map_or(defaults.open_files, |most| (most, most)),
             scratch: spec.folder.clone().into(),
+            removes_scratch: false,
             directory: spec.directory.clone().unwrap_or_default().into(),
             user: defaults.user_of_instance(spec).unwrap_or_default().into(),
             isolation: if defaults.work.is_some() { Isolation::Instance } else { Isolation::None },

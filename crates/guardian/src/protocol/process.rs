@@ -87,6 +87,8 @@ pub struct EndReport {
     pub finished_at: Timestamp,
     pub stdout: Captured,
     pub stderr: Captured,
+    /// Whether the process left no file, and its scratch folder is gone. Then it has no result.
+    pub is_scratch_removed: bool,
 }
 
 /// The end of a process.

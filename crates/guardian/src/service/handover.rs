@@ -5,23 +5,16 @@
 //! pipes and sockets stay the same: the kernel counts a file in a message like an open one.
 
 use std::{
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io,
     os::{
         fd::{BorrowedFd, OwnedFd},
         unix::net::UnixStream,
     },
 };
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
-};
 use serde::{Deserialize, Serialize};
 
-/// The most files in one message. Linux allows 253.
-const FILES_MAX: usize = 250;
-const SPACE: usize = rustix::cmsg_space!(ScmRights(FILES_MAX));
+use crate::socket_files::{self, FILES_MAX};
 
 /// The place of a file in the order in which the new program gets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,13 +42,7 @@ impl<'a> Handed<'a> {
     pub(super) fn send(&self, socket: &UnixStream) -> io::Result<()> {
         // The other end reads later, so a write to a full socket would wait for ever.
         socket.set_nonblocking(true)?;
-        for files in self.0.chunks(FILES_MAX) {
-            let mut space = [MaybeUninit::uninit(); SPACE];
-            let mut control = SendAncillaryBuffer::new(&mut space);
-            assert!(control.push(SendAncillaryMessage::ScmRights(files)), "the files fit the space");
-            sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
-        }
-        Ok(())
+        self.0.chunks(FILES_MAX).try_for_each(|files| socket_files::send(socket, files))
     }
 }
 
@@ -66,24 +53,10 @@ impl Received {
     /// This process cannot have so many open files.
     pub(super) fn of(socket: &UnixStream) -> io::Result<Self> {
         let mut received = Vec::new();
-        loop {
-            let mut space = [MaybeUninit::uninit(); SPACE];
-            let mut control = RecvAncillaryBuffer::new(&mut space);
-            let mut byte = [0];
-            let message =
-                recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-            if message.flags.contains(ReturnFlags::CTRUNC) {
-                return Err(io::Error::other("the limit of open files is too low for the files handed over"));
-            }
-            if message.bytes == 0 {
-                return Ok(Self(received));
-            }
-            for message in control.drain() {
-                if let RecvAncillaryMessage::ScmRights(files) = message {
-                    received.extend(files.map(Some));
-                }
-            }
+        while let Some(files) = socket_files::receive(socket)? {
+            received.extend(files.into_iter().map(Some));
         }
+        Ok(Self(received))
     }
 
     /// Takes the file that was added last.

@@ -101,6 +101,7 @@ fn seeds() -> Vec<Seed> {
         finished_at: Timestamp(1_700_000_001_000_000_001),
         stdout: captured(),
         stderr: captured(),
+        is_scratch_removed: false,
     };
     let process = InstanceProcess { instance: InstanceId(7), number: 2 };
     let piece = OutputPiece { at: Timestamp(1), stream: Stream::Stdout, start: 300, bytes: b"half".to_vec() };

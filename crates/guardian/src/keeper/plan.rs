@@ -1,0 +1,97 @@
+//! The description of a program, and its scratch folder.
+
+use std::{
+    ffi::OsString,
+    fs::{self, DirBuilder, File, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown},
+    path::Path,
+};
+
+use nix::{
+    fcntl::OFlag,
+    unistd::{User, geteuid},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{containers::Withheld, scratch};
+
+/// A program, with its folders, limits and user.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    /// The process id of the parent. The program must not run without it.
+    pub(crate) parent: i32,
+    /// Soft and hard limit of open files.
+    pub(crate) open_files: (u64, u64),
+    /// The scratch folder to make.
+    pub(crate) scratch: OsString,
+    /// Whether the keeper removes that folder at the end, if the program has left nothing in it.
+    pub(crate) removes_scratch: bool,
+    /// The working directory. A relative one is below the scratch folder; empty is the scratch folder itself.
+    pub(crate) directory: OsString,
+    /// The user of the program; that of the guardian if empty.
+    pub(crate) user: OsString,
+    pub(crate) isolation: Isolation,
+    pub(crate) withheld: Withheld,
+    /// The files of control groups to which it writes `0`, to join them.
+    pub(crate) cgroup_procs: Vec<OsString>,
+    /// The program and its arguments.
+    pub(crate) program: Vec<OsString>,
+    /// The variables of the program. Later ones win.
+    pub(crate) environment: Vec<(OsString, OsString)>,
+}
+
+/// Whether a program is isolated from its node ([`crate::work`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Isolation {
+    None,
+    Instance,
+    /// The node reads the status and the result in its scratch folder.
+    Job,
+}
+
+impl Plan {
+    /// Makes the scratch folder and gives it to the user.
+    pub(super) fn make_scratch(&self, user: Option<&User>) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.scratch)?;
+        let Some(user) = user.filter(|user| !user.uid.is_root()) else { return Ok(()) };
+        let owner = Some(user.uid.as_raw());
+        if self.isolation != Isolation::Job {
+            return chown(&self.scratch, owner, Some(user.gid.as_raw()));
+        }
+        // Both keep the group of the node, which reads the status while the job runs.
+        let status = File::create_new(Path::new(&self.scratch).join(scratch::STATUS))?;
+        status.set_permissions(Permissions::from_mode(0o640))?;
+        fchown(&status, owner, None)?;
+        fs::set_permissions(&self.scratch, Permissions::from_mode(0o750))?;
+        chown(&self.scratch, owner, None)
+    }
+
+    /// Leaves the scratch folder to the node, when nothing of the program is alive. Returns whether it was
+    /// removed instead. Most jobs write no files, and the node would need another thread to find that out.
+    pub(super) fn release_scratch(&self) -> bool {
+        let folder = Path::new(&self.scratch);
+        if self.isolation == Isolation::Job {
+            // The node reports a result that it cannot read.
+            let _ = hand_back(folder);
+            let _ = fs::remove_file(folder.join(scratch::STATUS));
+        }
+        self.removes_scratch && fs::remove_dir(folder).is_ok()
+    }
+}
+
+/// Gives the scratch folder and the result of an isolated job to the node, whatever modes the job has set.
+fn hand_back(folder: &Path) -> io::Result<()> {
+    let (job, node) = (fs::metadata(folder)?.uid(), Some(geteuid().as_raw()));
+    chown(folder, node, None)?;
+    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    let result = File::options().read(true).custom_flags(flags.bits()).open(folder.join(scratch::RESULT))?;
+    let metadata = result.metadata()?;
+    // A hard link may lead to a file that the job wants to keep, or to one of another user.
+    if metadata.is_file() && metadata.uid() == job && metadata.nlink() == 1 {
+        fchown(&result, node, None)?;
+        result.set_permissions(Permissions::from_mode(0o600))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Finds a keeper for each program: an idle one, or a new one from the fork server.
+
+use std::{
+    collections::VecDeque,
+    io::{self, PipeReader, pipe},
+    os::fd::AsFd,
+    time::Duration,
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
+use super::{Keeper, Survivors, Task, fork_server::ForkServer};
+use crate::{
+    clock::BootTime,
+    defaults::ProcessDefaults,
+    processes::{self, has_ended},
+};
+
+/// The time for which a keeper waits for the next job.
+const IDLE_FOR: Duration = Duration::from_secs(10);
+
+/// The children of the guardian that run no program. The guardian reaps as an orphan each one that leaves the
+/// pool without a task.
+#[derive(Debug, Default)]
+pub(crate) struct KeeperPool {
+    /// Started for the first program.
+    server: Option<ForkServer>,
+    /// Each with the end of its wait, earliest first.
+    idle: VecDeque<(Keeper, BootTime)>,
+}
+
+impl KeeperPool {
+    /// Gives a task to a keeper. Returns the keeper, and the pipe to which it writes its
+    /// [`Report`](super::Report).
+    ///
+    /// # Errors
+    /// No process can be made. The program has not started then.
+    pub(crate) fn start(
+        &mut self,
+        defaults: &ProcessDefaults,
+        task: &Task,
+    ) -> io::Result<(Keeper, PipeReader)> {
+        let (report, report_end) = pipe()?;
+        let give = |keeper: Keeper| match task.send(report_end.as_fd(), &keeper.socket) {
+            Ok(()) => Ok(keeper),
+            Err(error) => {
+                processes::kill_all(&[keeper.pid]);
+                Err(error)
+            }
+        };
+        // The CPU time of an instance includes everything that its keepers have reaped, so they must be new.
+        let idle = if task.survivors == Survivors::Kill { self.idle.pop_back() } else { None };
+        if let Some(Ok(keeper)) = idle.map(|(keeper, _)| give(keeper)) {
+            // Work of the same user may have sent it SIGSTOP.
+            let _ = kill(keeper.pid, Signal::SIGCONT);
+            return Ok((keeper, report));
+        }
+        let keeper = match self.fork(defaults) {
+            // The fork server may just have been killed. After a timeout, the guardian must not wait again.
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.fork(defaults),
+            forked => forked,
+        };
+        Ok((give(keeper?)?, report))
+    }
+
+    fn fork(&mut self, defaults: &ProcessDefaults) -> io::Result<Keeper> {
+        let mut server = self.server.take().map_or_else(|| ForkServer::start(defaults), Ok)?;
+        let keeper = server.fork().inspect_err(|_| processes::kill_all(&[server.pid]))?;
+        self.server = Some(server);
+        Ok(keeper)
+    }
+
+    /// Takes back a keeper that has nothing below it, and has got no order.
+    pub(crate) fn put_back(&mut self, keeper: Keeper, now: BootTime) {
+        self.idle.push_back((keeper, now.after(IDLE_FOR)));
+    }
+
+    pub(crate) fn pids(&self) -> impl Iterator<Item = Pid> {
+        self.idle.iter().map(|(keeper, _)| keeper.pid).chain(self.server.as_ref().map(|server| server.pid))
+    }
+
+    /// Call this before the guardian reaps orphans.
+    pub(crate) fn forget_ended(&mut self) {
+        self.idle.retain(|(keeper, _)| !has_ended(keeper.pid));
+        self.server.take_if(|server| has_ended(server.pid));
+    }
+
+    /// When [`KeeperPool::tick`] has something to do.
+    pub(crate) fn due_at(&self) -> Option<BootTime> {
+        self.idle.front().map(|(_, until)| *until)
+    }
+
+    /// Ends the keepers that have waited in vain.
+    pub(crate) fn tick(&mut self, now: BootTime) {
+        while let Some((keeper, _)) = self.idle.pop_front_if(|(_, until)| *until <= now) {
+            processes::kill_all(&[keeper.pid]);
+        }
+    }
+}

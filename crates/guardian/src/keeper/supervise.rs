@@ -1,0 +1,253 @@
+//! The life of a keeper: it starts a program, obeys orders, and reaps everything below it.
+
+use std::{
+    fs::File,
+    io::{self, PipeReader, Read, Write, pipe},
+    os::{
+        fd::AsFd,
+        unix::{net::UnixStream, process::ExitStatusExt},
+    },
+    process::ExitStatus,
+};
+
+use nix::{
+    errno::Errno,
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+    sys::{
+        prctl,
+        signal::Signal,
+        signalfd::{SfdFlags, SignalFd},
+        wait::{WaitPidFlag, waitpid},
+    },
+    unistd::{Pid, setpgid},
+};
+
+use super::{Ending, Files, Message, Plan, Survivors, Task, exec};
+use crate::{
+    processes::{self, has_ended},
+    protocol::{End, StartFailure, StartStep},
+    signals::{self, Order},
+};
+
+/// Serves the tasks that arrive at a socket, one after the other.
+pub(super) fn run(socket: &UnixStream) -> io::Result<()> {
+    // Not "capstan…": a keeper has to survive `pkill -9 capstan`, and then kills everything below it.
+    prctl::set_name(c"process-keeper")?;
+    prctl::set_child_subreaper(true)?;
+    prctl::set_pdeathsig(Order::EndAll.signal())?;
+    // A program that signals the group of its parent must not reach other keepers.
+    setpgid(Pid::this(), Pid::this())?;
+    let signals =
+        SignalFd::with_flags(&signals::of_keeper(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+    while let Some((Task { survivors, mut plan, files }, pipe)) = Task::receive(socket)? {
+        let mut report = ReportPipe { pipe, unsent: Vec::new() };
+        let main = Main::start(&mut plan, files, survivors, &mut report);
+        keep(main, survivors, &mut report, &signals)?;
+        // The end must not wait for the disk.
+        report.flush();
+        if survivors == Survivors::Keep {
+            break;
+        }
+        // No signal of this program may reach the next one.
+        while signals.read_signal()?.is_some() {}
+        report.add(&Message::Idle { is_scratch_removed: plan.release_scratch() });
+        report.flush();
+    }
+    Ok(())
+}
+
+/// Returns when nothing is left below this process.
+fn keep(
+    main: Result<Main, StartFailure>,
+    survivors: Survivors,
+    report: &mut ReportPipe,
+    signals: &SignalFd,
+) -> io::Result<()> {
+    let main = match main {
+        Ok(main) => Some(main),
+        Err(failure) => {
+            report.add(&Message::Ended(Ending { end: End::NotStarted(failure), got_sigterm: false }));
+            return Ok(());
+        }
+    };
+    let mut tree = Tree { main, report, survivors, ends_all: false };
+    loop {
+        tree.wait(signals)?;
+        while let Some(signal) = signals.read_signal()? {
+            if let Ok(signal) = Signal::try_from(signal.ssi_signo.cast_signed()) {
+                tree.obey(signal);
+            }
+        }
+        if !tree.reap()? {
+            return Ok(());
+        }
+        tree.report.flush();
+    }
+}
+
+/// The pipe to the guardian. Messages are sent together where possible, because each write wakes the guardian.
+struct ReportPipe {
+    pipe: File,
+    unsent: Vec<u8>,
+}
+
+impl ReportPipe {
+    fn add(&mut self, message: &Message) {
+        self.unsent.extend(postcard::to_stdvec(message).expect("messages are serialisable"));
+    }
+
+    fn flush(&mut self) {
+        // It fails if the guardian is dead. Then SIGPWR follows.
+        let _ = self.pipe.write_all(&self.unsent);
+        self.unsent.clear();
+    }
+}
+
+/// The processes below a keeper.
+struct Tree<'a> {
+    /// The program, while it runs.
+    main: Option<Main>,
+    report: &'a mut ReportPipe,
+    survivors: Survivors,
+    ends_all: bool,
+}
+
+/// The process that becomes the program.
+struct Main {
+    pid: Pid,
+    /// Open until the program is executed or has failed to start.
+    failures: Option<PipeReader>,
+    /// The bytes read from `failures`.
+    written: Vec<u8>,
+    got_sigterm: bool,
+}
+
+impl Tree<'_> {
+    /// Reaps children that have ended, and kills the others if everything has to end. Returns whether any are
+    /// left.
+    ///
+    /// Only children have to be killed. When one dies, its own children come to this process, and SIGCHLD
+    /// leads to the next call.
+    fn reap(&mut self) -> io::Result<bool> {
+        if let Some(main) = self.main.take_if(|main| has_ended(main.pid)) {
+            self.report_end(main)?;
+            self.ends_all |= self.survivors == Survivors::Kill;
+        }
+        if processes::has_no_children() {
+            return Ok(false);
+        }
+        let main = self.main.as_ref().map(|main| main.pid);
+        for child in processes::own_children()? {
+            if self.ends_all {
+                processes::kill_all(&[child]);
+            }
+            if Some(child) != main {
+                // nix fails for a real-time signal. The child is reaped all the same.
+                let _ = waitpid(child, Some(WaitPidFlag::WNOHANG));
+            }
+        }
+        Ok(!processes::has_no_children())
+    }
+
+    /// Reaps the program, which has ended, and reports its end.
+    fn report_end(&mut self, mut main: Main) -> io::Result<()> {
+        main.read_all_failures(self.report);
+        let status = processes::reap(main.pid)?;
+        let end = exec::read_failure(&main.written).map_or_else(|| end_of(status), End::NotStarted);
+        self.report.add(&Message::Ended(Ending { end, got_sigterm: main.got_sigterm }));
+        Ok(())
+    }
+
+    /// Waits for a signal, or for the program to be executed.
+    fn wait(&mut self, signals: &SignalFd) -> io::Result<()> {
+        let failures = self.main.as_ref().and_then(|main| main.failures.as_ref());
+        let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
+        sources.extend(failures.map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN)));
+        match poll(&mut sources, PollTimeout::NONE) {
+            Ok(_) => {}
+            Err(Errno::EINTR) => return Ok(()),
+            Err(errno) => return Err(errno.into()),
+        }
+        let is_readable = sources.get(1).is_some_and(|source| source.any().unwrap_or(true));
+        if let Some(main) = self.main.as_mut().filter(|_| is_readable) {
+            main.read_failures(self.report);
+        }
+        Ok(())
+    }
+
+    /// Carries out the order that a signal stands for.
+    fn obey(&mut self, signal: Signal) {
+        if signal == Order::EndAll.signal() {
+            self.ends_all = true;
+        }
+        // A program that has ended by now was not stopped.
+        let Some(main) = self.main.as_mut().filter(|main| !has_ended(main.pid)) else { return };
+        if signal == Order::Stop.signal() {
+            main.got_sigterm = true;
+            processes::signal_group(main.pid, Signal::SIGTERM);
+        } else if signal == Order::Kill.signal() {
+            processes::signal_group(main.pid, Signal::SIGKILL);
+        }
+    }
+}
+
+impl Main {
+    /// Closes the keeper's copies of the streams: a reader must see their end when the program closes them.
+    fn start(
+        plan: &mut Plan,
+        files: Files,
+        survivors: Survivors,
+        report: &mut ReportPipe,
+    ) -> Result<Self, StartFailure> {
+        if Pid::parent().as_raw() != plan.parent {
+            // The guardian is dead, and its signal may have been missed.
+            return Err(exec::failed(StartStep::Setup)(Errno::ESRCH));
+        }
+        plan.parent = Pid::this().as_raw();
+        let (failures, failures_end) = pipe().map_err(exec::failed_io(StartStep::Setup))?;
+        let is_job = survivors == Survivors::Kill;
+        let start = if is_job { exec::start_in_place } else { exec::start_in_copy };
+        let was_dumpable = prctl::get_dumpable();
+        let pid = start(plan, &files, &failures_end)?;
+        drop(failures_end);
+        let mut main = Self { pid, failures: Some(failures), written: Vec::new(), got_sigterm: false };
+        if is_job {
+            main.read_all_failures(report);
+            // A change of user has hidden the borrowed memory from `/proc`, where a node looks for marked
+            // processes. Before the pipe was closed, the work user could have reached it through the new process.
+            if was_dumpable == Ok(true) {
+                let _ = prctl::set_dumpable(true);
+            }
+        }
+        Ok(main)
+    }
+
+    /// Call this only when the program is executed, or its process has ended.
+    fn read_all_failures(&mut self, report: &mut ReportPipe) {
+        while self.failures.is_some() {
+            self.read_failures(report);
+        }
+    }
+
+    /// Reads the bytes from the new process. Once the pipe is closed, reports whether the program
+    /// was executed.
+    fn read_failures(&mut self, report: &mut ReportPipe) {
+        let mut buffer = [0; 64];
+        match self.failures.as_mut().map(|pipe| pipe.read(&mut buffer)) {
+            Some(Ok(count)) if count > 0 => self.written.extend(&buffer[..count]),
+            _ => {
+                self.failures = None;
+                if exec::was_executed(&self.written) {
+                    report.add(&Message::Executed);
+                }
+            }
+        }
+    }
+}
+
+fn end_of(status: ExitStatus) -> End {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => End::Exited(code),
+        (None, signal) => End::Signalled(signal.expect("a process without exit code was ended by a signal")),
+    }
+}

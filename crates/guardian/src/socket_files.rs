@@ -1,0 +1,50 @@
+//! Passes open files through a socket (`SCM_RIGHTS` in unix(7)).
+
+use std::{
+    io::{self, IoSlice, IoSliceMut},
+    mem::MaybeUninit,
+    os::{
+        fd::{BorrowedFd, OwnedFd},
+        unix::net::UnixStream,
+    },
+};
+
+use rustix::{
+    io::retry_on_intr,
+    net::{
+        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
+        SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    },
+};
+
+/// The most files in one message. Linux allows 253.
+pub(crate) const FILES_MAX: usize = 250;
+const SPACE: usize = rustix::cmsg_space!(ScmRights(FILES_MAX));
+
+/// Sends up to [`FILES_MAX`] files as one message.
+pub(crate) fn send(socket: &UnixStream, files: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let mut space = [MaybeUninit::uninit(); SPACE];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    assert!(control.push(SendAncillaryMessage::ScmRights(files)), "the files fit the space");
+    retry_on_intr(|| sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL))?;
+    Ok(())
+}
+
+/// The files of the next message; `None` if the other end is closed. Other programs do not inherit them.
+pub(crate) fn receive(socket: &UnixStream) -> io::Result<Option<Vec<OwnedFd>>> {
+    let mut space = [MaybeUninit::uninit(); SPACE];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let message = retry_on_intr(|| {
+        recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)
+    })?;
+    if message.flags.contains(ReturnFlags::CTRUNC) {
+        return Err(io::Error::other("the limit of open files is too low for the files handed over"));
+    }
+    let mut received = Vec::new();
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(files) = message {
+            received.extend(files);
+        }
+    }
+    Ok((message.bytes > 0).then_some(received))
+}
