@@ -32,9 +32,9 @@ use std::{
 use bytes::Bytes;
 use capstan_model::failpoint;
 
-use self::damaged::Damaged;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use self::manifest::SnapshotFile;
+use self::{build::LastBuilt, damaged::Damaged};
 pub(crate) use self::{
     build::SnapshotBuilder, damaged::is_damaged, manifest::Manifest, receive::SnapshotReceiver,
 };
@@ -180,6 +180,7 @@ pub(crate) struct Snapshots {
     damaged: Damaged,
     durable: Arc<DurableSnapshot>,
     next_number: AtomicU64,
+    last_built: Mutex<LastBuilt>,
 }
 
 impl Snapshots {
@@ -211,6 +212,7 @@ impl Snapshots {
             damaged,
             durable: Arc::default(),
             next_number: AtomicU64::new(next_number),
+            last_built: Mutex::default(),
         };
         kept.into_iter().for_each(|snapshot| snapshots.keep(snapshot));
         snapshots.remove_old()?;

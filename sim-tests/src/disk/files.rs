@@ -17,7 +17,7 @@ use super::{
 };
 
 /// The file with the rows of a checkpoint.
-pub(super) const ROWS_FILE: &str = "000001.sst";
+pub(super) const ROWS_FILE: &str = "rows";
 
 type Inode = u64;
 const ROOT: Inode = 0;

@@ -227,6 +227,11 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
     disk.read(path, 0, len)
 }
 
+/// Table files never change once they are written, and an engine gives no name to two of them.
+pub(crate) fn is_table_file(path: &str) -> bool {
+    path.ends_with(".sst")
+}
+
 /// The path of a name in a folder; the empty folder is the data directory itself.
 pub(crate) fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }

@@ -22,6 +22,7 @@ use rocksdb::{
 use super::{
     Batch, Change, Direction, Disk, Engine, EngineKind, Row, Space, SyncDone, TakeRow,
     files::{self, HostFiles},
+    is_table_file,
 };
 use crate::timing::SYNC_MAX;
 
@@ -39,6 +40,9 @@ const LOG_FILES_BEFORE_MERGE: i32 = 16;
 const LOG_FILES_BEFORE_SLOWDOWN: i32 = 40;
 /// With this many unmerged files, RocksDB stops writes to the log.
 const LOG_FILES_BEFORE_STOP: i32 = 60;
+/// The same for the state. Each of its files has rows of all tables, so each merge rewrites the whole next level.
+/// Twice the default halves that work.
+const STATE_FILES_BEFORE_MERGE: i32 = 8;
 /// Memory for the blocks of an engine that is read once.
 const READ_CACHE_BYTES: usize = 4 << 20;
 /// The table files that such an engine holds open. Each keeps its index in memory, up to 1 MiB.
@@ -108,6 +112,7 @@ impl RocksDisk {
             EngineKind::State => {
                 blocks.set_bloom_filter(10.0, false);
                 options.set_compression_type(DBCompressionType::Lz4);
+                options.set_level_zero_file_num_compaction_trigger(STATE_FILES_BEFORE_MERGE);
             }
         }
         options.set_block_based_table_factory(&blocks);
@@ -204,10 +209,8 @@ impl Disk for RocksDisk {
         self.files.rename(from, to)
     }
 
-    /// Table files never change once they are written; the manifest and the write-ahead log do.
     fn share(&self, from: &str, to: &str) -> io::Result<()> {
-        let shared =
-            if from.ends_with(".sst") { self.files.link(from, to) } else { self.files.copy(from, to) };
+        let shared = if is_table_file(from) { self.files.link(from, to) } else { self.files.copy(from, to) };
         shared.map_err(explained)
     }
 

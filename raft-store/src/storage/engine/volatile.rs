@@ -22,7 +22,7 @@ type Inode = usize;
 
 const ROOT: Inode = 0;
 /// The file of a checkpoint that holds its rows.
-const ROWS_FILE: &str = "000001.sst";
+const ROWS_FILE: &str = "rows";
 
 /// Content that changes step by step.
 trait Changing: Clone + Default {

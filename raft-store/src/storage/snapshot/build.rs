@@ -1,10 +1,17 @@
 //! Builds a snapshot of this node's own state.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, Weak},
+};
 
 use openraft::{RaftSnapshotBuilder, Snapshot};
 
-use super::{DB, FOLDER, MANIFEST, Manifest, SnapshotHandle, Snapshots, manifest, sync_all};
+use super::{
+    DB, FOLDER, MANIFEST, Manifest, SnapshotHandle, Snapshots,
+    manifest::{self, SnapshotFile},
+    sync_all,
+};
 use crate::{
     runtime,
     storage::{
@@ -26,6 +33,14 @@ pub(crate) struct SnapshotBuilder {
 struct Checkpoint {
     path: String,
     number: u64,
+    generation: Weak<Generation>,
+}
+
+/// The files of the last snapshot that this process has built.
+#[derive(Default)]
+pub(super) struct LastBuilt {
+    generation: Weak<Generation>,
+    files: Vec<SnapshotFile>,
 }
 
 impl SnapshotBuilder {
@@ -61,12 +76,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 impl Snapshots {
-    fn checkpoint(&self, generation: &Generation) -> io::Result<Checkpoint> {
+    fn checkpoint(&self, generation: &Arc<Generation>) -> io::Result<Checkpoint> {
         let number = self.number();
         let path = join(FOLDER, &format!("building-{number:06}"));
         self.disk.create_dir(&path)?;
         generation.engine().checkpoint(&join(&path, DB))?;
-        Ok(Checkpoint { path, number })
+        Ok(Checkpoint { path, number, generation: Arc::downgrade(generation) })
     }
 
     fn finish(&self, checkpoint: &Checkpoint) -> io::Result<SnapshotHandle> {
@@ -83,7 +98,7 @@ impl Snapshots {
             last_log_id: applied.log_id,
             membership: membership.unwrap_or_default(),
             checksum: applied.checksum,
-            files: manifest::list_files(disk, &db)?,
+            files: self.list_files(checkpoint, &db)?,
         };
         if capstan_model::mutant!("snapshot-not-synced") {
             disk.write(&join(&checkpoint.path, MANIFEST), &manifest.encode())?;
@@ -93,5 +108,13 @@ impl Snapshots {
         let snapshot = self.offer(&checkpoint.path, manifest, checkpoint.number)?;
         tracing::info!(index = applied.log_id.index(), "snapshot built");
         Ok(snapshot)
+    }
+
+    fn list_files(&self, checkpoint: &Checkpoint, db: &str) -> io::Result<Vec<SnapshotFile>> {
+        let mut last = self.last_built.lock().expect("nothing panics while holding it");
+        let earlier = if last.generation.ptr_eq(&checkpoint.generation) { &*last.files } else { &[] };
+        let files = manifest::list_files(&*self.disk, db, earlier)?;
+        *last = LastBuilt { generation: Weak::clone(&checkpoint.generation), files: files.clone() };
+        Ok(files)
     }
 }

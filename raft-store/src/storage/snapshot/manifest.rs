@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     storage::{
-        engine::{Disk, join, read_file},
+        engine::{Disk, is_table_file, join, read_file},
         rows::{self, MembersAt, StoredLogId},
     },
     type_config::{LogId, SnapshotMeta, StoredMembership},
@@ -92,7 +92,7 @@ impl Manifest {
 
     /// Checks that a folder holds exactly these files.
     pub(crate) fn check_files(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
-        let found = list_files(disk, folder)?;
+        let found = list_files(disk, folder, &[])?;
         if capstan_model::mutant!("snapshot-not-compared") || found == self.files {
             return Ok(());
         }
@@ -103,10 +103,18 @@ impl Manifest {
     }
 }
 
-/// Measures and hashes every file of a folder.
-pub(crate) fn list_files(disk: &dyn Disk, folder: &str) -> io::Result<Vec<SnapshotFile>> {
-    let names = disk.list(folder)?;
-    names.into_iter().map(|name| measure(disk, folder, name)).collect()
+/// Measures and hashes the files of a folder. `earlier` are those of another checkpoint of the same open engine,
+/// sorted by name. Their table files are not read again, or each snapshot would read the whole state.
+pub(crate) fn list_files(
+    disk: &dyn Disk,
+    folder: &str,
+    earlier: &[SnapshotFile],
+) -> io::Result<Vec<SnapshotFile>> {
+    let describe = |name: String| match earlier.binary_search_by(|file| file.name.cmp(&name)) {
+        Ok(place) if is_table_file(&name) => Ok(earlier[place].clone()),
+        _ => measure(disk, folder, name),
+    };
+    disk.list(folder)?.into_iter().map(describe).collect()
 }
 
 fn measure(disk: &dyn Disk, folder: &str, name: String) -> io::Result<SnapshotFile> {
@@ -129,4 +137,25 @@ fn is_plain(name: &str) -> bool {
 
 pub(crate) fn corrupt(reason: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::engine::RocksDisk;
+
+    #[test]
+    fn only_the_hashes_of_known_table_files_are_reused() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = RocksDisk::open(folder.path()).unwrap();
+        let write_all =
+            |names: &[&str], content| names.iter().for_each(|name| disk.write(name, content).unwrap());
+        write_all(&["1.sst", "CURRENT"], b"old");
+        let earlier = list_files(&disk, "", &[]).unwrap();
+        write_all(&["1.sst", "2.sst", "CURRENT"], b"newer");
+        let lengths =
+            |earlier| list_files(&disk, "", earlier).unwrap().iter().map(|file| file.len).collect::<Vec<_>>();
+        assert_eq!(lengths(&earlier), [3, 5, 5]);
+        assert_eq!(lengths(&[]), [5, 5, 5]);
+    }
 }
