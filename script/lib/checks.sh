@@ -37,6 +37,12 @@ check_scripts() {
   local scripts
   mapfile -t scripts < <(cd "$ROOT" && grep -rlIE --exclude-dir={target,.git} --exclude='*.md' '^(#!/.*sh|# shellcheck shell=bash)$' .)
   (cd "$ROOT" && shellcheck --external-sources "${scripts[@]}")
+
+  { have pyflakes3 && have mypy; } || install_packages "to check the Python scripts" pyflakes3 mypy
+  mapfile -t scripts < <(find "$ROOT/tools" -name target -prune -o -name '*.py' -print)
+  pyflakes3 "${scripts[@]}"
+  # Their libraries are optional, and so may be missing.
+  mypy --cache-dir /dev/null --strict --ignore-missing-imports --allow-untyped-decorators "${scripts[@]}"
 }
 
 check_deploy() {
