@@ -128,11 +128,20 @@ async fn next_after(cluster: &Cluster, problem: &str, nodes: &str) -> String {
     let announced = begun.elapsed();
     let next = until(&format!("the doctor to find {problem}"), async || {
         let found = findings(cluster).await.into_iter();
-        found.filter(|(code, _)| code == problem).map(|(_, next)| next).find(|next| next.contains(nodes))
+        let mut steps = found.filter(|(code, _)| code == problem).map(|(_, next)| next);
+        steps.find(|next| without_names(next).contains(nodes))
     })
     .await;
     println!("{problem}: alert after {announced:.1?}, explained after {:.1?}; next: {next}", begun.elapsed());
     next
+}
+
+/// Turns `nodes 1 (a) and 3 (b)` into `nodes 1 and 3`. The names are those of the test machine.
+fn without_names(text: &str) -> String {
+    match text.split_once(" (").and_then(|(before, rest)| Some((before, rest.split_once(')')?.1))) {
+        Some((before, after)) => [before, &without_names(after)].concat(),
+        None => text.to_owned(),
+    }
 }
 
 /// Waits until neither the doctor nor an alert names a problem.
