@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Stops or continues a whole machine, like a host that pauses a virtual machine. Its monotonic clock
-    /// stands still too.
+    /// pauses too.
     pub(crate) fn set_still(&self, node: Place, is_still: bool) {
         if is_still {
             self.machines.oracle.observe(&Observation::LeasesOff { node });

@@ -33,7 +33,7 @@ pub(crate) struct Plan {
     pub(crate) user: OsString,
     pub(crate) isolation: Isolation,
     pub(crate) withheld: Withheld,
-    /// The files of control groups to which it writes `0`, to join them.
+    /// The `cgroup.procs` files to which it writes `0`, to join their cgroups.
     pub(crate) cgroup_procs: Vec<OsString>,
     /// The program and its arguments.
     pub(crate) program: Vec<OsString>,

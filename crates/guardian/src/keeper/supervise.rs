@@ -48,7 +48,7 @@ pub(super) fn run(socket: &UnixStream) -> io::Result<()> {
         if survivors == Survivors::Keep {
             break;
         }
-        // No signal of this program may reach the next one.
+        // No signal of this job may reach the next one.
         while signals.read_signal()?.is_some() {}
         report.add(&Message::Idle { is_scratch_removed: plan.release_scratch() });
         report.flush();

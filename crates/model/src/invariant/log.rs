@@ -108,7 +108,7 @@ pub struct Committed {
     pub before: State,
     pub after: State,
     /// Whether the brake has kept an auction from the workers since the entry before. The log does not show the
-    /// brake, so whoever observes the leader sets this.
+    /// brake, so the simulator sets this.
     pub follows_brake: bool,
 }
 
