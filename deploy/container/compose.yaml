@@ -1,5 +1,5 @@
 # Three Capstan nodes on one machine, to try and to copy. In production give each node its own machine, as
-# docs/install.md shows: a cluster on one machine fails with it.
+# docs/start/install.md shows: a cluster on one machine fails with it.
 #
 #   docker compose --file deploy/container/compose.yaml up --build --detach
 #   docker compose --file deploy/container/compose.yaml exec node-1 capstan cluster status

@@ -1,7 +1,7 @@
 # Alerts for Prometheus. The label `problem` has the code that `capstan cluster doctor -o json` gives to the
 # same problem. So run the doctor after each alert.
 #
-# The scrape job of the nodes must have the name `capstan`: docs/monitoring.md has an example.
+# The scrape job of the nodes must have the name `capstan`: docs/operations/monitoring.md has an example.
 groups:
   - name: capstan
     rules:

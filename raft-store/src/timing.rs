@@ -9,7 +9,7 @@ const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// The longest period: far above any useful one, and sums of these do not overflow.
 const PERIOD_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The slowest sync of a disk with which elections succeed and leases last (`docs/adr/0022`).
+/// The slowest sync of a disk with which elections succeed and leases last (`docs/design/adr/0022`).
 pub const SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// All periods that matter to agreement and liveness. The defaults are those of a local network.
@@ -94,7 +94,7 @@ pub enum TimingError {
 }
 
 impl Timing {
-    /// Checks the conditions for the safety of leases and elections (`docs/adr/0005`). The error names the
+    /// Checks the conditions for the safety of leases and elections (`docs/design/adr/0005`). The error names the
     /// periods that contradict each other.
     pub fn check(&self) -> Result<(), TimingError> {
         let out_of_range = |(_, given): &(_, Duration)| !(PERIOD_MIN..=PERIOD_MAX).contains(given);

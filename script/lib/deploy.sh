@@ -31,7 +31,7 @@ check_image() {
   unshare --mount --pid --fork --kill-child --mount-proc "$ROOT/script/lib/image-test" "$(capstan_program dev)"
 }
 
-# The firewall rules agree with docs/network.md. Network namespaces stand for the machines.
+# The firewall rules agree with docs/operations/network.md. Network namespaces stand for the machines.
 check_firewall() {
   if ((EUID != 0)) || ! unshare --net true 2>/dev/null; then
     echo "NOT CHECKED: testing the firewall rules takes root and network namespaces"

@@ -5,7 +5,7 @@
 # g++           compiles RocksDB, lz4 and zstd, and links everything.
 # libclang-dev  lets bindgen read RocksDB's C header. libclang1 lacks the headers of the compiler.
 #
-# The pinned toolchain has its own linker (docs/adr/0002-build-and-cache.md).
+# The pinned toolchain has its own linker (docs/design/adr/0002-build-and-cache.md).
 
 # Installs missing packages, and names them first. If none is missing, this needs no rights.
 ensure_system_packages() {

@@ -3,7 +3,7 @@
 #
 # All profiles, clones and CI runs on a machine then link the same static library. librocksdb-sys does so
 # instead of building its own if ROCKSDB_STATIC and ROCKSDB_LIB_DIR are set. Plain `cargo build` works without
-# them, and compiles RocksDB for each target folder and profile. docs/adr/0002-build-and-cache.md has the
+# them, and compiles RocksDB for each target folder and profile. docs/design/adr/0002-build-and-cache.md has the
 # reasons and times.
 
 # How many sources are compiled as one file. Compiling the shared headers takes most of the time of a small

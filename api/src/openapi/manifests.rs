@@ -12,7 +12,7 @@ const HEAD: &str = "\
 # Manifests
 
 This page lists every field of [LRPs](#lrp), [tasks](#task) and their [actions](#action).
-[Long-running processes](../lrps.md) shows how to write a manifest. `capstan spec schema manifest` prints a JSON
+[Long-running processes](../guides/lrps.md) shows how to write a manifest. `capstan spec schema manifest` prints a JSON
 Schema for editors.
 
 * The commands and `PUT /cluster/v1/lrps/{process_guid}` take the short forms: `name`, `image`, `run`, `user`, and

@@ -9,7 +9,7 @@ use super::{APIS, Route, ui};
 const HEAD: &str = "\
 # Routes
 
-This page lists the API calls that a node serves. [Calling the HTTP API](../api.md) has the rules that they
+This page lists the API calls that a node serves. [Calling the HTTP API](api.md) has the rules that they
 share. `GET /cluster/v1/openapi.json` describes parameters, bodies and responses for programs.
 
 The last column is the value of the label `operation` in the [metrics](metrics.md) of API calls.

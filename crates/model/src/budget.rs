@@ -3,7 +3,7 @@
 //! Each node reports how much State it can hold, and the smallest figure counts. The *usage* is an estimate
 //! from the live rows, so it is equal on all nodes. Once it has reached the budget, apply refuses commands
 //! that add to State. All others still work, so that users can make room.
-//! `docs/adr/0036-one-budget-for-the-state.md` has the reasons.
+//! `docs/design/adr/0036-one-budget-for-the-state.md` has the reasons.
 
 use std::{fmt, ops::Add};
 

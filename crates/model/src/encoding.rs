@@ -3,7 +3,7 @@
 //! A value is *positional* (postcard), byte for byte as the first releases wrote it, unless one of its
 //! [`added`] fields is set. Then it is *tagged*: the byte [`TAGGED`], and MessagePack with the names of all
 //! fields and variants. So a value has exactly one encoding, which later fields do not change, and the names
-//! in a stored type are as fixed as their order. `docs/adr/0034-added-fields.md` has the reasons.
+//! in a stored type are as fixed as their order. `docs/design/adr/0034-added-fields.md` has the reasons.
 
 mod reader;
 

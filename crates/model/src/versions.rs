@@ -2,7 +2,7 @@
 //!
 //! Every cluster begins at [`FIRST`]. A program knows all versions up to [`NEWEST`]. It proposes and sends
 //! only what the version in State allows, so nodes of an older program can read everything until the version
-//! is raised. `docs/adr/0025-one-version-for-all-formats.md` has the reasons.
+//! is raised. `docs/design/adr/0025-one-version-for-all-formats.md` has the reasons.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The leader's table of the heartbeats of workers, for one term. Heartbeats never enter the log.
 //!
-//! The proof of `docs/adr/0005` holds for workers because of three rules. A heartbeat is recorded before it
+//! The proof of `docs/design/adr/0005` holds for workers because of three rules. A heartbeat is recorded before it
 //! is acknowledged, so its lease begins before its silence. Only a leader with a recent quorum records any.
 //! And after [`Table::give_up`] the incarnation gets no acknowledgement in this term.
 

@@ -213,7 +213,7 @@ mod tests {
     const HEAD: &str = "\
 # Metrics
 
-The metrics of `GET /metrics`, in the text format of Prometheus. [Monitoring a cluster](../monitoring.md) has
+The metrics of `GET /metrics`, in the text format of Prometheus. [Monitoring a cluster](../operations/monitoring.md) has
 those that deserve an alarm.
 ";
 

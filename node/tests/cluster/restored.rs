@@ -272,7 +272,7 @@ struct Difference {
     now: Value,
 }
 
-/// The reason why answers may differ here; `None` if they must not. `docs/backups.md` has the same reasons
+/// The reason why answers may differ here; `None` if they must not. `docs/operations/backups.md` has the same reasons
 /// for users.
 fn reason(old: &Old, Difference { at, was, now }: &Difference) -> Option<&'static str> {
     let member = at.rsplit('/').next().unwrap_or_default();

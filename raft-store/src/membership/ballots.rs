@@ -4,7 +4,7 @@
 //! slow disk this timeout ends before the vote is durable. Then the candidate gives up an election that it is
 //! about to win, and the voter stands against the candidate it has just voted for. So pre-votes wait until a
 //! slow vote has ended, plus a random time. A vote that took less than `election_min` delays nothing.
-//! `docs/adr/0022-elections-on-slow-disks.md` has the safety argument.
+//! `docs/design/adr/0022-elections-on-slow-disks.md` has the safety argument.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},

@@ -11,7 +11,7 @@
 //! followers.)
 //!
 //! The same goes for a leader whose heartbeats reach a quorum while its entries do not, as with a wrong MTU.
-//! `docs/adr/0011-a-leader-without-a-quorum-steps-down.md` has the safety argument.
+//! `docs/design/adr/0011-a-leader-without-a-quorum-steps-down.md` has the safety argument.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Whether a node makes progress in the log (`docs/adr/0005`).
+//! Whether a node makes progress in the log (`docs/design/adr/0005`).
 //!
 //! Heartbeats do not show that. They are small and travel towards the leader, so they still pass when a
 //! firewall or a wrong MTU drops the appends. Lag is measured in time: one missing entry may place an

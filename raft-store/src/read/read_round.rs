@@ -5,7 +5,7 @@
 //!
 //! A voter that asks the leader for an index names its vote in the question. With three voters, it and the
 //! leader are a quorum, so the leader asks no one.
-//! `docs/adr/0037-votes-confirm-reads.md` has the safety argument.
+//! `docs/design/adr/0037-votes-confirm-reads.md` has the safety argument.
 
 use std::{
     sync::{Arc, Mutex},

@@ -3,7 +3,7 @@
 //! openraft ends a call for a vote after `election_min`. But the answer arrives only once the vote is
 //! durable, and a slow disk needs longer for that. Then no vote would ever count. So such a call may declare,
 //! while it waits, that it has its own time limit.
-//! `docs/adr/0022-elections-on-slow-disks.md` has the safety argument.
+//! `docs/design/adr/0022-elections-on-slow-disks.md` has the safety argument.
 
 use std::{
     cell::Cell,

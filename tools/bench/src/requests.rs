@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Requests of one `sleep` of 0 ms that Spin Cycle finishes per second, with MariaDB, on the two cores of
-/// `docs/benchmarks.md`.
+/// `docs/design/benchmarks.md`.
 const SPIN_CYCLE_PER_SECOND: f64 = 130.0;
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The limit for all requests of a case.

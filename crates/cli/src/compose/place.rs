@@ -13,7 +13,7 @@ use super::{
     finding::{Findings, Origin},
 };
 
-const ENABLE_IMAGES: &str = "capstan cell ls; docs/containers.md shows how to enable images on a cell";
+const ENABLE_IMAGES: &str = "capstan cell ls; docs/guides/containers.md shows how to enable images on a cell";
 
 /// What the cluster has.
 pub(super) struct Survey {

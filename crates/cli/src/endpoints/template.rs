@@ -79,7 +79,7 @@ impl Template {
         let endpoints = endpoints.map(|endpoint| Shown { endpoint, authority: endpoint.authority() });
         let names = Names { name, endpoints: endpoints.collect() };
         templates.render_named_str(&self.name, &self.text, names).map_err(|error| {
-            let next = "docs/endpoints.md has the names that a template can use";
+            let next = "docs/guides/endpoints.md has the names that a template can use";
             Failure::new(Exit::Usage, format!("cannot fill in the template: {error}"), next)
         })
     }

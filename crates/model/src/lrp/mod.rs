@@ -1,6 +1,6 @@
 //! Long-running processes: the desired LRPs, their instances, and the rules that keep both in step.
 //!
-//! Names and behaviour are Diego's. `docs/receptor.md` lists the differences.
+//! Names and behaviour are Diego's. `docs/reference/compatibility.md` lists the differences.
 //!
 //! * A desired LRP ([`desired`]) is a [`definition`], a number of instances, and a [`tag`]. Each index has
 //!   one or two records ([`actual`]) on [`cell`]s. [`isolation`] describes the separation between instances.

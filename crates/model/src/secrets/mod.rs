@@ -1,7 +1,7 @@
 //! Secrets: values that processes get and no caller can read.
 //!
 //! The node that gets a value encrypts it with a [`Key`] before it proposes it. State has only the results and
-//! the ids of the keys. The keys themselves stay in a file of each member (`docs/adr/0039-secrets.md`).
+//! the ids of the keys. The keys themselves stay in a file of each member (`docs/design/adr/0039-secrets.md`).
 
 mod handle;
 mod key;

@@ -7,7 +7,7 @@ macro_rules! rules {
     ($( $(#[$meta:meta])* $rule:ident = $name:literal, )*) => {
         /// The rule of a finding. `S1` to `S12`, `N1` to `N28` and `G1` to `G7` have the numbers of Spin
         /// Cycle's linter; `G9` and those with `C`, `J` and `P` are Capstan's own. Two of Spin Cycle's rules
-        /// are missing: `N4` covers `G3`, and `G8` holds by construction. `docs/spec-lint.md` lists the rules
+        /// are missing: `N4` covers `G3`, and `G8` holds by construction. `docs/reference/spec-lint.md` lists the rules
         /// for users.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Rule {

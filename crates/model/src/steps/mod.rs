@@ -3,7 +3,7 @@
 //! [`crate::spec`] reads and checks the files. A request runs one [`Frame`]: a flat list of steps, or the
 //! items of one step. A step with steps of its own is a job that starts a child request with the next frame.
 //! So retries, timeouts and conditions work the same for every kind of step
-//! (`docs/adr/0038-steps-are-frames.md`).
+//! (`docs/design/adr/0038-steps-are-frames.md`).
 //!
 //! * `expression`, `template`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.

@@ -1,7 +1,7 @@
 //! Volumes: directories on one cell that outlive instances and tasks.
 //!
 //! State has only a record of each. A volume *pins* the work that mounts it: no other cell may run that work.
-//! So a partition creates no second writer, and no lease is needed. `docs/adr/0041-pins.md` has the reasons.
+//! So a partition creates no second writer, and no lease is needed. `docs/design/adr/0041-pins.md` has the reasons.
 
 mod handle;
 

@@ -1,6 +1,6 @@
 //! Chooses the proposals about workers: new incarnations, silent cells and lost workers.
 //!
-//! Silence never counts from before the term began, which the proof of `docs/adr/0005` needs. All other rules
+//! Silence never counts from before the term began, which the proof of `docs/design/adr/0005` needs. All other rules
 //! here only make the leader wait longer.
 
 #[cfg(test)]

@@ -291,7 +291,7 @@ fn unlisted(node: &Node, path: &Path) -> Finding {
     if path.ends_with("docker.sock") {
         return node.at.error(
             "cells have no Docker socket",
-            "remove it; docs/endpoints.md shows how proxies find services",
+            "remove it; docs/guides/endpoints.md shows how proxies find services",
         );
     }
     let next = "use a named volume, or list the path in the setting cell.folders and in x-capstan.folders";

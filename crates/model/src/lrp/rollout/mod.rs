@@ -1,7 +1,7 @@
 //! Updates of an LRP: a new version replaces the old one, index by index.
 //!
 //! An update is an evacuation to another version. The running copy of an index becomes its evacuating record,
-//! and the ordinary one gets a new instance. `docs/adr/0032-updates-are-evacuations.md` has the reasons.
+//! and the ordinary one gets a new instance. `docs/design/adr/0032-updates-are-evacuations.md` has the reasons.
 //!
 //! * `handle` decides on the commands of owners. `change` begins and ends updates.
 //! * `progress` sorts the indexes of an LRP, `active` looks at them, and [`steps`] lists and executes what is
