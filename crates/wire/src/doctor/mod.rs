@@ -29,7 +29,7 @@ use self::seen::Observations;
 pub use self::seen::{best, reports};
 use crate::{cluster::ClusterStatus, spin_cycle::UtcTime};
 
-/// The kind of a problem: a stable word for programs. `docs/operations/monitoring.md` explains each.
+/// The kind of a problem: a stable word for programs. `docs/reference/problems.md` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
