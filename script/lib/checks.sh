@@ -45,6 +45,12 @@ check_scripts() {
   mypy --cache-dir /dev/null --strict --ignore-missing-imports --allow-untyped-decorators "${scripts[@]}"
 }
 
+# Debian's packages belong to its own Python, which may not be the first in PATH.
+check_links() {
+  /usr/bin/python3 -c 'import markdown_it' 2>/dev/null || install_packages "to check the links" python3-markdown-it
+  /usr/bin/python3 "$ROOT/tools/check-links.py"
+}
+
 check_deploy() {
   check_container_context
   check_firewall
