@@ -134,6 +134,10 @@ impl HostDriver {
         let invocation = TransferOptions { provision, ..TransferOptions::default() }.invocation(&["provide"]);
         match self.run(self.spec(PROGRAM, invocation, self.cell.user(&self.contents.user)?), scope).await? {
             (0, _) => Ok(()),
+            (_, output) if output.contains("Permission denied") => Err(format!(
+                "cannot create its files: {output}; its user must be able to enter the data directory of the \
+                 node and all directories above it, and to write to its volumes"
+            )),
             (_, output) => Err(format!("cannot create its files: {output}")),
         }
     }
