@@ -21,6 +21,7 @@ mod guardian_service;
 mod instances;
 mod keepers;
 mod limits;
+mod manual;
 mod peer_net;
 mod plugins;
 mod server;

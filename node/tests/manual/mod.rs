@@ -1,0 +1,92 @@
+//! Runs the commands of the README and of the tutorial as a reader would, and compares what they print.
+//!
+//! * `page` says what the blocks of such a page mean.
+//! * `pattern` compares output, with `…` as a wildcard.
+//! * `terminal` is the reader's shell, on a machine of its own.
+
+mod page;
+mod pattern;
+mod terminal;
+
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::Path,
+    thread,
+    time::Instant,
+};
+
+use self::{
+    page::Block,
+    terminal::{POLL_EVERY, Terminal},
+};
+use crate::dev_cluster::PATIENCE;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_capstan");
+
+fn checkout() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// The reader is in a clone. Its `script/dev` starts the binary of the tests instead of building one. That runs
+/// until the end, so `script/test` on the next line never starts.
+#[test]
+fn the_commands_of_the_readme_print_what_it_shows() {
+    let Some(mut terminal) = Terminal::open() else { return };
+    let clone = terminal.home();
+    fs::create_dir_all(clone.join("target/release")).unwrap();
+    symlink(BINARY, clone.join("target/release/capstan")).unwrap();
+    symlink(checkout().join("examples"), clone.join("examples")).unwrap();
+    fs::create_dir(clone.join("script")).unwrap();
+    let script = "#!/bin/sh\nexec target/release/capstan dev --specs examples/specs --jobs examples/jobs\n";
+    fs::write(clone.join("script/dev"), script).unwrap();
+    fs::set_permissions(clone.join("script/dev"), fs::Permissions::from_mode(0o755)).unwrap();
+    follow("README.md", &mut terminal);
+}
+
+/// The reader has `capstan` in `PATH`, and no clone.
+#[test]
+fn the_commands_of_the_tutorial_print_what_it_shows() {
+    let Some(mut terminal) = Terminal::open() else { return };
+    let bin = terminal.home().join("bin");
+    fs::create_dir(&bin).unwrap();
+    symlink(BINARY, bin.join("capstan")).unwrap();
+    terminal.run("PATH=~/bin:$PATH");
+    follow("docs/start/tutorial.md", &mut terminal);
+}
+
+fn follow(path: &str, terminal: &mut Terminal) {
+    let text = fs::read_to_string(checkout().join(path)).unwrap();
+    let blocks = page::blocks(&text).unwrap_or_else(|problem| panic!("{path}:{problem}"));
+    assert!(blocks.iter().any(Block::starts_cluster), "{path} starts no cluster");
+    for block in &blocks {
+        let begun = Instant::now();
+        while let Err(problem) = run(block, terminal) {
+            assert!(block.repeats() && begun.elapsed() < PATIENCE, "{path}:{}: {problem}", block.line);
+            thread::sleep(POLL_EVERY);
+        }
+        println!("{path}:{} took {:.1?}", block.line, begun.elapsed());
+    }
+}
+
+fn run(block: &Block, terminal: &mut Terminal) -> Result<(), String> {
+    let (printed, unstated) = if block.starts_cluster() {
+        (terminal.start_cluster(&block.commands.join("\n")), "…")
+    } else {
+        let mut printed = String::new();
+        for command in &block.commands {
+            let (code, output) = terminal.run(command);
+            printed += &output;
+            if code != page::exit_code(command) {
+                return Err(format!("`{command}` exited with {code} after this output:\n{printed}"));
+            }
+        }
+        (printed, "")
+    };
+    let shown = block.output.as_deref().unwrap_or(unstated);
+    if pattern::matches(shown, &printed) {
+        Ok(())
+    } else {
+        Err(format!("the page shows:\n{shown}\nthe commands printed:\n{printed}"))
+    }
+}
