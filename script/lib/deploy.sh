@@ -41,6 +41,14 @@ check_firewall() {
   unshare --net --mount "$ROOT/script/lib/firewall-test"
 }
 
+# Installs the programs that the tutorial names. Its test sees only those of the distribution.
+ensure_tutorial_packages() {
+  local new_units=()
+  have redis-server || new_units=(redis-server.service)
+  PATH=/usr/bin have curl jq python3 redis-server || install_packages "to run the tutorial" curl jq python3 redis-server
+  disable_units "${new_units[@]}"
+}
+
 # The packages of profile $1 work on a Debian that has only the base system.
 check_debian_package() {
   if ((EUID != 0)) || ! unshare --net true 2>/dev/null; then
@@ -53,7 +61,8 @@ check_debian_package() {
   ls -l --human-readable "$ROOT/target/package"
   local debian
   debian=$(debian_root)
-  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" "$ROOT"/target/package/capstan_*.deb
+  unshare --net --mount --pid --fork "$ROOT/script/lib/package-test" "$debian" \
+    "$ROOT"/target/package/capstan_*.deb "$ROOT"/target/package/capstan-*.tar.gz
 
   have qemu-system-x86_64 mkfs.ext4 || install_packages "to boot a Debian with the packages" qemu-system-x86 e2fsprogs
   if [[ $(uname -m) != x86_64 ]]; then
@@ -64,8 +73,8 @@ check_debian_package() {
     "$("$ROOT/script/test-images" web)" "$ROOT"/target/package/*.deb
 }
 
-# `cargo install --git` works with a clone, as README.md says. A debug build in the shared target folder finds
-# most dependencies compiled.
+# `cargo install --git` works with a clone, as README.md says, and its binary runs a pipeline. A debug build in
+# the shared target folder finds most dependencies compiled.
 check_cargo_install() (
   local folder target
   folder=$(mktemp -d)
@@ -73,5 +82,5 @@ check_cargo_install() (
   target=$(target_dir)
   cd / && cargo install --quiet --debug --locked --git "file://$ROOT" --root "$folder" --target-dir "$target" \
     capstan-node &&
-    "$folder/bin/capstan" --version
+    PATH=$folder/bin:/usr/bin:/bin "$ROOT/script/lib/first-pipeline" "$ROOT/docs/start/tutorial.md"
 )

@@ -8,6 +8,9 @@
 SOURCE_DATE_EPOCH=$(git -C "$ROOT" log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
 
+# The manual, and the files that it links to.
+DOCUMENTS=("$ROOT"/{README.md,CHANGELOG.md,ARCHITECTURE.md,CONTRIBUTING.md,docs,deploy,examples})
+
 package_version() {
   sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"$/\1/p' "$ROOT/Cargo.toml"
 }
@@ -31,7 +34,7 @@ package_tar() {
   mkdir -p "$folder/bin"
   cp "$1/capstan" "$folder/bin/"
   write_manual "$1" "$folder/share"
-  cp -r "$ROOT"/{LICENSE,README.md,docs,deploy,examples} "$folder/"
+  cp -r "$ROOT/LICENSE" "${DOCUMENTS[@]}" "$folder/"
   tar --create --gzip --file "$ROOT/target/package/$name.tar.gz" --directory "$1" --sort=name --owner=0 --group=0 \
     --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$name"
   say "built target/package/$name.tar.gz"
@@ -57,7 +60,7 @@ package_deb() {
     "$tree"/lib/systemd/system/*.service
   mkdir -p "$tree/etc/capstan/specs" "$tree/usr/share/doc/capstan"
   write_manual "$1" "$tree/usr/share"
-  cp -r "$ROOT/examples" "$ROOT/docs" "$tree/usr/share/doc/capstan/"
+  cp -r "${DOCUMENTS[@]}" "$tree/usr/share/doc/capstan/"
   cp "$ROOT/LICENSE" "$tree/usr/share/doc/capstan/copyright"
 
   mkdir "$tree/DEBIAN"
