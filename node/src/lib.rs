@@ -14,7 +14,7 @@
 //! | machines without a Raft log | [`worker`]; [`gateway`]: their connections on a server |
 //! | status and output of running work, on any node | [`live_status`], [`instance_output`], [`job_output`] |
 //! | the status of other nodes | [`node_status`] |
-//! | the resources that instances use, on any node | [`instance_usage`] |
+//! | the resources that instances use, on any node | [`instance_usage`]; [`usage_history`]: the last hour |
 //! | commands in instances and the digests of tags, on any node | [`exec`], [`image_tags`] |
 //! | healthy instances by name, for resolvers | [`dns`] |
 //! | specs | [`specs_dir`], [`specs_seed`], [`spec_tools`] |
@@ -65,5 +65,6 @@ pub mod specs_seed;
 pub mod telemetry;
 pub mod tls;
 mod traces;
+pub mod usage_history;
 pub mod work_user;
 pub mod worker;

@@ -9,14 +9,18 @@ use capstan_api::{
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{Channel, PeerReply, Transport};
 use capstan_types::cluster::ImagePull;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, ready};
+use nix::unistd::gethostname;
 
-use crate::peer_calls::{IMAGE_PULLS, NODE_STATUS};
+use crate::peer_calls::{HOST_NAME, IMAGE_PULLS, NODE_STATUS};
 
 /// The time limit of a call.
 const CALL_MAX: Duration = Duration::from_secs(1);
+/// The limit of Linux. A worker may send anything.
+const HOST_NAME_CHARS_MAX: usize = 64;
 
 pub struct AskedNodes {
+    pub me: NodeId,
     pub transport: Arc<dyn Transport>,
 }
 
@@ -36,6 +40,18 @@ impl OtherNodes for AskedNodes {
         call.map(|reply| reply.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
             .boxed()
     }
+
+    fn host_name(&self, node: NodeId) -> BoxFuture<'static, Option<String>> {
+        if node == self.me {
+            return ready(Some(own_host_name())).boxed();
+        }
+        let call = HOST_NAME.call(&*self.transport, node, &(), CALL_MAX);
+        call.map(|reply| Some(reply.ok()?.chars().take(HOST_NAME_CHARS_MAX).collect())).boxed()
+    }
+}
+
+pub(crate) fn own_host_name() -> String {
+    gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// The reply of a worker to [`IMAGE_PULLS`].
@@ -57,7 +73,6 @@ pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
 #[cfg(test)]
 mod tests {
     use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest};
-    use futures::future::ready;
 
     use super::*;
 
@@ -94,7 +109,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_has_a_status_or_a_reason() {
-        let nodes = AskedNodes { transport: Arc::new(Three) };
+        let nodes = AskedNodes { me: NodeId(9), transport: Arc::new(Three) };
         assert_eq!(nodes.status(NodeId(1)).await.unwrap().applied, 8);
         for (node, expected) in [(2, "still starting"), (3, "cannot be read"), (4, "connection refused")] {
             let reason = nodes.status(NodeId(node)).await.unwrap_err();

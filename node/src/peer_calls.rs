@@ -68,6 +68,15 @@ pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, C
 /// Gets the images that a worker is pulling, as a JSON list. Servers have them in their [`NODE_STATUS`].
 pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
 
+/// Gets the usage history of the instance with this guid, or of the machine, as JSON. Nodes know this call and
+/// the next one from [`capstan_model::versions::BUDGETS`] on.
+pub const USAGE_HISTORY: PeerCall<Option<u128>, Vec<u8>> = PeerCall::new(26, 24);
+/// Gets the host name of a machine.
+pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);
+
+/// As [`READ_OUTPUT`], for the lines that match a pattern. Nodes of 0.2.0 do not know this call.
+pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, String>> = PeerCall::new(28, 26);
+
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {
     request: u32,

@@ -27,19 +27,22 @@ use crate::{
     live_status::Statuses,
     node_status,
     peer_calls::{
-        CREATE_EXEC, GET_KEY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_JOB_OUTPUT,
-        READ_OUTPUT, RESOLVE_IMAGE, STORE_KEY, WRITE_EXEC,
+        CREATE_EXEC, GET_KEY, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_EXEC, READ_JOB_OUTPUT,
+        READ_OUTPUT, RESOLVE_IMAGE, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
     },
     peer_spans,
+    usage_history::UsageSampler,
 };
 
-/// Serves the calls about instances and tasks, on servers and workers alike.
+/// Serves the calls about the machine, its instances and its tasks, on servers and workers alike.
 #[derive(Clone)]
 pub struct CellCalls {
-    /// For [`READ_OUTPUT`].
+    /// For [`READ_OUTPUT`] and [`SEARCH_OUTPUT`].
     pub folders: Folders,
     /// For [`MEASURE_INSTANCES`].
     pub guardian: InstanceClient,
+    /// For [`USAGE_HISTORY`].
+    pub sampler: UsageSampler,
     /// For [`RESOLVE_IMAGE`]; `None` if the node is no cell.
     pub drivers: Option<Arc<dyn Drivers>>,
     /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
@@ -145,9 +148,20 @@ impl CellCalls {
             };
             return instance_output::of_this_node(&self.folders, query).map(reply).boxed();
         }
+        if let Some((mut query, pattern)) = SEARCH_OUTPUT.read_request(message) {
+            query.grep = Some(pattern);
+            let page = instance_output::of_this_node(&self.folders, query);
+            return page.map(|page| SEARCH_OUTPUT.reply(&page)).boxed();
+        }
         if let Some(instances) = MEASURE_INSTANCES.read_request(message) {
             let measured = instance_usage::of_this_node(self.guardian.clone(), instances);
             return measured.map(|measured| MEASURE_INSTANCES.reply(&measured)).boxed();
+        }
+        if let Some(instance) = USAGE_HISTORY.read_request(message) {
+            return ready(instance_usage::history_reply(&self.sampler.history(instance))).boxed();
+        }
+        if HOST_NAME.read_request(message).is_some() {
+            return ready(HOST_NAME.reply(&node_status::own_host_name())).boxed();
         }
         if let Some(image) = RESOLVE_IMAGE.read_request(message) {
             let digest = image_tags::of_this_node(self.drivers.as_deref(), image);

@@ -16,7 +16,7 @@ use capstan_model::{
     time::Timestamp,
     workflow::graph::{CreateCall, Created},
 };
-use capstan_types::cluster::{ClusterStatus, Diagnosis, ImagePull};
+use capstan_types::cluster::{ClusterStatus, Diagnosis, ImagePull, UsageHistory};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub use self::{
     exec::{ExecAccepted, ExecInput, ExecOutput, ExecResult, ExecSessions, ExecStart, SessionKey},
     images::{ImageTags, ResolveError},
     job_output::{JobOutputPiece, JobOutputPlace, JobOutputRead, ReadJobOutput},
-    output::{OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput},
+    output::{OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace, OutputStream, ReadOutput},
     secret_keys::SecretKeys,
 };
 pub use crate::http::error::{ExecError, OutputError, SecretError};
@@ -88,6 +88,12 @@ pub trait InstanceUsage: Send + Sync + 'static {
     /// answer omits instances that do not run there. It is empty if the node does not respond for about a
     /// second.
     fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>>;
+
+    /// The last hour of the instance with this guid on `node`, or of that machine. Takes about a second at most.
+    /// The error is the reason that the node gave no reply.
+    fn history(&self, _node: NodeId, _instance: Option<u128>) -> BoxFuture<'static, Result<UsageHistory, String>> {
+        Box::pin(std::future::ready(Ok(UsageHistory::default())))
+    }
 }
 
 /// The resources that an instance uses. Nodes exchange it, so its encoding never changes.
@@ -108,6 +114,11 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// status.
     fn pulls_of_worker(&self, _node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
         Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// The host name of any machine, also of this one; `None` if it does not respond for about a second.
+    fn host_name(&self, _node: NodeId) -> BoxFuture<'static, Option<String>> {
+        Box::pin(std::future::ready(None))
     }
 }
 

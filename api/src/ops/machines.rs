@@ -6,11 +6,13 @@ use capstan_model::{
     ids::{Incarnation, NodeId},
     labels::Selector,
     state::State,
+    versions::BUDGETS,
     workflow::request::LiveRequest,
 };
 use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
 
 use crate::{
+    context::Context,
     http::{error::InputError, query},
     ops::nodes::servers,
 };
@@ -138,6 +140,20 @@ fn machine_state(state: &State, node: NodeId) -> MachineState {
         Some(_) if cell.is_some_and(|cell| cell.silent) => MachineState::Unreachable,
         Some(record) if !record.is_available() => MachineState::Draining,
         Some(_) => MachineState::Up,
+    }
+}
+
+/// Why this node does not ask a machine for its host name or its usage history; `None` if it does.
+pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Option<String> {
+    match machine_state(state, node) {
+        _ if node == api.parts.cluster.node_id() => None,
+        down @ (MachineState::Joining | MachineState::Restarting | MachineState::Unreachable | MachineState::Lost) => {
+            Some(format!("node {node} is {}", down.name()))
+        }
+        _ if !state.allows(BUDGETS) => Some(format!(
+            "until the upgrade to cluster version {BUDGETS} is final, only node {node} itself can show it"
+        )),
+        _ => None,
     }
 }
 

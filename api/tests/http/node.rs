@@ -36,6 +36,7 @@ use capstan_testing::{
     alone::{self, FixedEntropy},
     api::{self, FixedSpecs},
 };
+use capstan_types::cluster::{UsageHistory, UsageSample};
 use futures::future::{self, BoxFuture};
 use tempfile::TempDir;
 
@@ -200,6 +201,11 @@ impl InstanceUsage for SameUsage {
             cpu_ms: 1_500,
         });
         Box::pin(future::ready(measured.collect()))
+    }
+
+    fn history(&self, _: NodeId, _: Option<u128>) -> BoxFuture<'static, Result<UsageHistory, String>> {
+        let samples = vec![None, Some(UsageSample { cpu_millicores: 75, memory_bytes: 41 << 20 })];
+        Box::pin(future::ready(Ok(UsageHistory { interval_seconds: 20, samples, ..UsageHistory::default() })))
     }
 }
 

@@ -28,6 +28,7 @@ use crate::{
     jobs::{JobTypes, plugin},
     peers_answered::CellCalls,
     tls::NodeKey,
+    usage_history::UsageSampler,
 };
 
 pub(super) struct Host {
@@ -136,7 +137,8 @@ impl Host {
         let of_work =
             self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
         let sessions = Sessions::new(drivers.clone(), of_work.downloads);
-        CellCalls { folders, guardian: self.executor.instances(), drivers, sessions }
+        let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
+        CellCalls { folders, guardian, sampler, drivers, sessions }
     }
 
     /// Ends the instances that a guardian service has kept, for a node that is stopped before it could take

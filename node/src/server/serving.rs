@@ -10,7 +10,10 @@ use capstan_api::{
     server::{Options as HttpOptions, TlsConfigs},
 };
 use capstan_model::settings::PlainHttp;
-use capstan_raft_store::peer::{PeerService, Transport};
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    peer::{PeerService, Transport},
+};
 use futures::future::FutureExt;
 use tokio::{signal::unix::Signal, sync::watch, time::interval};
 
@@ -96,6 +99,7 @@ impl Prepared {
         tokio::spawn(keyring.clone().follow());
         let gateway = start_gateway(&node, keyring.clone());
         let answers = Answers::new(&node, cell.as_ref(), keyring.clone(), &gateway);
+        sample_usage(&answers.cell, cluster.clone());
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         node.net.serve_with(peer_listener, answers.for_peers(store_service, gateway.clone()), Some(workers));
         // This must begin before the first job starts.
@@ -150,6 +154,17 @@ fn start_gateway(node: &OpenNode, keyring: Keyring) -> Gateway {
         entropy: Arc::new(SystemEntropy),
         timing: node.config.timing.clone(),
     })
+}
+
+/// Reads the instances from the state. The link is for the actors: it announces changes since their last read.
+fn sample_usage(calls: &CellCalls, cluster: ClusterHandle) {
+    let assigned = move || {
+        let view = cluster.view();
+        let records = view.state().lrps.on_cell(cluster.incarnation());
+        let instances = records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
+        instances.map(|instance| instance.instance_guid).collect()
+    };
+    tokio::spawn(calls.sampler.clone().run(calls.guardian.clone(), assigned));
 }
 
 impl Answers {
@@ -227,7 +242,7 @@ fn tools(
 fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -> Api {
     let config = &node.config;
     let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
-    let CellCalls { folders, guardian, drivers, sessions } = answers.cell;
+    let CellCalls { folders, guardian, sampler, drivers, sessions } = answers.cell;
     let (me, transport) = (node.member.node, || Arc::clone(&answers.transport));
     let parts = capstan_api::Parts {
         cluster: node.cluster.clone(),
@@ -236,10 +251,10 @@ fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -
         live_status: Arc::new(answers.statuses),
         output: Arc::new(Outputs { folders, me, transport: transport() }),
         job_output: Arc::new(answers.job_outputs),
-        instance_usage: Arc::new(Usages { guardian, me, transport: transport() }),
+        instance_usage: Arc::new(Usages { guardian, sampler, me, transport: transport() }),
         exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
         image_tags: Arc::new(TagResolver { cluster: node.cluster.clone(), drivers, transport: transport() }),
-        other_nodes: Arc::new(AskedNodes { transport: transport() }),
+        other_nodes: Arc::new(AskedNodes { me, transport: transport() }),
         health: Arc::clone(health) as _,
         metrics: Arc::new(metrics),
         log_lines: Arc::new(shown.log_lines.clone()),

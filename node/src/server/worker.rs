@@ -110,7 +110,7 @@ impl WorkerStart {
             return Ok(End::Stopped);
         };
         let (identity, address) = identified?;
-        let (link, connection) = link_of(&config, &host, &identity, dialer);
+        let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
         let keeps_instances = host.can_keep(&config);
         let cell = host.begin_incarnation(&config, link.incarnation(), &address, keeps_instances).await?;
         if let Some(dns) = dns {
@@ -122,6 +122,11 @@ impl WorkerStart {
             images: host.images.clone(),
             cell: host.cell_calls(&config, cell.as_ref()),
         };
+        let assigned = {
+            let link = link.clone();
+            move || link.assignment().instances.keys().copied().collect()
+        };
+        tokio::spawn(calls.cell.sampler.clone().run(host.executor.instances(), assigned));
         let Host { executor, job_types, .. } = host;
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(worker_join::keep_servers(config.data.clone(), identity, link.servers()));
@@ -162,6 +167,7 @@ fn link_of(
     config: &Config,
     host: &Host,
     identity: &WorkerIdentity,
+    address: &str,
     dialer: TlsDialer,
 ) -> (WorkerLink, Connection) {
     WorkerLink::new(WorkerParts {
@@ -169,7 +175,8 @@ fn link_of(
         incarnation: Incarnation { node: identity.node, boot: identity.boot, nonce: SystemEntropy.u64() },
         disk: identity.disk,
         facts: NodeFacts {
-            peer_address: "".into(),
+            // A worker has no port for peers. Its host is only for people who look for the machine.
+            peer_address: address.into(),
             http_address: "".into(),
             slots: config.slots,
             job_types: host.job_types.names().map(Into::into).collect(),

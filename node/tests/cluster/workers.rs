@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
-use capstan_client::{ReadOptions, cluster::MachineState};
+use capstan_client::{ReadOptions, cluster::{MachineState, UsageHistory}};
 use hickory_proto::{
     op::{Message, Query},
     rr::{Name, RData, RecordType},
 };
-use nix::unistd::geteuid;
+use nix::unistd::{geteuid, gethostname};
 use serde_json::json;
 use tokio::{net::UdpSocket, time::timeout};
 
@@ -22,6 +22,7 @@ use crate::harness::{
     cli::User,
     lrps::{GUID, SERVES, all_dead, call, completed, desire, node_of, pid, running, script, serving},
     program, server, until,
+    wire::Wire,
 };
 
 /// The host ports that the DNS server at `dns` lists for the LRP.
@@ -65,6 +66,8 @@ fn refused_start(cluster: &mut Cluster, id: u64) -> String {
 async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
     let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());
+    let http = cluster.node(1).http;
+    let get = async |path: &str| Wire::to(http).call("GET", path, &[], b"").await.unwrap().text();
     let token = cluster.invite_workers(2).await;
     let first = cluster.place_worker("");
     cluster.join_worker(first, &token).await;
@@ -89,6 +92,20 @@ async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
         assert_eq!(user.done(&["exec", GUID, "--", "cat", "pid"]).await.trim(), process.to_string());
     }
     assert_eq!(listed_ports(dns).await, Some(vec![instance.ports[0].host_port]));
+
+    // Its usage and that of the worker, which only the worker has.
+    for path in [format!("lrps/{GUID}/usage"), "machines/w4/usage".to_owned()] {
+        until(&path, async || {
+            let history: UsageHistory = serde_json::from_str(&get(&format!("/cluster/v1/{path}")).await).unwrap();
+            history.samples.into_iter().flatten().find(|sample| sample.memory_bytes >= 1 << 20)
+        })
+        .await;
+    }
+    let page = get("/ui/nodes/w4").await;
+    let host_name = format!("host name {}", gethostname().unwrap().to_string_lossy());
+    for part in [&*host_name, &*format!("address {}", instance.address), "Memory in the last"] {
+        assert!(page.contains(part), "{part} in {page}");
+    }
 
     // A task, and steps that pass an output on.
     let task = json!({

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use capstan_node::{
     peer_calls::{
-        CALL_WORKER, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
+        CALL_WORKER, HOST_NAME, USAGE_HISTORY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
         WORKER_HEARTBEATS,
     },
     peer_net::{
@@ -49,12 +49,14 @@ fn open(PeerMessage::V1(message): &PeerMessage) {
             drop((LIVE_STATUS.read_request(call), READ_OUTPUT.read_request(call)));
             let _ = (READ_JOB_OUTPUT.read_request(call), NODE_STATUS.read_request(call));
             drop(MEASURE_INSTANCES.read_request(call));
+            let _ = USAGE_HISTORY.read_request(call);
             drop((WORKER_HEARTBEATS.read_request(call), CALL_WORKER.read_request(call)));
         }
         Message::Reply { reply, .. } => {
             drop((LIVE_STATUS.read_reply(reply.clone()), READ_OUTPUT.read_reply(reply.clone())));
             drop((READ_JOB_OUTPUT.read_reply(reply.clone()), NODE_STATUS.read_reply(reply.clone())));
             drop(MEASURE_INSTANCES.read_reply(reply.clone()));
+            drop((USAGE_HISTORY.read_reply(reply.clone()), HOST_NAME.read_reply(reply.clone())));
             drop((WORKER_HEARTBEATS.read_reply(reply.clone()), CALL_WORKER.read_reply(reply.clone())));
         }
         Message::Hello(_)

@@ -1,0 +1,42 @@
+//! Fetches the CPU and memory usage of the last hour from the machine that has it.
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{actual::ActualKey, isolation::Limit},
+    state::State,
+};
+use capstan_types::cluster::UsageHistory;
+
+use crate::{context::Context, ops::machines};
+
+pub(crate) async fn of_machine(api: &Context, state: &State, node: NodeId) -> UsageHistory {
+    fetch(api, state, node, None).await
+}
+
+/// If the index has two instances, the running one counts. `None` if there is no such index.
+pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -> Option<UsageHistory> {
+    let (_, actual) = state.lrps.group(key)?.resolved(None)?;
+    let Some(instance) = actual.instance().filter(|_| !actual.is_idle()) else {
+        return Some(unavailable("the instance does not run".to_owned()));
+    };
+    let history = fetch(api, state, instance.cell.node, Some(instance.instance_guid)).await;
+    let cell = state.lrps.cell_of(instance.cell);
+    let is_enforced =
+        cell.is_some_and(|cell| cell.isolation.unlimited.iter().all(|it| it.limit != Limit::Memory));
+    let memory_mb = state.lrps.program(&key.guid, actual.version).map_or(0, |it| it.definition.memory_mb);
+    let memory_limit_bytes = (is_enforced && memory_mb > 0).then(|| u64::from(memory_mb) << 20);
+    Some(UsageHistory { memory_limit_bytes, ..history })
+}
+
+/// Waits for about a second at most.
+async fn fetch(api: &Context, state: &State, node: NodeId, instance: Option<u128>) -> UsageHistory {
+    if let Some(reason) = machines::why_not_called(api, state, node) {
+        return unavailable(reason);
+    }
+    let history = api.parts.instance_usage.history(node, instance).await;
+    history.unwrap_or_else(|reason| unavailable(format!("node {node} does not respond: {reason}")))
+}
+
+fn unavailable(reason: String) -> UsageHistory {
+    UsageHistory { unavailable: Some(reason), ..UsageHistory::default() }
+}
