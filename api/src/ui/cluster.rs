@@ -24,6 +24,7 @@ use capstan_ui::{
         machines::{Machines, ROWS_MAX},
     },
 };
+use futures::future::join;
 
 use super::Reading;
 use crate::{
@@ -41,10 +42,13 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let planned = query::first(&reading.query, "drain").filter(|id| !id.is_empty());
     let planned = planned.map(|id| nodes::node_id(&id)).transpose()?;
-    let views = nodes::views(&reading.api).await;
+    let (servers, machines) = (nodes::servers(state), selected(state, &reading.query));
+    let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
+    let named: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
+    let hosts = reading.ui.hosts.of(&reading.api, state, named.clone());
+    let (views, hosts) = join(nodes::views(&reading.api), hosts).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::findings(&statuses, reading.now);
-    let servers = nodes::servers(state);
     // Drained workers may be many, so the page shows only the one that the reader asks for.
     let drains =
         servers.iter().copied().chain(planned.filter(|node| state.is_worker(*node))).filter_map(|node| {
@@ -52,11 +56,10 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
             (!record.lost && (record.draining || planned == Some(node))).then(|| drain(state, node, record))
         });
     let drains = drains.collect();
-    let machines = selected(state, &reading.query);
-    let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
     Ok(ui::page(&Cluster {
         views,
-        cells: cells::statuses(state, servers.into_iter().chain(listed).collect::<BTreeSet<_>>()),
+        cells: cells::statuses(state, named),
+        hosts,
         machines,
         findings,
         drains,

@@ -22,13 +22,13 @@ use capstan_ui::{
         requests::ListedRequest,
     },
 };
-use futures::future::join3;
+use futures::future::join5;
 
 use super::{Reading, around::others, events::types, listed::Remembered};
 use crate::{
     context::archive,
     http::error::{ApiError, InputError},
-    ops::{self, cells, events::filter::EventFilter, machines, nodes},
+    ops::{self, cells, events::filter::EventFilter, machines, nodes, usage_history},
 };
 
 /// The events on the page.
@@ -42,11 +42,16 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     let ui = Arc::clone(&reading.ui);
     let of_disk =
         archive::read(reading.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
-    let (server, cell, work) = join3(server(reading, node), cell(reading, node), of_disk).await;
+    let usage = usage_history::of_machine(&reading.api, state, node);
+    let hosts = reading.ui.hosts.of(&reading.api, state, [node]);
+    let (server, cell, usage, mut hosts, work) =
+        join5(server(reading, node), cell(reading, node), usage, hosts, of_disk).await;
     let Work { requests, events, types } = work?;
     let address = others(reading, state).into_iter().find(|(other, _)| *other == node.0);
     Ok(ui::page(&Node {
         machine,
+        host: hosts.remove(&node.0).unwrap_or_default(),
+        usage,
         server,
         address: address.map(|(_, address)| address),
         cell,

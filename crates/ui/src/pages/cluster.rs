@@ -7,7 +7,7 @@ pub(super) mod seen;
 pub(super) mod tests;
 mod votes;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use capstan_types::{
     cluster::{CellStatus, ClusterStatus, NextVersion, NodeView},
@@ -20,7 +20,7 @@ use maud::{Markup, html};
 pub use self::seen::behind;
 use self::{
     drain::Drain,
-    machines::Machines,
+    machines::{Host, Machines, host_line},
     seen::{CORRECT, NOW, ObservedNode, cannot_drain},
     votes::Votes,
 };
@@ -43,6 +43,8 @@ pub struct Cluster {
     pub machines: Machines,
     /// The cells of the servers and of `machines`.
     pub cells: Vec<CellStatus>,
+    /// The same machines, by node id.
+    pub hosts: BTreeMap<u64, Host>,
     /// The findings of the doctor, the worst first.
     pub findings: Vec<Finding>,
     /// Drained nodes, and the plan for which the reader asked.
@@ -197,6 +199,7 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
             td {
                 (icon(look, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (words::machine(id, name)) } } " " (word)
                 @if let Some(reason) = seen.reason() { " " small.dim { (reason) } }
+                (host_line(shown, id))
             }
             td.usual[seen.behind == 0] data-name="Log" {
                 @if let Some(status) = seen.status {

@@ -9,6 +9,7 @@ use capstan_types::{
     IMAGE_SCHEME,
     cluster::{
         CellDetail, CellRestart, CellStatus, ClusterStatus, HostedInstance, Machine, NodeView, PastEvent,
+        UsageHistory,
     },
     spin_cycle::UtcTime,
     words,
@@ -17,10 +18,14 @@ use maud::{Markup, html};
 
 use super::{
     amounts::{count, memory_mib, size, used},
-    cluster::seen::{ObservedNode, cannot_drain, restarts},
+    cluster::{
+        machines::Host,
+        seen::{ObservedNode, cannot_drain, restarts},
+    },
     events,
     process::{instances::state, moment},
     requests::{ListedRequest, table},
+    usage,
 };
 use crate::{
     page::{Block, Page, Row, Section},
@@ -34,6 +39,9 @@ pub const ROWS_MAX: usize = 50;
 #[derive(Debug, Clone)]
 pub struct Node {
     pub machine: Machine,
+    pub host: Host,
+    /// Of the whole machine.
+    pub usage: UsageHistory,
     /// The view of a server, and the status of the server that knows most about the others; `None` for a
     /// worker.
     pub server: Option<(NodeView, ClusterStatus)>,
@@ -69,6 +77,10 @@ pub fn page(shown: &Node) -> Page {
             Block::new("problems", worker::problems(shown)),
         ],
     };
+    blocks.push(Block::new(
+        "usage",
+        html! { h2 { "CPU and memory of the machine" } (usage::graphs(&shown.usage)) },
+    ));
     if let Some(cell) = &shown.cell {
         blocks.push(Block::new("cell", cell_facts(cell, shown.now)));
         blocks.push(instances(shown, cell));
@@ -81,9 +93,11 @@ pub fn page(shown: &Node) -> Page {
 }
 
 /// The first facts below the title.
-fn identity(machine: &Machine) -> Vec<Markup> {
+fn identity(shown: &Node) -> Vec<Markup> {
+    let Node { machine, host, .. } = shown;
     let labels = words::labels(&machine.labels, machine.reserved);
     let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }, html! { (machine.kind.name()) }];
+    facts.extend((!host.name.is_empty()).then(|| html! { "host name " (host.name) }));
     facts.extend((!labels.is_empty()).then(|| html! { "labels " (labels) }));
     facts
 }
@@ -94,7 +108,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
         None => seen.actions(),
         Some(refused) => cannot_drain(refused),
     };
-    let mut facts = identity(&shown.machine);
+    let mut facts = identity(shown);
     facts.extend(seen.known.map(|known| html! { "callers use " (known.http) }));
     let peers = seen.known.map(|known| &known.address).or(seen.member.map(|member| &member.address));
     facts.extend(peers.map(|address| html! { "other nodes use " (address) }));

@@ -16,6 +16,23 @@ use crate::{
 /// The most machines on a page.
 pub const ROWS_MAX: usize = 50;
 
+/// Where a machine is. An unknown part is empty.
+#[derive(Debug, Clone, Default)]
+pub struct Host {
+    /// The host name of its operating system.
+    pub name: String,
+    /// The IP address or DNS name at which other machines reach it.
+    pub address: String,
+}
+
+/// The host name and the address of a machine, as a line below its name.
+pub(super) fn host_line(shown: &Cluster, node: u64) -> Markup {
+    let parts = shown.hosts.get(&node).into_iter().flat_map(|host| [&*host.name, &*host.address]);
+    let mut parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+    parts.dedup();
+    html! { @if !parts.is_empty() { " " small.dim.host { (parts.join(", ")) } } }
+}
+
 /// The machines that a reader has selected.
 #[derive(Debug, Clone, Default)]
 pub struct Machines {
@@ -115,7 +132,10 @@ fn row(shown: &Cluster, machine: &Machine) -> Row {
     let id = format!("m-{}", machine.id);
     let markup: Markup = html! {
         tr id=(id) {
-            td { (icon(look, word)) " " a href={ "/ui/nodes/" (machine.id) } { b { (machine.name) } } " " (word) }
+            td {
+                (icon(look, word)) " " a href={ "/ui/nodes/" (machine.id) } { b { (machine.name) } } " " (word)
+                (host_line(shown, machine.id))
+            }
             td data-name="Node" { (machine.id) }
             td data-name="Kind" { (machine.kind.name()) }
             td data-name="Labels" { (words::labels(&machine.labels, machine.reserved)) }

@@ -102,10 +102,16 @@ pub(in crate::pages) fn machine(id: u64, name: &str, kind: &str, state: &str) ->
     serde_json::from_value(machine).unwrap()
 }
 
+pub(in crate::pages) fn host(id: u64) -> Host {
+    Host { name: format!("rack1-{id}"), address: format!("10.0.0.1{id}") }
+}
+
 fn shown(views: Vec<NodeView>) -> Cluster {
     let cells = views.iter().map(|view| cell(view.id)).collect();
+    let hosts = views.iter().map(|view| (view.id, host(view.id))).collect();
     Cluster {
         views,
+        hosts,
         machines: Machines::default(),
         cells,
         findings: vec![],
@@ -226,6 +232,7 @@ fn workers_are_listed_one_page_at_a_time() {
     let mut large = shown(vec![view(1)]);
     large.views[0].status.as_mut().unwrap().workers = 10_000;
     large.cells.push(cell(41));
+    large.hosts.extend([(41, host(41)), (42, Host { name: ODD.to_owned(), address: ODD.to_owned() })]);
     let machines = vec![machine(41, "db-7", "worker", "up"), machine(42, ODD, "worker", "unreachable")];
     let list = MachineList { machines, next: Some(42), unmatched: None };
     large.machines = Machines { selector: "role=db".to_owned(), states: vec![], list };

@@ -3,8 +3,9 @@ use serde_json::json;
 
 use super::*;
 use crate::pages::{
-    cluster::tests::{cell, machine, silent, status, view},
+    cluster::tests::{cell, host, machine, silent, status, view},
     requests::samples::{ODD, at, compare, listed},
+    usage::tests::history,
 };
 
 fn hosted(guid: &str, index: u32, state: &str, replacement_error: &str) -> HostedInstance {
@@ -24,6 +25,11 @@ fn hosted(guid: &str, index: u32, state: &str, replacement_error: &str) -> Hoste
 fn shown(view: NodeView) -> Node {
     Node {
         machine: Machine { requests: 12, ..machine(view.id, &format!("s{}", view.id), "server", "up") },
+        host: host(view.id),
+        usage: match &view.error {
+            None => history(&[Some(20), None, Some(48), Some(40)]),
+            Some(error) => UsageHistory { unavailable: Some(error.clone()), ..UsageHistory::default() },
+        },
         server: Some((view, status(1))),
         address: None,
         cell: None,

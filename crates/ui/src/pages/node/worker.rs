@@ -27,7 +27,9 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
         }
         (None, _) => html! {},
     };
-    let mut facts = super::identity(&shown.machine);
+    let mut facts = super::identity(shown);
+    let address = &shown.host.address;
+    facts.extend((!address.is_empty()).then(|| html! { "address " (address) }));
     facts.push(html! { "runs " (count(jobs, "job")) });
     head(title, badge(look, word), actions, &facts)
 }

@@ -9,7 +9,10 @@ use maud::{Markup, html};
 use super::{Move, Process, container::progress, indices_around, moment, moving, past::lane};
 use crate::{
     page::{Block, Row},
-    pages::amounts::{memory_mib, size, used},
+    pages::{
+        amounts::{memory_mib, size, used},
+        usage::graphs,
+    },
     parts::{Action, Look, counted, empty, icon, since, until},
 };
 
@@ -62,6 +65,29 @@ pub(super) fn block(shown: &Process) -> Block {
     })
 }
 
+/// The graphs of one instance, with links to those of the others on the page.
+pub(super) fn usage(shown: &Process) -> Block {
+    let Some(history) = &shown.usage else { return Block::new("usage", html! {}) };
+    let on_page = indices_around(shown.index);
+    let all = shown.explanation.records.iter().map(|record| record.index);
+    let mut indices: Vec<u32> = all.filter(|index| on_page.contains(index)).collect();
+    indices.dedup();
+    let content = html! {
+        h2 { "CPU and memory of instance " (shown.index) }
+        @if indices.len() > 1 {
+            nav.tabs aria-label="Instance in the graphs" {
+                @for index in indices {
+                    a href={ "?index=" (index) "#usage" } aria-current=[(index == shown.index).then_some("page")] {
+                        (index)
+                    }
+                }
+            }
+        }
+        (graphs(history))
+    };
+    Block::new("usage", content)
+}
+
 /// `moves` is the reason why the index has two records.
 fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
     let index = record.index;
@@ -73,7 +99,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
         (false, Some(Move::Update)) => (Look::Again, "finds no cell beside its old copy"),
         (false, None) => (Look::Bad, "has no cell"),
     };
-    let crashes = shown.past.crashes(index);
+    let crashes = shown.past.crashes(record);
     let markup = html! {
         tr id=(id) {
             td {
