@@ -1,9 +1,13 @@
 //! Connections for programs that speak HTTP themselves.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use reqwest::Url;
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -36,16 +40,14 @@ impl Client {
         self.prefer_ready().await;
         let mut tried = Vec::new();
         for node in self.nodes.in_order() {
-            let connected = timeout(self.options.attempt_timeout, self.connect_to(node.url)).await;
+            let connected =
+                timeout(self.options.attempt_timeout, connect_to(node.url, Arc::clone(&self.tls))).await;
             match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(connection) => {
                     self.nodes.prefer(node);
                     return Ok(connection);
                 }
-                Err(error) => {
-                    let failure = tls::explained(&error).unwrap_or_else(|| error.to_string());
-                    tried.push(Tried { address: shown(node.url), failure });
-                }
+                Err(error) => tried.push(failed(node.url, &error)),
             }
         }
         Err(CallError::Unreachable { tried })
@@ -67,14 +69,39 @@ impl Client {
         }
     }
 
-    async fn connect_to(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
-        let host = host(url);
-        let stream = TcpStream::connect((host, url.port_or_known_default().unwrap_or_default())).await?;
-        stream.set_nodelay(true)?;
-        if url.scheme() == "http" {
-            return Ok(Box::new(stream));
+    /// The fingerprint of the certificate authority that the first reachable HTTPS node presents, for
+    /// [`Ca::Hash`](super::Ca::Hash). Nothing proves it: a person must compare it before a client trusts it.
+    /// The call ends within the TLS handshake, and sends no token.
+    ///
+    /// # Errors
+    /// [`CallError::Unreachable`].
+    pub async fn presented_ca(&self) -> Result<String, CallError> {
+        let (seen, mut tried) = (Arc::new(OnceLock::new()), Vec::new());
+        for node in self.nodes.in_order().filter(|node| node.url.scheme() == "https") {
+            let config = Arc::new(tls::recording(Arc::clone(&seen)));
+            let connected = timeout(self.options.attempt_timeout, connect_to(node.url, config)).await;
+            if let Some(fingerprint) = seen.get() {
+                return Ok(fingerprint.clone());
+            }
+            if let Err(error) = connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                tried.push(failed(node.url, &error));
+            }
         }
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(Box::new(TlsConnector::from(Arc::clone(&self.tls)).connect(name, stream).await?))
+        Err(CallError::Unreachable { tried })
     }
+}
+
+async fn connect_to(url: &Url, tls: Arc<ClientConfig>) -> io::Result<Box<dyn Connection>> {
+    let host = host(url);
+    let stream = TcpStream::connect((host, url.port_or_known_default().unwrap_or_default())).await?;
+    stream.set_nodelay(true)?;
+    if url.scheme() == "http" {
+        return Ok(Box::new(stream));
+    }
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(TlsConnector::from(tls).connect(name, stream).await?))
+}
+
+fn failed(url: &Url, error: &io::Error) -> Tried {
+    Tried { address: shown(url), failure: tls::explained(error).unwrap_or_else(|| error.to_string()) }
 }

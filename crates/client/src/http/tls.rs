@@ -1,6 +1,10 @@
 //! TLS: the authorities that a client trusts, and its errors in words for people.
 
-use std::{error::Error as StdError, io, slice, sync::Arc};
+use std::{
+    error::Error as StdError,
+    io, slice,
+    sync::{Arc, OnceLock},
+};
 
 use ring::digest::{SHA256, digest};
 use rustls::{
@@ -51,6 +55,16 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
+/// A configuration that refuses every node, and leaves the fingerprint of its last certificate in `seen`.
+pub(super) fn recording(seen: Arc<OnceLock<String>>) -> ClientConfig {
+    let provider = Arc::new(default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .expect("the default provider has the default versions");
+    let verifier = Arc::new(Pinned { trusted: Trusted::Nobody(seen), provider });
+    builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+}
+
 fn hash(text: &str) -> Result<[u8; 32], String> {
     let is_hash = |digits: &&str| digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     let digits = text.trim().strip_prefix("sha256:").filter(is_hash);
@@ -84,6 +98,8 @@ enum Trusted {
     /// The certificate with this hash, which the node sends.
     Hash([u8; 32]),
     Certificates(Vec<CertificateDer<'static>>),
+    /// See [`recording`].
+    Nobody(Arc<OnceLock<String>>),
 }
 
 impl ServerCertVerifier for Pinned {
@@ -97,6 +113,12 @@ impl ServerCertVerifier for Pinned {
     ) -> Result<ServerCertVerified, Error> {
         let authorities = match &self.trusted {
             Trusted::Certificates(certificates) => certificates,
+            Trusted::Nobody(seen) => {
+                let hash = digest(&SHA256, intermediates.last().unwrap_or(end_entity));
+                let digits: Vec<_> = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+                seen.get_or_init(|| format!("sha256:{}", digits.concat()));
+                return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
+            }
             Trusted::Hash(hash) => {
                 // A certificate that signed itself is its own authority.
                 let mut sent = [end_entity].into_iter().chain(intermediates);
@@ -169,7 +191,9 @@ fn about_certificate(problem: &CertificateError) -> String {
     };
     match problem {
         UnknownIssuer | BadSignature => {
-            "its certificate is from an unknown authority: set CAPSTAN_CA to that of the cluster".to_owned()
+            "its certificate is from an unknown authority: set CAPSTAN_CA to that of the cluster, or run \
+             capstan login"
+                .to_owned()
         }
         NotValidForName | NotValidForNameContext { .. } => {
             "its certificate is for other names: add this one to http.names of the node, or to the \
