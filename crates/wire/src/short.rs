@@ -8,6 +8,7 @@ mod read;
 mod shell;
 #[cfg(test)]
 mod tests;
+pub mod yaml;
 
 use serde::Deserialize;
 

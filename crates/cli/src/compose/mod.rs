@@ -7,6 +7,7 @@
 mod convert;
 mod deployed;
 mod down;
+mod due;
 mod finding;
 mod load;
 mod logs;
@@ -23,6 +24,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use capstan_client::short::yaml;
 use serde_json::{Value, json};
 
 use self::{
@@ -33,7 +35,6 @@ use self::{
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    manifest::yaml,
     options::{CallOptions, Output},
     text::quoted,
 };

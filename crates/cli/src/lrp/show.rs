@@ -6,6 +6,7 @@ use capstan_client::{
     Client, Network,
     cluster::{Health, LrpManifest, LrpVersions, OwnMembers},
     receptor::{ActualLrp, DesiredLrp, DesiredLrpCreate, Rollout},
+    short::yaml,
 };
 use clap::{
     Arg, ArgMatches, Command,
@@ -17,7 +18,6 @@ use super::{about_lrp, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    manifest,
     options::{CallOptions, Output},
     text::{
         escape,
@@ -71,7 +71,7 @@ impl clap::FromArgMatches for Format {
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if show.format.is_yaml {
-        let yaml = manifest::yaml::of_lrp(&target_manifest(&client, &show.guid).await?);
+        let yaml = yaml::of_lrp(&target_manifest(&client, &show.guid).await?);
         return Ok(console.line(yaml.trim_end_matches('\n'))?);
     }
     let desired = client.desired_lrp(&show.guid).await.map_err(about_lrp)?;

@@ -10,7 +10,8 @@ mod set;
 #[cfg(test)]
 mod tests;
 mod value;
-pub(crate) mod yaml;
+#[cfg(test)]
+mod yaml;
 
 use std::path::Path;
 

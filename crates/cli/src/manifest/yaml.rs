@@ -1,147 +1,13 @@
-//! Prints a manifest as YAML, in the short form and without empty fields. The commands read it back unchanged.
+//! Tests that the commands read a printed manifest back unchanged.
 
-use std::collections::BTreeSet;
+use capstan_client::{cluster::LrpManifest, short::yaml::of_lrp};
+use serde_json::json;
 
-use capstan_client::{
-    Image,
-    cluster::LrpManifest,
-    receptor::{EnvironmentVariable, TaskCreate},
-    short::HOST_ROOTFS,
-};
-use serde_json::{Map, Value, json};
+use super::versioned_lrp_of_text;
 
-/// These fields come first. The others follow by name.
-const FIRST: [&str; 10] =
-    ["name", "label", "domain", "image", "rootfs", "instances", "container", "setup", "action", "ports"];
-
-pub(crate) fn of_lrp(manifest: &LrpManifest) -> String {
-    let mut manifest = manifest.clone();
-    // The cluster sets this number in a system LRP.
-    manifest.own.instances = manifest.own.instances.filter(|_| manifest.lrp.everywhere.is_none());
-    // JSON is YAML, so routes keep their text.
-    let routes = std::mem::take(&mut manifest.lrp.routes);
-    let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env);
-    if !routes.is_empty() {
-        yaml.push_str("routes:\n");
-        yaml.extend(routes.iter().map(|(name, value)| format!("  {}: {}\n", string(name), value.get())));
-    }
-    yaml
-}
-
-pub(crate) fn of_task(task: &TaskCreate) -> String {
-    document(json!(task), "task_guid", &task.env)
-}
-
-fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
-    let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
-    let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
-    fields.retain(|name, value| name == "instances" || name == "everywhere" || !empty.contains(value));
-    if let Some(guid) = fields.remove(guid_field) {
-        fields.insert("name".to_owned(), guid);
-    }
-    let rootfs = fields.get("rootfs").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let image = Image::from_rootfs(&rootfs).and_then(Result::ok).map(|image| image.to_string());
-    // The short form of `docker://host/web` would name an image of Docker Hub.
-    let image = image.filter(|short| short.parse().is_ok_and(|image: Image| image.rootfs() == rootfs));
-    if image.is_some() || rootfs == HOST_ROOTFS {
-        fields.remove("rootfs");
-    }
-    fields.extend(image.map(|image| ("image".to_owned(), image.into())));
-
-    let mut fields: Vec<_> = fields.iter().collect();
-    fields.sort_by_key(|(name, _)| {
-        FIRST.iter().position(|first| *first == name.as_str()).unwrap_or(FIRST.len())
-    });
-    let are_names_unique =
-        env.iter().map(|variable| &variable.name).collect::<BTreeSet<_>>().len() == env.len();
-    let variable = |variable: &EnvironmentVariable| field(&variable.name, &json!(variable.value), "  ");
-    let printed = fields.into_iter().map(|(name, value)| match name.as_str() {
-        // The order of the variables is part of a version.
-        "env" if are_names_unique => format!("env:\n{}", env.iter().map(variable).collect::<String>()),
-        _ => field(name, value, ""),
-    });
-    printed.collect()
-}
-
-fn field(name: &str, value: &Value, indent: &str) -> String {
-    let inner = format!("{indent}  ");
-    let value = match value {
-        Value::Object(fields) if !fields.is_empty() => format!("\n{}", mapping(fields, &inner)),
-        Value::Array(items) if items.iter().any(Value::is_object) => {
-            format!("\n{}", items.iter().map(|value| item(value, &inner)).collect::<String>())
-        }
-        Value::String(text) if is_block(text) => {
-            let line = |line: &str| if line == "\n" { line.to_owned() } else { format!("{inner}{line}") };
-            format!(" |\n{}", text.split_inclusive('\n').map(line).collect::<String>())
-        }
-        value => format!(" {}\n", flow(value)),
-    };
-    format!("{indent}{}:{value}", string(name))
-}
-
-fn mapping(fields: &Map<String, Value>, indent: &str) -> String {
-    let mut fields: Vec<_> = fields.iter().collect();
-    fields.sort_by_key(|(name, _)| !matches!(name.as_str(), "name" | "path"));
-    fields.into_iter().map(|(name, value)| field(name, value, indent)).collect()
-}
-
-fn item(value: &Value, indent: &str) -> String {
-    match value {
-        Value::Object(fields) if !fields.is_empty() => {
-            format!("{indent}- {}", mapping(fields, &format!("{indent}  ")).trim_start())
-        }
-        value => format!("{indent}- {}\n", flow(value)),
-    }
-}
-
-fn flow(value: &Value) -> String {
-    match value {
-        Value::String(text) => string(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(flow).collect::<Vec<_>>().join(", ")),
-        other => other.to_string(),
-    }
-}
-
-/// Without quotes only if no reader of YAML takes it for anything but this string.
-fn string(text: &str) -> String {
-    const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
-    let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._/-:@=".contains(c))
-        && !text.ends_with(':')
-        && !KEYWORDS.contains(&text.to_ascii_lowercase().as_str());
-    let is_duration = text.ends_with(['s', 'm', 'h'])
-        && text.starts_with(|c: char| c.is_ascii_digit())
-        && text.chars().all(|c| c.is_ascii_alphanumeric());
-    if is_word || is_duration {
-        return text.to_owned();
-    }
-    let escaped = |c: char| if is_hidden(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-    json!(text).to_string().chars().map(escaped).collect()
-}
-
-/// Whether `|` keeps every byte of it.
-fn is_block(text: &str) -> bool {
-    text.strip_suffix('\n').is_some_and(|lines| {
-        !lines.is_empty()
-            && lines.trim() == lines
-            && !lines.contains(|c| !matches!(c, '\n' | '\t') && is_hidden(c))
-    })
-}
-
-/// Characters that YAML forbids, or may take for a line break.
-fn is_hidden(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::manifest::versioned_lrp_of_text;
-
-    #[test]
-    fn a_short_manifest_is_printed_as_it_was_written() {
-        let text = "\
+#[test]
+fn a_short_manifest_is_printed_as_it_was_written() {
+    let text = "\
 name: db
 domain: shop
 image: postgres:16
@@ -162,49 +28,47 @@ stop:
 routes:
   r: [1.50,{\"b\":null}]
 ";
-        assert_eq!(of_lrp(&versioned_lrp_of_text(text).unwrap()), text);
-    }
+    assert_eq!(of_lrp(&versioned_lrp_of_text(text).unwrap()), text);
+}
 
-    #[test]
-    fn any_string_is_read_back_unchanged() {
-        let strings = [
-            "",
-            " ",
-            "~",
-            "Null",
-            "0x1F",
-            "a: b",
-            "a #b",
-            "a:",
-            "*a",
-            "- a",
-            "'\"\\",
-            "a\r\nb\n",
-            " a\nb\n",
-            "a\n\n",
-            "\n",
-            "a\n\tb\n \nc\n",
-            "a\n---\nb\n",
-            "\u{7f}\u{85}\u{2028}\u{feff}",
-            "é𝄞",
-            "a\n\u{a0}b\n",
-            "a,b",
-            "inf",
-            "<<",
-        ];
-        for text in strings {
-            let variable = json!({"name": format!("{text}x"), "value": text});
-            for env in [json!([variable]), json!([variable, variable])] {
-                let manifest = json!({
-                    "process_guid": "web", "domain": "d", "rootfs": "docker://host/web", "annotation": text, "env": env,
-                    "action": {"serial": {"actions": [{"run": {"path": text, "args": [text, text]}}, null]}},
-                });
-                let manifest: LrpManifest = serde_json::from_str(&manifest.to_string()).unwrap();
-                let printed = of_lrp(&manifest);
-                let read =
-                    versioned_lrp_of_text(&printed).unwrap_or_else(|error| panic!("{error}\n{printed}"));
-                assert_eq!(json!(read), json!(manifest), "{printed}");
-            }
+#[test]
+fn any_string_is_read_back_unchanged() {
+    let strings = [
+        "",
+        " ",
+        "~",
+        "Null",
+        "0x1F",
+        "a: b",
+        "a #b",
+        "a:",
+        "*a",
+        "- a",
+        "'\"\\",
+        "a\r\nb\n",
+        " a\nb\n",
+        "a\n\n",
+        "\n",
+        "a\n\tb\n \nc\n",
+        "a\n---\nb\n",
+        "\u{7f}\u{85}\u{2028}\u{feff}",
+        "é𝄞",
+        "a\n\u{a0}b\n",
+        "a,b",
+        "inf",
+        "<<",
+    ];
+    for text in strings {
+        let variable = json!({"name": format!("{text}x"), "value": text});
+        for env in [json!([variable]), json!([variable, variable])] {
+            let manifest = json!({
+                "process_guid": "web", "domain": "d", "rootfs": "docker://host/web", "annotation": text, "env": env,
+                "action": {"serial": {"actions": [{"run": {"path": text, "args": [text, text]}}, null]}},
+            });
+            let manifest: LrpManifest = serde_json::from_str(&manifest.to_string()).unwrap();
+            let printed = of_lrp(&manifest);
+            let read = versioned_lrp_of_text(&printed).unwrap_or_else(|error| panic!("{error}\n{printed}"));
+            assert_eq!(json!(read), json!(manifest), "{printed}");
         }
     }
 }
