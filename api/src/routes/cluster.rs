@@ -11,12 +11,12 @@ use capstan_types::{
     cluster::{
         ApprovalList, AuditPage, AuthChange, AuthStatus, CellDetail, CellStatus, ClusterRelease,
         ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
-        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpSummary, LrpUpdateEvent, Machine,
-        MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval, NodeView, RequestDetail,
-        RequestEvent, RequestOutline, RequestPlan, RetryRequest, SecretEvent, SessionCode, SessionCreate,
-        SessionCreated, SettingEntry, SettingList, SpecsContent, SpecsList, SpecsPush, SpecsPushed,
-        SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList, TriggerEvent, VariableEvent,
-        VariableList, VariablePut, VersionChange, VersionChanged,
+        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpOutputRecord, LrpSummary, LrpUpdateEvent, Machine,
+        MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval, NodeView, OpenUpdateList,
+        RequestDetail, RequestEvent, RequestOutline, RequestPlan, RetryRequest, SecretEvent, SessionCode,
+        SessionCreate, SessionCreated, SettingEntry, SettingList, SpecsContent, SpecsList, SpecsPush,
+        SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList, TriggerEvent,
+        UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -28,7 +28,7 @@ use super::{
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
         LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
-        OF_JOB_OUTPUT, OF_MACHINES, OF_SUMMARIES, OPERATION, PREFIX, STALE, WITHOUT_KEYS,
+        OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX, STALE, WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };
@@ -36,7 +36,7 @@ use crate::{
     cluster::{
         approvals, audit, auth, backup, bundle, cells, events, explain, export, health, lrps, machines,
         members::{authority, invitations, labels, removal, version},
-        nodes, release, requests, sessions, settings, specs, status, tokens, variables,
+        nodes, release, requests, sessions, settings, specs, status, tokens, usage, variables,
     },
     context::auth::permission::Permission::{BySpec, Granted, Known, Open},
     http::limits::REQUEST_BYTES_MAX,
@@ -367,6 +367,16 @@ pub(super) const ROUTES: &[Route] = &[
         .reads()
         .responses(&[(200, json::<Machine>())])
         .by(serve!(|api, call| machines::get(api, call.head, call.params[0]).await)),
+    get(
+        "get_machine_usage",
+        "/cluster/v1/machines/{machine}/usage",
+        Granted(Read),
+        "Show the CPU and memory usage of a machine in the last hour",
+    )
+    .counted_as("list_machines")
+    .reads()
+    .responses(&[(200, json::<UsageHistory>())])
+    .by(serve!(|api, call| usage::of_machine(api, call.head, call.params[0]).await)),
     get("list_cell_status", "/cluster/v1/cells", Granted(Read), "List cells with their capacity and use")
         .counted_as("list_lrps")
         .reads()
@@ -390,6 +400,11 @@ pub(super) const ROUTES: &[Route] = &[
         .with_headers(&[NEXT])
         .responses(&[(200, json::<Vec<LrpSummary>>())])
         .by(serve!(|api, call| lrps::list(api, call.head).await)),
+    get("list_updates", "/cluster/v1/updates", Granted(Read), "List the updates of LRPs that need a person")
+        .counted_as("read_lrp")
+        .reads()
+        .responses(&[(200, json::<OpenUpdateList>())])
+        .by(serve!(|api, call| lrps::updates::list(api, call.head).await)),
     get(
         "explain_lrp",
         "/cluster/v1/lrps/{process_guid}/explain",
@@ -401,6 +416,28 @@ pub(super) const ROUTES: &[Route] = &[
     .with(OF_EXPLANATIONS)
     .responses(&[(200, json::<LrpExplanation>())])
     .by(serve!(|api, call| explain::explain(api, call.head, call.params[0]).await)),
+    get(
+        "get_instance_usage",
+        "/cluster/v1/lrps/{process_guid}/usage",
+        Granted(Read),
+        "Show the CPU and memory usage of an instance in the last hour",
+    )
+    .counted_as("read_lrp")
+    .reads()
+    .with(OF_USAGE)
+    .responses(&[(200, json::<UsageHistory>())])
+    .by(serve!(|api, call| usage::of_instance(api, call.head, call.params[0]).await)),
+    get(
+        "get_lrp_output",
+        "/cluster/v1/lrps/{process_guid}/output",
+        Granted(Read),
+        "Read the output of all instances of an LRP as lines of JSON, merged by time",
+    )
+    .counted_as("follow")
+    .reads()
+    .with(OF_LRP_OUTPUT)
+    .responses(&[(200, Lines(SchemaGenerator::subschema_for::<LrpOutputRecord>))])
+    .by(serve!(|api, call| lrps::output::get(api, call.head, call.params[0]).await)),
     // Backups and support.
     get("get_backup", "/cluster/v1/backup", Granted(Administer), "Take a backup of the cluster")
         .counted_as("backup")

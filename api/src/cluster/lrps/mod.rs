@@ -1,14 +1,18 @@
 //! `/cluster/v1/lrps`: counts the instances of each LRP.
 //!
 //! * `manifest` reads a manifest. [`changes`] proposes its update, and promotions, reverts and restarts.
+//! * [`output`] merges the output of the instances.
 //! * `plan` shows the effect of a manifest without changing anything.
 //! * [`rebalance`] spreads instances over the cells again.
+//! * [`updates`] lists the updates that need a person.
 //! * [`versions`] shows the versions and the last update.
 
 pub(crate) mod changes;
 mod manifest;
+pub(crate) mod output;
 mod plan;
 pub(crate) mod rebalance;
+pub(crate) mod updates;
 pub(crate) mod versions;
 
 use http::{HeaderValue, StatusCode};

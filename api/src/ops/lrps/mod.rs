@@ -8,6 +8,7 @@ mod pulls;
 pub(crate) mod shapes;
 pub(crate) mod summary;
 pub(crate) mod tag;
+pub(crate) mod updates;
 pub(crate) mod usage;
 pub(crate) mod versions;
 

@@ -1,10 +1,10 @@
-//! Calls about the whole cluster: approvals, past events, and the view of each node.
+//! Calls about the whole cluster: approvals, open updates, past events, and the view of each node.
 
 use http::{HeaderValue, header};
 
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError};
 use crate::{
-    cluster::{ApprovalList, EventPage, NodeView},
+    cluster::{ApprovalList, EventPage, NodeView, OpenUpdateList},
     spin_cycle::UtcTime,
 };
 
@@ -41,6 +41,11 @@ impl Client {
     ) -> Result<ApprovalList, CallError> {
         let query = after.map(|after| ("after", after.to_owned())).into_iter().collect();
         self.read_json("/cluster/v1/approvals".to_owned(), query, options).await
+    }
+
+    /// Lists the updates of LRPs that need a person. The status is 404 at nodes before release 0.3.0.
+    pub async fn open_updates(&self, options: ReadOptions) -> Result<OpenUpdateList, CallError> {
+        self.read_json("/cluster/v1/updates".to_owned(), Vec::new(), options).await
     }
 
     /// Lists one page of past events, the newest first.

@@ -9,6 +9,7 @@ mod events;
 mod exec;
 mod explanation;
 mod export;
+mod lrp_output;
 mod machines;
 mod members;
 mod outline;
@@ -21,6 +22,7 @@ mod status;
 mod support;
 mod triggers;
 mod updates;
+mod usage;
 mod variables;
 mod volumes;
 
@@ -45,6 +47,7 @@ pub use exec::{
 };
 pub use explanation::{CellVerdict, ExplainedDesire, ExplainedRecord, LrpExplanation, OneMore, Verdict};
 pub use export::ExportedRequest;
+pub use lrp_output::{InstanceLine, LrpOutputRecord};
 pub use machines::{Machine, MachineKind, MachineList, MachineState, WorkerCount, WorkerHealth};
 pub use members::{
     InvitationCreate, InvitationCreated, LabelsChange, MemberRole, MemberStatus, NextVersion, NodeLead,
@@ -52,8 +55,8 @@ pub use members::{
 };
 pub use outline::{JobOutputLine, JobTry, JobWait, OutlineItem, OutlineKind, RequestOutline, WaitReason};
 pub use overview::{
-    ApprovalList, EventPage, InstanceUse, LrpSummary, NodeView, PastEvent, PendingApproval, SessionCode,
-    SessionCreate, SessionCreated,
+    ApprovalList, EventPage, InstanceUse, LrpSummary, NodeView, OpenUpdate, OpenUpdateList, PastEvent,
+    PendingApproval, SessionCode, SessionCreate, SessionCreated,
 };
 pub use requests::{
     ApprovalDecision, AwaitedApproval, Decide, JobState, PlannedJob, RequestDetail, RequestPause,
@@ -72,6 +75,7 @@ pub use updates::{
     FailedVersion, InstanceMove, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions,
     RESOLVE_TIME_MAX, Rebalance, Rebalanced, UpdateStage,
 };
+pub use usage::{UsageHistory, UsageSample};
 pub use variables::{VariableEntry, VariableList, VariablePut};
 pub use volumes::{VolumeEntry, VolumeList, VolumeLocation, VolumeState};
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::ClusterStatus;
+use super::{ClusterStatus, LrpUpdate};
 use crate::spin_cycle::UtcTime;
 
 /// The body of `GET /cluster/v1/approvals`: the jobs of all requests that wait for an approval, the oldest
@@ -85,6 +85,27 @@ pub struct NodeView {
     pub status: Option<ClusterStatus>,
     /// Why the node did not respond; null if it did.
     pub error: Option<String>,
+}
+
+/// The body of `GET /cluster/v1/updates`: the updates that wait for a promotion, have stopped, or were
+/// reverted after a failure within the last day.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct OpenUpdateList {
+    /// The first 1,000, by guid.
+    pub updates: Vec<OpenUpdate>,
+    /// Whether there are more.
+    pub has_more: bool,
+}
+
+/// An update that needs a person.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct OpenUpdate {
+    /// The guid of the LRP.
+    pub process_guid: String,
+    /// The state of its last update.
+    pub update: LrpUpdate,
 }
 
 /// One element of the body of `GET /cluster/v1/lrps`, which is ordered by guid.

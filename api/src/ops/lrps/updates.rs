@@ -12,10 +12,10 @@ use capstan_model::{
 };
 use capstan_types::cluster::{LrpSummary, LrpUpdate};
 
-use crate::ops::lrps::versions;
+use super::versions;
 
 /// The updates of these processes, by guid.
-pub(super) fn of<'a>(
+pub(crate) fn of<'a>(
     state: &State,
     lrps: impl Iterator<Item = &'a LrpSummary>,
 ) -> BTreeMap<String, LrpUpdate> {
@@ -29,7 +29,7 @@ pub(super) fn of<'a>(
 
 /// The updates that need a person, by guid: those that wait for a promotion or have stopped. A process that
 /// has returned to its good version counts only if the failure is newer than `failed_since`.
-pub(super) fn waiting_or_failed(
+pub(crate) fn waiting_or_failed(
     state: &State,
     failed_since: Timestamp,
 ) -> impl Iterator<Item = (&Arc<Desired>, LrpUpdate)> {
