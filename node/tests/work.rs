@@ -162,6 +162,7 @@ impl Machine {
     fn run(&self, args: &[&str]) -> Result<String, String> {
         let mut command = Command::new(self.at("capstan"));
         command.args(args).current_dir(self.at("")).env("CAPSTAN_ADDR", self.addresses[0].to_string());
+        command.env("XDG_CONFIG_HOME", "/dev/null");
         let output = command.env("CAPSTAN_TOKEN_FILE", "data/admin-token").output().unwrap();
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         if output.status.success() { Ok(stdout) } else { Err(stdout + &stderr) }

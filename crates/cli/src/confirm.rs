@@ -1,10 +1,12 @@
-//! Asks for confirmation before a change.
+//! Asks at a terminal: for confirmation before a change, or for a secret.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    keys,
+    request::answer::{self, PromptInput},
 };
 
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -32,4 +34,27 @@ pub(crate) fn ask(question: &str, consent: Consent, console: &mut Console) -> Re
         return Ok(());
     }
     Err(Failure::new(Exit::Refused, "nothing was changed", "answer y, or add --yes"))
+}
+
+/// Reads a line without showing it. The inner error is the reason why there is none.
+pub(crate) fn ask_hidden(label: &str, console: &mut Console) -> io::Result<Result<String, &'static str>> {
+    let keys = (console.take_keys)()?;
+    write!(console.err, "{label}: ")?;
+    console.err.flush()?;
+    let mut nowhere = io::sink();
+    let input = answer::read(&mut console.input, keys.is_some().then_some(&mut nowhere as _))?;
+    writeln!(console.err)?;
+    Ok(match input {
+        PromptInput::Text(text) => Ok(text),
+        PromptInput::Interrupted => {
+            drop(keys);
+            keys::interrupt();
+            Err("nothing was entered")
+        }
+        PromptInput::End => Err("nothing was entered"),
+        PromptInput::Refused(reason) => {
+            keys.inspect(keys::Keys::discard);
+            Err(reason)
+        }
+    })
 }

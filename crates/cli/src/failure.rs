@@ -19,6 +19,12 @@ Exit codes:
   4  no node could serve the call; nothing has changed
   5  the outcome is unknown; the change may have been made";
 
+/// The next steps after a failure to reach a cluster, or to authenticate. A context replaces them.
+pub(crate) const CHECK_ADDRESSES: &str = "check the addresses, and that the nodes run";
+pub(crate) const CHECK_NODES: &str = "check that the nodes run, and that --addr names them";
+pub(crate) const GIVE_TOKEN: &str = "give a token with --token or in CAPSTAN_TOKEN, or store one with capstan \
+    login URL; lrp, task, cell and domain also take --receptor-username and --receptor-password";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Done,
@@ -55,7 +61,7 @@ pub(crate) enum Failure {
 }
 
 /// The text that a failed command writes to standard error.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) exit: Exit,
     /// The problem, in one line or several.
@@ -99,10 +105,14 @@ impl From<CallError> for Failure {
             CallError::UnknownOutcome { location: Some(path), .. } => {
                 format!("{}: {path}", error.next_step())
             }
-            CallError::Refused { status: 401, .. } => {
-                "give a token with --token or in CAPSTAN_TOKEN; lrp, task, cell and domain also take \
-                 --receptor-username and --receptor-password"
-                    .to_owned()
+            CallError::Unreachable { .. } => CHECK_ADDRESSES.to_owned(),
+            CallError::Refused { status: 401, .. } => GIVE_TOKEN.to_owned(),
+            // The response is plain text, because the node has not read the request.
+            CallError::Refused { status: 400, message, address, .. }
+                if message.contains("; use https://") =>
+            {
+                let url = address.replacen("http://", "https://", 1);
+                format!("capstan login {url}, or give the cluster's CA with --ca or in CAPSTAN_CA")
             }
             _ => after_refusal(error.code()).unwrap_or(error.next_step()).to_owned(),
         };
@@ -114,7 +124,7 @@ impl From<AddressError> for Failure {
     fn from(error: AddressError) -> Self {
         let next = match &error {
             AddressError::Authority { .. } => "give --ca the file or the hash that capstan cluster ca prints",
-            _ => "give the addresses of the nodes with --addr or in CAPSTAN_ADDR",
+            _ => "give the addresses of the nodes with --addr or in CAPSTAN_ADDR, or run capstan login URL",
         };
         Self::new(Exit::Usage, error.to_string(), next)
     }

@@ -25,15 +25,18 @@ mod auth;
 mod backup;
 mod cell;
 mod cluster;
+mod completion;
 mod compose;
 mod confirm;
 mod console;
+mod context;
 mod domain;
 mod endpoints;
 mod event;
 mod exec;
 mod failure;
 mod keys;
+mod login;
 mod lrp;
 pub mod machines;
 pub mod manifest;
@@ -47,6 +50,7 @@ mod run;
 mod secret;
 mod settings;
 mod spec;
+mod status;
 mod task;
 #[cfg(test)]
 mod testing;
@@ -59,8 +63,11 @@ mod volume;
 
 use std::{process::ExitCode, time::Duration};
 
+pub use completion::{COMPLETE_ARGUMENT, complete};
 pub use compose::convert_compose_files;
 use console::Console;
+use context::Store;
+pub use context::current_context;
 pub use failure::EXIT_CODES;
 use failure::Failure;
 pub use options::CallOptions;
@@ -72,6 +79,15 @@ pub enum Command {
     /// Run a file in the steps format, or one command, and show its output
     #[command(after_help = EXIT_CODES)]
     Run(CalledAlone<run::Run>),
+    /// Show what runs, what fails and what needs a person, on one screen
+    #[command(after_help = status::EXIT_CODES)]
+    Status(CalledAlone<status::Status>),
+    /// Store the address, the CA and the token of a cluster, for all later commands
+    #[command(after_help = format!("{}\n\n{EXIT_CODES}", login::HELP))]
+    Login(CalledAlone<login::Login>),
+    /// List the clusters that you have logged in to, and switch between them
+    #[command(after_help = EXIT_CODES)]
+    Context(Called<context::ContextCommand>),
     /// Read and write variables, the cluster's named values
     #[command(after_help = EXIT_CODES)]
     Variable(Called<variable::VariableCommand>),
@@ -100,7 +116,7 @@ pub enum Command {
     #[command(after_help = EXIT_CODES)]
     Event(Called<event::EventCommand>),
     /// Desire, change and show long-running processes
-    #[command(after_help = EXIT_CODES)]
+    #[command(visible_alias = "process", after_help = EXIT_CODES)]
     Lrp(Called<lrp::LrpCommand>),
     /// Run the services of a compose file
     #[command(after_help = EXIT_CODES)]
@@ -147,6 +163,39 @@ pub enum Command {
 }
 
 impl Command {
+    fn options_mut(&mut self) -> &mut CallOptions {
+        match self {
+            Self::Run(called) => &mut called.options,
+            Self::Status(called) => &mut called.options,
+            Self::Variable(called) => &mut called.options,
+            Self::Cluster(called) => &mut called.options,
+            Self::Backup(called) => &mut called.options,
+            Self::Node(called) => &mut called.options,
+            Self::Request(called) => &mut called.options,
+            Self::Trigger(called) => &mut called.options,
+            Self::Secret(called) => &mut called.options,
+            Self::Approval(called) => &mut called.options,
+            Self::Event(called) => &mut called.options,
+            Self::Lrp(called) => &mut called.options,
+            Self::Compose(called) => &mut called.options,
+            Self::Exec(called) => &mut called.options,
+            Self::Endpoints(called) => &mut called.options,
+            Self::Task(called) => &mut called.options,
+            Self::Volume(called) => &mut called.options,
+            Self::Cell(called) => &mut called.options,
+            Self::Domain(called) => &mut called.options,
+            Self::Settings(called) => &mut called.options,
+            Self::Token(called) => &mut called.options,
+            Self::Auth(called) => &mut called.options,
+            Self::Audit(called) => &mut called.options,
+            Self::Spec(called) => &mut called.options,
+            Self::Ui(called) => &mut called.options,
+            Self::Proxy(called) => &mut called.options,
+            Self::Login(called) => &mut called.options,
+            Self::Context(called) => &mut called.options,
+        }
+    }
+
     /// Whether the command only copies output that may not end. It ends when its reader leaves.
     fn is_stream(&self) -> bool {
         use lrp::LrpCommand as Lrp;
@@ -182,14 +231,14 @@ pub struct CalledAlone<C: clap::Args> {
 /// Runs one client command on the process's own standard streams.
 pub async fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
     let mut console = Console::of_process();
-    let is_stream = command.is_stream();
+    let (is_stream, store) = (command.is_stream(), Store::of_process());
     let reader_left = async {
         // A command that fails at its start has time to say so, even if its reader has left already.
         tokio::time::sleep(Duration::from_secs(1)).await;
         console::closed(std::io::stdout()).await;
     };
     let result = tokio::select! {
-        result = execute(command, tools, &mut console) => result,
+        result = execute(command, tools, &store, &mut console) => result,
         () = reader_left, if is_stream => Ok(()),
     };
     failure::conclude(result, &mut console).into()
@@ -203,9 +252,34 @@ pub fn describe(command: &ReferenceCommand, definitions: clap::Command) -> ExitC
     failure::conclude(result, &mut console).into()
 }
 
-async fn execute(command: Command, tools: &dyn SpecTools, console: &mut Console) -> Result<(), Failure> {
+async fn execute(
+    mut command: Command,
+    tools: &dyn SpecTools,
+    store: &Store,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let calls_context = !matches!(command, Command::Login(_) | Command::Context(_));
+    let options = calls_context.then(|| {
+        command.options_mut().select_context(store);
+        command.options_mut().clone()
+    });
+    dispatch(command, tools, store, console).await.map_err(|failure| match options {
+        Some(options) => options.explain(failure),
+        None => failure,
+    })
+}
+
+async fn dispatch(
+    command: Command,
+    tools: &dyn SpecTools,
+    store: &Store,
+    console: &mut Console,
+) -> Result<(), Failure> {
     match command {
+        Command::Login(called) => login::run(&called.command, &called.options, store, console).await,
+        Command::Context(called) => context::run(called.command, &called.options, store, console),
         Command::Run(called) => run::run(called.command, &called.options, tools, console).await,
+        Command::Status(called) => status::run(&called.options.for_all_nodes().await, console).await,
         Command::Trigger(called) => trigger::run(called.command, &called.options, console).await,
         Command::Secret(called) => secret::run(called.command, &called.options, console).await,
         Command::Variable(called) => variable::run(called.command, &called.options, console).await,

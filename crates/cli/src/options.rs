@@ -1,5 +1,9 @@
 //! The options of every client command: nodes, credentials, time limit and output format.
 
+mod target;
+#[cfg(test)]
+mod tests;
+
 use std::{
     convert::Infallible,
     error::Error,
@@ -16,18 +20,20 @@ use clap::{
     ValueHint,
     builder::{OsStringValueParser, TypedValueParser},
 };
+use serde::{Deserialize, Serialize};
 
+use self::target::{Sources, Target};
 use crate::failure::{Exit, Failure};
 
 /// The nodes of `capstan dev`.
-const DEFAULT_ADDRESSES: &str = "127.0.0.1:8641,127.0.0.1:8642,127.0.0.1:8643";
+pub(crate) const DEFAULT_ADDRESSES: &str = "127.0.0.1:8641,127.0.0.1:8642,127.0.0.1:8643";
 
 /// The token that a node leaves for the operators of its machine.
 const ADMIN_TOKEN_FILE: &str = "/var/lib/capstan/admin-token";
 
 /// The command reads at most this many bytes of a token file. A token is shorter, and a device may have no
 /// end.
-const TOKEN_FILE_BYTES_MAX: u64 = 4 * 1024;
+pub(crate) const TOKEN_FILE_BYTES_MAX: u64 = 4 * 1024;
 /// The command reads at most this many bytes of a file with certificates.
 const CA_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -36,6 +42,14 @@ const CA_PATIENCE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CallOptions {
+    // It comes first, because clap removes the values that it has read.
+    #[command(flatten)]
+    pub(crate) sources: Sources,
+    /// Cluster to call, as capstan login has stored it [default: the current context]
+    #[arg(long, global = true, env = "CAPSTAN_CONTEXT", value_name = "NAME")]
+    pub context: Option<String>,
+    #[arg(skip)]
+    target: Target,
     /// Nodes to call, as host:port or https://host:port, separated by commas
     #[arg(
         long = "addr",
@@ -86,8 +100,8 @@ pub struct CallOptions {
 }
 
 /// A password or token that `Debug` does not show.
-#[derive(Clone)]
-pub struct Password(String);
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Password(pub(crate) String);
 
 impl FromStr for Password {
     type Err = Infallible;
@@ -119,7 +133,7 @@ impl CallOptions {
             timeout: self.timeout,
             attempt_timeout: default.attempt_timeout.min(self.timeout),
             connect_patience: default.connect_patience.min(self.timeout),
-            ca: self.given_ca()?,
+            ca: self.trusted_ca()?,
             ..default
         };
         let client = self.authenticated(Client::with_options(self.nodes(), options)?)?;
@@ -134,21 +148,38 @@ impl CallOptions {
         }
     }
 
-    /// The nodes to call. Empty addresses do not count, because a variable may be empty, and a list may end
-    /// with a comma.
+    /// A client of all the nodes that gives up quickly.
+    pub(crate) fn impatient_client(&self, time_max: Duration) -> Result<Client, Failure> {
+        let options = ClientOptions { ca: self.trusted_ca()?, ..self.impatient(time_max) };
+        self.authenticated(Client::with_options(self.nodes(), options)?)
+    }
+
+    /// Does not wait for nodes to start. A node that hangs leaves time for the next.
+    pub(crate) fn impatient(&self, time_max: Duration) -> ClientOptions {
+        let once = self.one_attempt(time_max);
+        ClientOptions { attempt_timeout: once.timeout / 2, ..once }
+    }
+
+    /// The nodes to call.
     pub(crate) fn nodes(&self) -> Vec<String> {
-        let given: Vec<_> =
-            self.addresses.iter().filter(|address| !address.trim().is_empty()).cloned().collect();
-        if given.is_empty() { DEFAULT_ADDRESSES.split(',').map(str::to_owned).collect() } else { given }
+        let given = self.given_addresses();
+        match self.selected() {
+            Some(context) if given.is_empty() => context.addresses.clone(),
+            Some(context) => given.iter().filter_map(|address| context.url_of(address)).cloned().collect(),
+            None if given.is_empty() => DEFAULT_ADDRESSES.split(',').map(str::to_owned).collect(),
+            None => given,
+        }
     }
 
     /// A client of one node that makes one attempt. The node is one of those given, or one that another node
     /// has named.
     pub(crate) fn client_of(&self, address: &str) -> Result<Client, Failure> {
         let options = ClientOptions {
-            ca: self.given_ca()?.or_else(|| self.ca_of_this_machine.clone()),
+            ca: self.trusted_ca()?.or_else(|| self.ca_of_this_machine.clone()),
             ..self.one_attempt(Duration::from_secs(2))
         };
+        let address =
+            self.selected().and_then(|context| context.url_of(address)).map_or(address, String::as_str);
         // Nodes name each other as host:port, and all nodes of a cluster serve HTTPS if one does.
         let is_bare = !address.contains("://");
         let address =
@@ -167,7 +198,7 @@ impl CallOptions {
     /// though those on this machine do not. One on this machine names the certificate authority for that.
     pub(crate) async fn for_all_nodes(&self) -> Self {
         let mut options = self.clone();
-        if matches!(self.given_ca(), Ok(None))
+        if matches!(self.trusted_ca(), Ok(None))
             && !self.uses_https()
             && let Ok(client) = Client::with_options(self.nodes(), self.one_attempt(CA_PATIENCE))
             && !client.is_exposed()
@@ -183,7 +214,7 @@ impl CallOptions {
         self.nodes().iter().any(|node| node.trim().starts_with("https://"))
     }
 
-    fn one_attempt(&self, time_max: Duration) -> ClientOptions {
+    pub(crate) fn one_attempt(&self, time_max: Duration) -> ClientOptions {
         let timeout = self.timeout.min(time_max);
         ClientOptions {
             timeout,
@@ -193,8 +224,17 @@ impl CallOptions {
         }
     }
 
+    /// The certificate authority that the user has given, else that of the context. Each client begins with
+    /// it, so none is made for a context that cannot be used.
+    fn trusted_ca(&self) -> Result<Option<Ca>, Failure> {
+        if let Target::Unusable(message) = &self.target {
+            return Err(Failure::Message(message.clone()));
+        }
+        Ok(self.given_ca()?.or_else(|| self.selected()?.ca.as_deref().map(ca_of)))
+    }
+
     /// The certificate authority from the command line or the environment.
-    fn given_ca(&self) -> Result<Option<Ca>, Failure> {
+    pub(crate) fn given_ca(&self) -> Result<Option<Ca>, Failure> {
         // An empty variable counts as not set.
         let Some(given) = self.ca.as_deref().map(str::trim).filter(|given| !given.is_empty()) else {
             return Ok(None);
@@ -212,8 +252,8 @@ impl CallOptions {
         })
     }
 
-    /// The client with the token from the command line or the environment, else from a file.
-    fn authenticated(&self, client: Client) -> Result<Client, Failure> {
+    /// The token from the command line or the environment, else from the file that they name.
+    pub(crate) fn given_token(&self) -> Result<Option<String>, Failure> {
         // An empty variable counts as not set.
         let file = self.token_file.as_ref().filter(|path| !path.as_os_str().is_empty());
         let given = self.token.as_ref().map(|token| token.0.as_str()).filter(|token| !token.is_empty());
@@ -224,16 +264,24 @@ impl CallOptions {
             })
         });
         let from_file = from_file.transpose()?;
-        let Some(token) = given.or(from_file.as_deref()) else {
-            // Jobs, tasks and instances never become admin without asking; `--token-file` still works.
-            let is_work = std::env::var_os("CAPSTAN_NODE_DIR").is_some();
-            let token = if is_work { None } else { self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE)) };
-            let authenticated = token.and_then(|token| client.clone().with_token(token.trim()).ok());
-            return Ok(authenticated.unwrap_or(client));
-        };
-        client.with_token(bare_token(token)).map_err(|error| {
-            Failure::new(Exit::Usage, error.to_string(), "give the token as capstan token create printed it")
-        })
+        Ok(given.or(from_file.as_deref()).map(|token| bare_token(token).to_owned()))
+    }
+
+    /// The client with the given token, else that of the context, else the admin token of this machine.
+    fn authenticated(&self, client: Client) -> Result<Client, Failure> {
+        if let Some(token) = self.given_token()? {
+            return with_token(client, &token);
+        }
+        if let Some(context) = self.selected()
+            && let Some(token) = &context.token
+        {
+            let is_own = client.addresses().iter().all(|url| context.addresses.contains(url));
+            return if is_own { with_token(client, &token.0) } else { Ok(client) };
+        }
+        // Jobs, tasks and instances never become admin without asking; `--token-file` still works.
+        let token = if is_work() { None } else { self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE)) };
+        let authenticated = token.and_then(|token| client.clone().with_token(token.trim()).ok());
+        Ok(authenticated.unwrap_or(client))
     }
 
     /// The token in the file, if this user may read it. The user did not choose this token, so only the
@@ -244,8 +292,24 @@ impl CallOptions {
     }
 }
 
+/// Whether this process belongs to a job, a task or an instance.
+pub(crate) fn is_work() -> bool {
+    std::env::var_os("CAPSTAN_NODE_DIR").is_some()
+}
+
+pub(crate) fn with_token(client: Client, token: &str) -> Result<Client, Failure> {
+    client.with_token(token).map_err(|error| {
+        Failure::new(Exit::Usage, error.to_string(), "give the token as capstan token create printed it")
+    })
+}
+
+/// The certificate authority that a context has stored.
+pub(crate) fn ca_of(stored: &str) -> Ca {
+    if stored.starts_with("sha256:") { Ca::Hash(stored.to_owned()) } else { Ca::Pem(stored.into()) }
+}
+
 /// A token without the name and the quotes that it has in an environment file: `CAPSTAN_TOKEN="ID.SECRET"`.
-fn bare_token(text: &str) -> &str {
+pub(crate) fn bare_token(text: &str) -> &str {
     let value = text.rsplit_once('=').map_or(text, |(_, value)| value).trim().trim_matches(['"', '\'']);
     value.strip_prefix("Bearer ").unwrap_or(value)
 }
@@ -259,95 +323,4 @@ fn read_at_most(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::testing::{node, ok};
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        options: CallOptions,
-    }
-
-    const AUTHORITY: &str = "\
------BEGIN CERTIFICATE-----
-MIIBgDCCASagAwIBAgIUUtdu1tMSMfQdJLQ0DVFnoCxJjZYwCgYIKoZIzj0EAwIw
-HjEcMBoGA1UEAwwTQ2Fwc3RhbiBDQSBjNGE3N2QyZjAeFw0yNjEyMjMxNjE4MDBa
-Fw00NjEyMTgxNjE4MDBaMB4xHDAaBgNVBAMME0NhcHN0YW4gQ0EgYzRhNzdkMmYw
-WTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAATUhfIfBC+/tlOw3e1hjwHUKWJmLBdp
-5gAyKnUySTB4qUnWIfOLoe5uSCQOdM6v31pbGPHrFgAh5iCbYtky6b06o0IwQDAP
-BgNVHRMBAf8EBTADAQH/MA4GA1UdDwEB/wQEAwIBBjAdBgNVHQ4EFgQU/USldZlS
-tj3+kjwAARMAgqqFHe4wCgYIKoZIzj0EAwIDSAAwRQIhAJY+bxFzdF888FC7iWyJ
-QnD4+9WZgC9dhXgiYJ6uv0RiAiAawtjfvvHn+N4DVJGcRMgcI0sL9xbCT1x6CErQ
-HXSyFQ==
------END CERTIFICATE-----
-";
-
-    fn options(line: &[&str]) -> CallOptions {
-        Line::parse_from(["capstan"].iter().chain(line)).options
-    }
-
-    #[test]
-    fn a_token_may_have_the_quotes_and_the_name_of_an_environment_file() {
-        for text in
-            ["a.b\r\n", "\"a.b\"\n", "CAPSTAN_TOKEN=a.b", "export CAPSTAN_TOKEN='a.b'\n", "Bearer a.b"]
-        {
-            assert_eq!(bare_token(text), "a.b", "{text:?}");
-        }
-    }
-
-    #[test]
-    fn an_authority_is_a_hash_or_a_file() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), AUTHORITY).unwrap();
-        let hash = format!("sha256:{}", "ab".repeat(32));
-        for ca in [&*hash, file.path().to_str().unwrap()] {
-            let client = options(&["--addr", "10.0.0.11:8641", "--ca", ca]).client().unwrap();
-            assert_eq!(client.addresses(), ["https://10.0.0.11:8641"], "{ca}");
-        }
-        for (ca, message) in [("/nowhere/ca.pem", "cannot read /nowhere/ca.pem"), ("sha256:1", "sha256:1")] {
-            let Err(Failure::Message(error)) = options(&["--ca", ca]).client() else { panic!("{ca}") };
-            assert!(error.text.contains(message) && error.exit == Exit::Usage, "{error:?}");
-            assert!(error.next.contains("capstan cluster ca"), "{error:?}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_node_on_this_machine_names_the_authority_of_the_others() {
-        let newer = node(vec![ok("GET /cluster/v1/ca.pem ", AUTHORITY)]).await;
-        let older = node(vec![]).await;
-        for (given, expected) in [(&newer, "https://10.0.0.12:8641"), (&older, "http://10.0.0.12:8641")] {
-            let options = options(&["--addr", given]).for_all_nodes().await;
-            assert_eq!(options.client_of("10.0.0.12:8641").unwrap().addresses(), [expected]);
-            assert_eq!(options.client_of(given).unwrap().addresses(), [format!("http://{given}")]);
-        }
-    }
-
-    #[test]
-    fn only_the_cluster_of_this_machine_gets_its_admin_token() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), "a.b\n").unwrap();
-        let ca = format!("sha256:{}", "ab".repeat(32));
-        let cases = [
-            ("127.0.0.1:8641", "127.0.0.1:8641", true),
-            // A node on this machine has named it.
-            ("127.0.0.1:8641", "10.0.0.12:8641", true),
-            ("127.0.0.1:8641", "http://10.0.0.12:8641", false),
-            // It may belong to another cluster.
-            ("https://10.0.0.11:8641", "https://10.0.0.11:8641", false),
-            ("127.0.0.1:8641,10.0.0.11:8641", "127.0.0.1:8641", false),
-        ];
-        for (given, called, expected) in cases {
-            let options = options(&["--addr", given, "--ca", &ca]);
-            let client = options.client_of(called).unwrap();
-            let found = options.admin_token(&client, file.path());
-            assert_eq!(found.is_some(), expected, "{called}, named by {given}");
-            assert_eq!(options.admin_token(&client, Path::new("/nowhere/admin-token")), None);
-        }
-    }
 }

@@ -6,12 +6,10 @@ use capstan_client::{ReadOptions, cluster::SecretEntry, words::ago};
 use capstan_model::secrets::SECRET_BYTES_MAX;
 
 use crate::{
-    CallOptions,
+    CallOptions, confirm,
     console::Console,
     failure::{Exit, Failure},
-    keys,
     options::Output,
-    request::answer::{self, PromptInput},
     text::{
         escape,
         table::{Cell, Table},
@@ -120,30 +118,13 @@ fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec
 
 /// Reads a line without showing it.
 fn prompt(name: &str, console: &mut Console) -> Result<String, Failure> {
-    let keys = (console.take_keys)()?;
-    write!(console.err, "value of {}: ", escape::line(name))?;
-    console.err.flush()?;
-    let mut nowhere = std::io::sink();
-    let answer = answer::read(&mut console.input, keys.is_some().then_some(&mut nowhere as _))?;
-    writeln!(console.err)?;
-    let reason = match answer {
-        PromptInput::Text(text) => return Ok(text),
-        PromptInput::Interrupted => {
-            drop(keys);
-            keys::interrupt();
-            "nothing was entered"
-        }
-        PromptInput::End => "nothing was entered",
-        PromptInput::Refused(reason) => {
-            keys.inspect(keys::Keys::discard);
-            reason
-        }
-    };
-    Err(Failure::new(
-        Exit::Usage,
-        format!("cannot set the secret: {reason}"),
-        "pass the value with --file FILE",
-    ))
+    confirm::ask_hidden(&format!("value of {}", escape::line(name)), console)?.map_err(|reason| {
+        Failure::new(
+            Exit::Usage,
+            format!("cannot set the secret: {reason}"),
+            "pass the value with --file FILE",
+        )
+    })
 }
 
 fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {

@@ -24,6 +24,7 @@ use tokio::{
 use crate::{
     Command,
     console::{Console, Terminal},
+    context::Store,
     failure::{self, Exit},
     ports::{JobFactory, SpecFiles, SpecTools},
 };
@@ -62,7 +63,24 @@ pub(crate) async fn run_with_input(
     line: &[&str],
 ) -> Ran {
     let address: &[&str] = if node.is_empty() { &[] } else { &["--addr", node] };
-    let words = ["capstan"].iter().chain(line).chain(address);
+    run_with_contexts(&Store::default(), input, terminal, &[line, address].concat()).await
+}
+
+/// A place for contexts, which lasts as long as the directory.
+pub(crate) fn store() -> (tempfile::TempDir, Store) {
+    let directory = tempfile::tempdir().unwrap();
+    let store = Store { directory: Some(directory.path().join("capstan")) };
+    (directory, store)
+}
+
+/// Runs a command line as a user with these contexts.
+pub(crate) async fn run_with_contexts(
+    store: &Store,
+    input: &'static str,
+    terminal: Terminal,
+    line: &[&str],
+) -> Ran {
+    let words = ["capstan"].iter().chain(line);
     let command = Capstan::try_parse_from(words).unwrap_or_else(|error| panic!("{error}")).command;
     let (out, err) = (Sink::default(), Sink::default());
     let mut console = Console {
@@ -73,7 +91,7 @@ pub(crate) async fn run_with_input(
         now: || UtcTime::parse("2026-11-20T14:17:00Z").unwrap(),
         take_keys: || Ok(None),
     };
-    let result = crate::execute(command, &Files, &mut console).await;
+    let result = crate::execute(command, &Files, store, &mut console).await;
     let exit = failure::conclude(result, &mut console);
     Ran { out: out.text(), err: err.text(), exit }
 }

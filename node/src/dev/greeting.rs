@@ -11,7 +11,14 @@ const REQUESTS_SHOWN: usize = 3;
 /// The first HTTP port that client commands call without --addr.
 const DEFAULT_BASE_PORT: u16 = 8641;
 
-pub(super) fn text(layout: &Layout, took: Duration, requests: &[RequestListEntry], program: &str) -> String {
+/// `context` is the one that client commands call without --addr.
+pub(super) fn text(
+    layout: &Layout,
+    took: Duration,
+    requests: &[RequestListEntry],
+    program: &str,
+    context: Option<&str>,
+) -> String {
     let count = layout.nodes.len();
     let all = count + layout.workers.len();
     let nodes = if all == 1 { "1 node is".to_owned() } else { format!("{all} nodes are") };
@@ -26,7 +33,7 @@ pub(super) fn text(layout: &Layout, took: Duration, requests: &[RequestListEntry
     }
     let (first, second) = (&layout.nodes[0], &layout.nodes[1 % count]);
     let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();
-    let addr = if first.http.port() == DEFAULT_BASE_PORT {
+    let addr = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
         String::new()
     } else {
         format!(" --addr {}", addresses.join(","))
@@ -44,6 +51,17 @@ pub(super) fn text(layout: &Layout, took: Duration, requests: &[RequestListEntry
         first.url(),
         second.url(),
     );
+    if let Some(context) = context {
+        let switch = match first.http.port() {
+            DEFAULT_BASE_PORT => "context use local".to_owned(),
+            _ => format!("login {}", first.http),
+        };
+        let _ = write!(
+            text,
+            "\nWithout --addr, commands call the context {context}. To switch to this cluster:\n  \
+             {program} {switch}\n"
+        );
+    }
     text + "\nCtrl-C stops the cluster; the data stays.\n"
 }
 
@@ -75,7 +93,7 @@ mod tests {
             request("stop-host", "required"),
             request("test", "optional"),
         ];
-        let text = text(&layout, Duration::from_millis(840), &requests, "capstan");
+        let text = text(&layout, Duration::from_millis(840), &requests, "capstan", None);
         let expected = "
 2 nodes are ready after 0.84 s, data in DIR
   node 1  http://127.0.0.1:9000
@@ -91,5 +109,17 @@ Try, in another terminal:
 Ctrl-C stops the cluster; the data stays.
 ";
         assert_eq!(text.replace(&output::short(&layout.directory), "DIR"), expected);
+    }
+
+    #[test]
+    fn no_suggestion_calls_the_cluster_of_the_current_context() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::plan(directory.path(), 1, DEFAULT_BASE_PORT).unwrap();
+        let text = text(&layout, Duration::ZERO, &[], "capstan", Some("prod"));
+        assert!(text.contains("  capstan cluster status --addr 127.0.0.1:8641\n"), "{text}");
+        assert!(
+            text.contains("context prod. To switch to this cluster:\n  capstan context use local\n"),
+            "{text}"
+        );
     }
 }

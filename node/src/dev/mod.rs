@@ -293,7 +293,8 @@ impl Cluster<'_> {
         let program = std::env::args().next().unwrap_or_else(|| "capstan".to_owned());
         // Not from the directory, since a push may have replaced its specs.
         let requests = node_process::requests_of(&self.layout.nodes[0]).await;
-        let text = greeting::text(&self.layout, took, &requests, &program);
+        let context = capstan_cli::current_context();
+        let text = greeting::text(&self.layout, took, &requests, &program, context.as_deref());
         let mut out = io::stdout();
         // Standard output may be closed; the cluster runs all the same.
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());

@@ -139,6 +139,7 @@ impl Founded<'_> {
              API          https://{http_address}; on this machine also http://127.0.0.1:{port}\n\
              ADMIN TOKEN  {}\n\
              CA           {authority}\n\
+             LOGIN        capstan login https://{http_address} --ca-fingerprint {authority}\n\
              next: if you used --bootstrap, leave it out from now on\n\
              {next}",
             cluster.short(),
@@ -171,7 +172,8 @@ mod tests {
             "bootstrapped cluster 4c532f13 as node 1 at 10.0.0.11
 API          https://10.0.0.11:8641; on this machine also http://127.0.0.1:8641
 ADMIN TOKEN  /var/lib/capstan/admin-token
-CA           sha256:{}
+CA           sha256:{0}
+LOGIN        capstan login https://10.0.0.11:8641 --ca-fingerprint sha256:{0}
 next: if you used --bootstrap, leave it out from now on
 ",
             "9f".repeat(32)

@@ -66,6 +66,7 @@ impl<'a> Dev<'a> {
             .arg("--ready-file")
             .arg(directory.join("ready.json"))
             .args(more)
+            .env("XDG_CONFIG_HOME", directory)
             .envs(variables.iter().copied())
             .stdout(Stdio::null())
             // The output of a failed test shows it.

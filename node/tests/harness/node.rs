@@ -136,6 +136,8 @@ pub(crate) fn without_settings(program: &Path) -> Command {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CAPSTAN_")) {
         command.env_remove(name);
     }
+    // Nor with the contexts of the developer.
+    command.env("XDG_CONFIG_HOME", "/dev/null");
     command
 }
 
@@ -162,6 +164,15 @@ impl Node {
         let above = self.data.parent().expect("it is in the directory of its cluster");
         fs::set_permissions(above, Permissions::from_mode(0o711)).unwrap();
         self.is_isolated = true;
+    }
+
+    /// Puts a copy of this binary at the node's own path, as a package does. Running processes keep theirs.
+    pub(crate) fn install(&mut self, binary: &Path) {
+        self.program = self.config.with_extension("bin");
+        let new = self.config.with_extension("new");
+        // If this process wrote the file, a concurrent fork could keep it open and make its start fail.
+        assert!(Command::new("cp").args([binary, &new]).status().unwrap().success());
+        fs::rename(new, &self.program).unwrap();
     }
 
     /// The host ports for its instances, as the setting `cell.ports` has them.

@@ -48,6 +48,9 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
     for paragraph in about.split("\n\n") {
         let _ = writeln!(page, "{}\n", wrapped(&sentence(paragraph), ""));
     }
+    for alias in command.get_visible_aliases() {
+        let _ = writeln!(page, "Alias: `{alias}`.\n");
+    }
     let _ = writeln!(page, "    {}", usage.trim_start_matches("Usage: "));
     let is_listed = |arg: &Arg| arg.is_global_set() && globals.contains(arg.get_id());
     let own = |arg: &&Arg| !is_listed(arg) && !arg.is_hide_set() && arg.get_id() != "help";

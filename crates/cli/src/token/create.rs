@@ -7,6 +7,7 @@ use capstan_client::cluster::TokenCreate;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
+    login,
     options::{CallOptions, Output},
     text::facts,
 };
@@ -33,7 +34,8 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
         return Err(Failure::new(Exit::Usage, "--expires is not a whole number of seconds", next));
     }
     let expires_in_seconds = expires.map(|time| time.as_secs());
-    let created = options.client()?.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
+    let client = options.client()?;
+    let created = client.create_token(&TokenCreate { name, roles, expires_in_seconds }).await?;
     match options.output {
         Output::Json => console.json(&created)?,
         Output::Table => {
@@ -43,8 +45,12 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
                 ("TOKEN", created.token),
                 ("EXPIRES", expires),
             ]))?;
-            console
-                .note("next: keep the token, because it is not shown again; send it with CAPSTAN_TOKEN")?;
+            console.flush()?;
+            let login = login::command_line(&client).await.unwrap_or_else(|| "capstan login URL".to_owned());
+            console.note(&format!(
+                "next: keep the token, because it is not shown again; send it with CAPSTAN_TOKEN, or store it \
+                 with:\n  {login}"
+            ))?;
         }
     }
     Ok(())

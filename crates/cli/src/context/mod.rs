@@ -1,0 +1,160 @@
+//! `capstan context`: the clusters that `capstan login` has stored, and the one that commands call.
+
+mod store;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+pub(crate) use self::store::Store;
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::{CallOptions, DEFAULT_ADDRESSES, Output, Password, is_work},
+    text::{
+        escape,
+        table::{Cell, Table},
+    },
+};
+
+/// The context that always exists: the default addresses, without a token.
+pub(crate) const LOCAL: &str = "local";
+
+/// A cluster, and the credentials for it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Context {
+    /// The URLs of the nodes, as `Client::addresses` writes them. No other address gets the token.
+    pub(crate) addresses: Vec<String>,
+    /// The fingerprint of the CA, or its certificate in PEM. `None` trusts the CAs of this machine.
+    pub(crate) ca: Option<String>,
+    pub(crate) token: Option<Password>,
+    /// The name of the token.
+    pub(crate) user: Option<String>,
+}
+
+impl Context {
+    pub(crate) fn local() -> Self {
+        let addresses = DEFAULT_ADDRESSES.split(',').map(|address| format!("http://{address}"));
+        Self { addresses: addresses.collect(), ..Self::default() }
+    }
+
+    /// The URL that a URL or a `host:port` stands for, if it is one of this context.
+    pub(crate) fn url_of(&self, address: &str) -> Option<&String> {
+        let address = address.trim().trim_end_matches('/');
+        let is_bare = |url: &str| url.split_once("://").is_some_and(|(_, bare)| bare == address);
+        self.addresses.iter().find(|url| *url == address || is_bare(url))
+    }
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ContextCommand {
+    /// List the contexts, and mark the current one
+    Ls,
+    /// Choose the context that commands call
+    Use {
+        /// Name of the context; local is this machine, with the nodes of capstan dev
+        name: String,
+    },
+    /// Delete a context and its token from this machine
+    Rm {
+        /// Name of the context
+        name: String,
+    },
+}
+
+pub(crate) fn run(
+    command: ContextCommand,
+    options: &CallOptions,
+    store: &Store,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let is_json = options.output == Output::Json;
+    match command {
+        ContextCommand::Ls => list(store, is_json, console)?,
+        ContextCommand::Use { name } => {
+            store.update(|stored| {
+                if name != LOCAL {
+                    stored.get(&name)?;
+                }
+                stored.current = (name != LOCAL).then(|| name.clone());
+                Ok(())
+            })?;
+            if is_json {
+                console.json(&json!({ "current": name }))?;
+            } else {
+                console.line(format!("the current context is {}", escape::line(&name)))?;
+            }
+        }
+        ContextCommand::Rm { name } => return remove(&name, store, is_json, console),
+    }
+    note_overrides(options, console)
+}
+
+fn list(store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failure> {
+    let stored = store.read()?;
+    let current = stored.current.as_deref().unwrap_or(LOCAL);
+    let all = [(LOCAL.to_owned(), Context::local())].into_iter().chain(stored.contexts);
+    if is_json {
+        let entries = all.map(|(name, Context { addresses, ca, user, .. })| {
+            json!({ "name": name, "current": name == current, "addresses": addresses, "ca": ca, "user": user })
+        });
+        return Ok(console.json(&entries.collect::<Vec<_>>())?);
+    }
+    let mut table = Table::new(&["CURRENT", "NAME", "USER", "ADDRESS"]);
+    for (name, context) in all {
+        let first = context.addresses.first().map_or("-", String::as_str);
+        table.row([
+            Cell::text(if name == current { "*" } else { "" }),
+            Cell::text(name),
+            Cell::maybe(context.user),
+            match context.addresses.len() {
+                0 | 1 => Cell::text(first),
+                count => Cell::text(format!("{first} and {} more", count - 1)),
+            },
+        ]);
+    }
+    Ok(console.line(table.draw(console))?)
+}
+
+fn remove(name: &str, store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failure> {
+    if name == LOCAL {
+        let message = format!("the context {LOCAL} is built in, and cannot be deleted");
+        return Err(Failure::new(Exit::Usage, message, "capstan context ls"));
+    }
+    let (token, was_current) = store.update(|stored| {
+        let token = stored.get(name)?.token.clone();
+        stored.contexts.remove(name);
+        Ok((token, stored.current.take_if(|current| current == name).is_some()))
+    })?;
+    if is_json {
+        console.json(&json!({ "name": name }))?;
+    } else {
+        console.line(format!("deleted {}", escape::line(name)))?;
+    }
+    if was_current {
+        console.note(&format!("the current context is {LOCAL}"))?;
+    }
+    if let Some((id, _)) = token.as_ref().and_then(|token| token.0.split_once('.')) {
+        let id = escape::line(id);
+        console.note(&format!("its token stays valid; an admin ends it with: capstan token revoke {id}"))?;
+    }
+    Ok(())
+}
+
+/// Says so if the next commands will not call the current context.
+pub(crate) fn note_overrides(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    if is_work() {
+        console.note("! jobs, tasks and instances ignore the current context: add --context to commands")?;
+    } else if let Some(variable) = options.sources.overriding_variable() {
+        console.note(&format!("! {variable} is set, and wins over the current context"))?;
+        console.note(&format!("next: unset {variable}"))?;
+    }
+    Ok(())
+}
+
+/// The name of the user's current context, unless commands call this machine by default.
+pub fn current_context() -> Option<String> {
+    let named = std::env::var("CAPSTAN_CONTEXT").ok().filter(|name| !name.is_empty());
+    named.or_else(|| Store::of_process().read().ok()?.current).filter(|name| name != LOCAL)
+}

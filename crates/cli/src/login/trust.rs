@@ -1,0 +1,89 @@
+//! Decides which certificate authority to trust. No call in this module has a token.
+
+use capstan_client::{Ca, CallError, Client};
+use capstan_model::members::KeyHash;
+
+use super::client;
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::{Exit, Failure},
+    options::CallOptions,
+    text::quoted,
+};
+
+/// A CA that has signed nothing. A client with it does not need the CAs of this machine, which may have none.
+pub(super) fn nobody() -> Ca {
+    Ca::Hash(KeyHash([0; 32]).to_string())
+}
+
+/// The CA of nodes for which the user has named none; `None` if they need none. `known` is the CA of an
+/// earlier login.
+pub(super) async fn establish(
+    urls: &[String],
+    known: Option<Ca>,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<Option<Ca>, Failure> {
+    let secure: Vec<_> = urls.iter().filter(|url| url.starts_with("https://")).cloned().collect();
+    if secure.is_empty() {
+        return Ok(None);
+    }
+    let verifies = async |ca: Option<Ca>| match client(&secure, ca, options) {
+        Ok(client) => handshake(&client).await.is_ok(),
+        // This machine may have no CAs at all.
+        Err(_) => false,
+    };
+    let fingerprint = client(&secure, Some(nobody()), options)?.presented_ca().await?;
+    let presented = Some(Ca::Hash(fingerprint.clone()));
+    if known == presented || matches!(known, Some(Ca::Pem(_))) && verifies(known.clone()).await {
+        return Ok(known);
+    }
+    if verifies(None).await {
+        return Ok(None);
+    }
+    // A wrong name or date is reported before the question.
+    handshake(&client(&secure, presented.clone(), options)?).await?;
+
+    let url = secure.join(",");
+    let changed = if known.is_some() { ", and not the one of your last login" } else { "" };
+    let unknown = format!("the CA of {url} is unknown{changed}; its fingerprint is\n  {fingerprint}");
+    let next = format!(
+        "get the fingerprint from capstan cluster ca on a node, then: capstan login {} --ca-fingerprint \
+         FINGERPRINT",
+        quoted(&url)
+    );
+    if !(console.terminal.input && console.terminal.err) {
+        return Err(Failure::new(Exit::Usage, unknown, next));
+    }
+    console.note(&unknown)?;
+    let question = "Is this the fingerprint that capstan cluster ca prints on a node?";
+    confirm::ask(question, Consent { yes: false }, console).map_err(|failure| failure.suggesting(next))?;
+    Ok(presented)
+}
+
+/// Checks that a node has the fingerprint that the user has named.
+pub(super) async fn check(client: &Client, ca: Option<&Ca>) -> Result<(), Failure> {
+    let Err(error) = handshake(client).await else { return Ok(()) };
+    if let Some(Ca::Hash(expected)) = ca
+        && let Ok(found) = client.presented_ca().await
+        && !found.eq_ignore_ascii_case(expected)
+    {
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("the CA of the cluster has the fingerprint\n  {found}, not\n  {expected}"),
+            "check the address, and get the fingerprint from capstan cluster ca on a node",
+        ));
+    }
+    Err(error.into())
+}
+
+/// Succeeds if a node responds, with whatever status: a proxy may keep `/health` to itself.
+async fn handshake(client: &Client) -> Result<(), CallError> {
+    client.health().await.or_else(|error| if error.status().is_some() { Ok(()) } else { Err(error) })
+}
+
+/// The fingerprint of the current CA in the response of `/cluster/v1/ca.pem`.
+pub(super) fn fingerprint_in(certificates: &str) -> Option<&str> {
+    certificates.lines().next()?.strip_prefix("# ").filter(|comment| comment.starts_with("sha256:"))
+}

@@ -1,0 +1,165 @@
+//! Chooses the cluster that a command calls: the addresses that the user gave, or a context.
+
+use clap::{ArgMatches, parser::ValueSource};
+
+use super::{ADMIN_TOKEN_FILE, CallOptions, is_work};
+use crate::{
+    context::{Context, LOCAL, Store},
+    failure::{self, Exit, Failure, Message},
+    text::quoted,
+};
+
+/// The context of a command.
+#[derive(Debug, Clone, Default)]
+pub(super) enum Target {
+    #[default]
+    NoContext,
+    Named(String, Context),
+    /// The context cannot be used. Commands that call no cluster work all the same.
+    Unusable(Message),
+}
+
+/// The origins of the values of some options: a flag, a variable, or the default.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sources {
+    pub(crate) addresses: Option<ValueSource>,
+    pub(crate) context: Option<ValueSource>,
+}
+
+impl Sources {
+    /// The variable that chooses the cluster instead of the current context.
+    pub(crate) fn overriding_variable(self) -> Option<&'static str> {
+        let variables = [(self.addresses, "CAPSTAN_ADDR"), (self.context, "CAPSTAN_CONTEXT")];
+        variables
+            .into_iter()
+            .find(|(source, _)| *source == Some(ValueSource::EnvVariable))
+            .map(|(_, name)| name)
+    }
+}
+
+impl clap::FromArgMatches for Sources {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self { addresses: matches.value_source("addresses"), context: matches.value_source("context") })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for Sources {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
+impl CallOptions {
+    /// Lets the context supply the addresses, the CA and the token that flags and variables do not give.
+    pub(crate) fn select_context(&mut self, store: &Store) {
+        self.target = match self.target_in(store) {
+            Ok(target) => target,
+            Err(Failure::Message(message)) => Target::Unusable(Message { exit: Exit::Usage, ..message }),
+            Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("reading contexts fails with a message"),
+        };
+    }
+
+    fn target_in(&self, store: &Store) -> Result<Target, Failure> {
+        let given = self.given_addresses();
+        let named = self.context.as_ref().filter(|name| !name.is_empty());
+        let find = || -> Result<Option<(String, Context)>, Failure> {
+            match named {
+                Some(name) if name == LOCAL => return Ok(Some((name.clone(), Context::local()))),
+                // Work may run as a user who has logged in, but it never acts as that user without asking.
+                None if is_work() => return Ok(None),
+                _ => {}
+            }
+            let stored = store.read()?;
+            let Some(name) = named.or(stored.current.as_ref()) else { return Ok(None) };
+            Ok(Some((name.clone(), stored.get(name)?.clone())))
+        };
+        // A flag wins over a variable, and both win over the current context.
+        let addresses_win =
+            !given.is_empty() && (named.is_none() || self.sources.addresses > self.sources.context);
+        let found = if addresses_win { find().unwrap_or_default() } else { find()? };
+        let Some((name, context)) = found else { return Ok(Target::NoContext) };
+        match given.iter().find(|address| context.url_of(address).is_none()) {
+            None => Ok(Target::Named(name, context)),
+            Some(_) if addresses_win => Ok(Target::NoContext),
+            Some(foreign) => {
+                let is_flag = self.sources.addresses == Some(ValueSource::CommandLine);
+                let next = if is_flag { "leave out --addr or --context" } else { "unset CAPSTAN_ADDR" };
+                let message = format!("{foreign} is not an address of the context {}", quoted(&name));
+                Err(Failure::new(Exit::Usage, message, next))
+            }
+        }
+    }
+
+    /// The addresses from the command line or the environment. Empty ones do not count, because a variable
+    /// may be empty, and a list may end with a comma.
+    pub(super) fn given_addresses(&self) -> Vec<String> {
+        let is_given = self.sources.addresses > Some(ValueSource::DefaultValue);
+        self.addresses.iter().filter(|address| is_given && !address.trim().is_empty()).cloned().collect()
+    }
+
+    pub(super) fn selected(&self) -> Option<&Context> {
+        match &self.target {
+            Target::Named(_, context) => Some(context),
+            Target::NoContext | Target::Unusable(_) => None,
+        }
+    }
+
+    /// Whether the nodes are those that `capstan login` found. Some of them may have been removed since.
+    pub(crate) fn has_stored_nodes(&self) -> bool {
+        self.selected().is_some() && self.given_addresses().is_empty()
+    }
+
+    /// Adds the context to a failure to reach the cluster, or to authenticate.
+    pub(crate) fn explain(&self, mut failure: Failure) -> Failure {
+        let Failure::Message(Message { exit, text, next }) = &mut failure else { return failure };
+        let is_unreachable = [failure::CHECK_NODES, failure::CHECK_ADDRESSES].contains(&next.as_str());
+        let is_unauthenticated = next == failure::GIVE_TOKEN;
+        match &self.target {
+            Target::Named(name, context) if name != LOCAL => {
+                let url = quoted(context.addresses.first().map_or("URL", String::as_str));
+                let login = format!("capstan login {url} --name {}", quoted(name));
+                if is_unreachable {
+                    *next = format!(
+                        "check that its nodes run; capstan context use {LOCAL} switches to this machine; after \
+                         a change of nodes or CA: {login}"
+                    );
+                } else if is_unauthenticated && self.given_token().is_ok_and(|token| token.is_some()) {
+                    *next = "a flag or variable wins over the stored token: unset CAPSTAN_TOKEN \
+                             CAPSTAN_TOKEN_FILE"
+                        .to_owned();
+                } else if is_unauthenticated {
+                    *next = login;
+                }
+                if is_unreachable || is_unauthenticated || *exit == Exit::Unavailable {
+                    *text = format!("{text}\nthe command called the context {}", quoted(name));
+                }
+            }
+            _ if is_unreachable && self.given_addresses().is_empty() => next.push_str(if is_work() {
+                "; a worker has no API, so set CAPSTAN_ADDR and CAPSTAN_CA in env"
+            } else {
+                "; for a cluster on other machines: capstan login URL"
+            }),
+            _ if is_unauthenticated && is_work() => {
+                "store a token as a secret, and add secrets: {CAPSTAN_TOKEN: SECRET} to the step or manifest"
+                    .clone_into(next);
+            }
+            _ if is_unauthenticated && matches!(self.given_token(), Ok(None)) => {
+                *text = format!(
+                    "{text}\nthe first admin token is in {ADMIN_TOKEN_FILE}, only on the node that bootstrapped \
+                     the cluster"
+                );
+            }
+            _ => {}
+        }
+        failure
+    }
+}
