@@ -1,25 +1,37 @@
 //! The output of instances: read from the files of this node, or with a call to the node that has them.
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{
+    io,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use capstan_api::ports::{
-    InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput,
+    InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace,
+    OutputStream, ReadOutput,
 };
 use capstan_guardian::output::{self, Cursor, Query, Record, Stream};
 use capstan_model::ids::NodeId;
 use capstan_raft_store::peer::{Channel, Transport};
 use futures::future::{BoxFuture, FutureExt};
-use tokio::task::spawn_blocking;
+use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{
     instance::host::{Folders, task_output_name},
-    peer_calls::READ_OUTPUT,
+    peer_calls::{READ_OUTPUT, SEARCH_OUTPUT},
 };
 
 /// The time limit of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(3);
 /// The size of a page, with up to one line more. Pages share a connection with the commands for the leader.
 const PAGE_BYTES: u64 = 128 * 1024;
+/// The longest time that a node searches for one page.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(4);
+/// The most searches that run on a node at once, so that they leave CPU time to its instances.
+const SEARCHES_MAX: usize = 2;
+
+static SEARCHES: Semaphore = Semaphore::const_new(SEARCHES_MAX);
 
 #[derive(Clone)]
 pub struct Outputs {
@@ -38,43 +50,82 @@ pub(crate) fn of_this_node(
         None => folders.output_of(query.key.guid.as_str(), query.key.index),
     };
     async move {
-        let read = spawn_blocking(move || read(&folder, &query)).await.map_err(io::Error::other);
-        read.flatten().map_err(|error| error.to_string())
+        let deadline = Instant::now() + SEARCH_TIME_MAX;
+        let permit = if query.grep.is_some() { SEARCHES.acquire().await.ok() } else { None };
+        let read = spawn_blocking(move || {
+            let _permit = permit;
+            read(&folder, &query, deadline)
+        });
+        read.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())
     }
     .boxed()
 }
 
 impl InstanceOutput for Outputs {
     fn read(&self, node: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
-        let unreadable = move |reason| OutputError::Unreadable { node, reason };
-        if node == self.me {
-            return of_this_node(&self.folders, query).map(move |read| read.map_err(unreadable)).boxed();
-        }
-        let call = self.transport.call(node, Channel::Forward, READ_OUTPUT.request(&query), CALL_MAX);
-        async move {
-            match call.await {
-                Ok(reply) => READ_OUTPUT.read_reply(reply).flatten().map_err(unreadable),
-                Err(error) => Err(OutputError::Unreachable { node, reason: error.to_string() }),
+        let is_search = query.grep.is_some();
+        let failed = move |reason| {
+            if is_search {
+                OutputError::Unsearchable { node, reason }
+            } else {
+                OutputError::Unreadable { node, reason }
             }
+        };
+        if node == self.me {
+            return of_this_node(&self.folders, query).map(move |read| read.map_err(failed)).boxed();
+        }
+        let (request, time_max) = match query.grep.clone() {
+            None => (READ_OUTPUT.request(&query), CALL_MAX),
+            Some(pattern) => (SEARCH_OUTPUT.request(&(query, pattern)), CALL_MAX + SEARCH_TIME_MAX),
+        };
+        let call = self.transport.call(node, Channel::Forward, request, time_max);
+        async move {
+            let reply =
+                call.await.map_err(|error| OutputError::Unreachable { node, reason: error.to_string() })?;
+            let page = if is_search {
+                SEARCH_OUTPUT
+                    .read_reply(reply)
+                    .map_err(|reason| format!("grep needs release 0.3.0: {reason}"))
+            } else {
+                READ_OUTPUT.read_reply(reply)
+            };
+            page.flatten().map_err(failed)
         }
         .boxed()
     }
 }
 
-fn read(folder: &Path, query: &ReadOutput) -> io::Result<OutputPage> {
+/// Reads a page. A search that has not ended by the `deadline` fails.
+fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<OutputPage> {
     let stream = query.stream.map(|stream| match stream {
         OutputStream::Stdout => Stream::Stdout,
         OutputStream::Stderr => Stream::Stderr,
     });
+    let pattern = query.grep.as_deref().map(OutputPattern::new).transpose();
+    let pattern = pattern.map_err(|fault| io::Error::other(format!("the pattern {fault}")))?;
+    let matches = |record: &Record| match &pattern {
+        None => Ok(true),
+        Some(_) if Instant::now() >= deadline => Err(io::Error::other(format!(
+            "the search takes more than {} s; use a simpler pattern, or a later since",
+            SEARCH_TIME_MAX.as_secs()
+        ))),
+        Some(pattern) => Ok(pattern.is_match(&record.text)),
+    };
     let from = match query.from {
-        OutputFrom::Lines { since, tail } => output::find(folder, &Query { since, stream, tail })?,
+        OutputFrom::Lines { since, tail } => {
+            output::find_where(folder, &Query { since, stream, tail }, matches)?
+        }
         OutputFrom::Place(OutputPlace { file, offset }) => Cursor { segment: file, offset },
     };
     let page = output::read_from(folder, from, PAGE_BYTES)?;
-    let wanted =
-        page.records.into_iter().filter(|record| stream.is_none_or(|stream| stream == record.stream));
+    let mut lines = Vec::new();
+    for record in page.records {
+        if stream.is_none_or(|stream| stream == record.stream) && matches(&record)? {
+            lines.push(line(record));
+        }
+    }
     Ok(OutputPage {
-        lines: wanted.map(line).collect(),
+        lines,
         next: OutputPlace { file: page.next.segment, offset: page.next.offset },
         is_last: page.is_last,
         is_known: output::exists(folder)?,
@@ -97,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// Connects node 2 to node 1 alone.
+    /// Connects node 2 to node 1 alone, which replies as release 0.2.0 does.
     struct ToOne(Outputs);
 
     impl Transport for ToOne {
@@ -110,8 +161,9 @@ mod tests {
         ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
             match (to, request) {
                 (NodeId(1), PeerRequest::Application(message)) => {
-                    let query =
-                        READ_OUTPUT.read_request(&message).expect("the message is a query for output");
+                    let Some(query) = READ_OUTPUT.read_request(&message) else {
+                        return futures::future::ready(Ok(PeerReply::Failed("unknown".to_owned()))).boxed();
+                    };
                     of_this_node(&self.0.folders, query).map(|page| Ok(READ_OUTPUT.reply(&page))).boxed()
                 }
                 (node, _) => {
@@ -145,7 +197,8 @@ mod tests {
     }
 
     fn everything() -> ReadOutput {
-        ReadOutput { key: key(), from: OutputFrom::Lines { since: None, tail: None }, stream: None }
+        let from = OutputFrom::Lines { since: None, tail: None };
+        ReadOutput { key: key(), from, stream: None, grep: None }
     }
 
     /// Node 1 with output, node 2 without, and the transport between them.
@@ -198,6 +251,27 @@ mod tests {
         };
         let page = second.read(NodeId(1), stderr).await.unwrap();
         assert_eq!(page.lines.iter().map(|line| line.at.0).collect::<Vec<_>>(), [397, 399]);
+    }
+
+    #[tokio::test]
+    async fn a_search_counts_matches_and_never_returns_other_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second) = pair(folder.path());
+        write(&first, &key(), 40);
+        let search = |pattern: &str| ReadOutput {
+            from: OutputFrom::Lines { since: None, tail: Some(2) },
+            grep: Some(pattern.to_owned()),
+            ..everything()
+        };
+        for (pattern, expected) in [("7 x", &[27, 37][..]), ("^1[0-2] ", &[11, 12]), ("y", &[])] {
+            let page = first.read(NodeId(1), search(pattern)).await.unwrap();
+            assert_eq!(page.lines.iter().map(|line| line.at.0).collect::<Vec<_>>(), expected, "{pattern}");
+        }
+        let of_old_node = second.read(NodeId(1), search("7 x")).await.unwrap_err();
+        let expected = "the output on node 1 cannot be searched: grep needs release 0.3.0: unknown";
+        assert_eq!(of_old_node.to_string(), expected);
+        let late = read(&first.folders.output_of("p", 3), &search("y"), Instant::now()).unwrap_err();
+        assert!(late.to_string().contains("use a simpler pattern"), "{late}");
     }
 
     #[tokio::test]

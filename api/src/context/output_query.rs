@@ -1,8 +1,10 @@
-//! The parameters with which calls select lines of output: `?tail=&stream=&follow`. If one is repeated, the
-//! first counts.
+//! The parameters with which calls select lines of output: `?since=&tail=&stream=&grep=&follow`. If one is
+//! repeated, the first counts.
+
+use capstan_model::time::Timestamp;
 
 use crate::{
-    context::ports::OutputStream,
+    context::ports::{OutputPattern, OutputStream},
     http::{error::InputError, query},
 };
 
@@ -22,6 +24,26 @@ pub(crate) fn stream(query: &str) -> Result<Option<OutputStream>, InputError> {
         Some("stderr") => Ok(Some(OutputStream::Stderr)),
         Some(other) => Err(refused("stream", other, "stdout or stderr")),
     }
+}
+
+/// The earliest time of a line.
+pub(crate) fn since(query: &str) -> Result<Option<Timestamp>, InputError> {
+    query::first(query, "since").map(|text| query::time("since", &text)).transpose()
+}
+
+/// The version of an LRP whose last instance wrote the lines.
+pub(crate) fn version(query: &str) -> Result<Option<u32>, InputError> {
+    let Some(text) = query::first(query, "version") else { return Ok(None) };
+    let expected = "the number of a version";
+    let version = u32::try_from(number("version", &text, expected)?);
+    version.map(Some).map_err(|_| refused("version", &text, expected))
+}
+
+/// The pattern that lines must match, once it is known to be valid.
+pub(crate) fn grep(query: &str) -> Result<Option<String>, InputError> {
+    let Some(pattern) = query::first(query, "grep") else { return Ok(None) };
+    OutputPattern::new(&pattern).map_err(|fault| query::refused("grep", &pattern, &fault))?;
+    Ok(Some(pattern.into_owned()))
 }
 
 /// Whether to continue with new lines.

@@ -17,6 +17,8 @@ use crate::http::{error::InputError, request::Head};
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");
 /// Where the next page of a list begins; see [`capstan_types::NEXT_HEADER`].
 pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
+/// Confirms the parameter `grep`; see [`capstan_types::FILTERED_HEADER`].
+pub(crate) const FILTERED: HeaderName = HeaderName::from_static("x-capstan-filtered");
 /// The version of the specs that a request was built from. A header, because Spin Cycle defines the body.
 const SPECS: HeaderName = HeaderName::from_static("x-capstan-specs");
 /// The version of Spin Cycle that a response is compatible with.

@@ -1,5 +1,9 @@
 //! Finds and reads the output of an instance, on any node.
 
+mod end;
+pub(crate) mod merge;
+pub(crate) mod of_version;
+
 use std::time::Duration;
 
 use capstan_model::{
@@ -15,16 +19,17 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use capstan_types::receptor as wire;
 
+pub(crate) use self::end::{End, end_of};
 use crate::{
     context::{
         Context, archive,
-        ports::{OutputLine, OutputPage, ReadOutput},
+        ports::{OutputFrom, OutputLine, OutputPage, ReadOutput},
     },
     http::{error::ApiError, times::utc},
 };
 
 /// The most searches through the events for one response. Each reads at most 10,000 events of the cluster.
-pub(crate) const SEARCHES_MAX: u32 = 20;
+const SEARCHES_MAX: u32 = 20;
 
 /// The node with the output, and the first page. The state has no cell for an index that waits, nor for a
 /// removed task. Workers are too many to ask them all, so the events must name the last one.
@@ -46,8 +51,58 @@ pub(crate) async fn first_page(
     }
 }
 
+/// The last lines of an index on one cell, the oldest first. With a version, those of the last instance that
+/// ran it, and none if it never ran there. It searches the events of the cluster.
+pub(crate) async fn last_lines(
+    api: &Context,
+    view: &View,
+    key: &ActualKey,
+    version: Option<u32>,
+    lines_max: usize,
+) -> Result<Vec<wire::OutputLine>, ApiError> {
+    Ok(last_matches(api, view, key, version, lines_max, None).await?.1)
+}
+
+/// As [`last_lines`], of the lines that match `grep`, and with their node.
+pub(crate) async fn last_matches(
+    api: &Context,
+    view: &View,
+    key: &ActualKey,
+    version: Option<u32>,
+    lines_max: usize,
+    grep: Option<String>,
+) -> Result<(NodeId, Vec<wire::OutputLine>), ApiError> {
+    let (output, tail) = (&*api.parts.output, lines_max as u64);
+    let from = OutputFrom::Lines { since: None, tail: Some(tail) };
+    let mut selection = ReadOutput { key: key.clone(), from, stream: None, grep };
+    let (node, mut page) = match version {
+        None => first_page(api, view, &selection).await?,
+        Some(version) => {
+            let key = key.clone();
+            let run = archive::read(view.clone(), move |view| of_version::find(view, &key, version)).await?;
+            let Some(run) = run else { return Ok((api.parts.cluster.node_id(), Vec::new())) };
+            selection.from = run.limit(from);
+            if let Some(until) = run.until {
+                let lines = of_version::read(output, run.node, until, selection).await?;
+                return Ok((run.node, lines.iter().map(shown).collect()));
+            }
+            (run.node, output.read(run.node, selection.clone()).await?)
+        }
+    };
+    let (mut lines, mut end) = (Vec::new(), End::After(tail));
+    loop {
+        let is_end = end.cut(&mut page.lines, page.next);
+        lines.extend(page.lines.iter().map(shown));
+        if is_end || page.is_last {
+            return Ok((node, lines));
+        }
+        selection.from = OutputFrom::Place(page.next);
+        page = output.read(node, selection.clone()).await?;
+    }
+}
+
 /// The first server with output, starting with this one, and its first page.
-pub(crate) async fn of_servers(
+async fn of_servers(
     api: &Context,
     view: &View,
     selection: &ReadOutput,

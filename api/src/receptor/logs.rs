@@ -1,8 +1,6 @@
 //! `GET /v1/actual_lrps/{process_guid}/index/{index}/logs`: the output of an instance, through any node.
 //! `GET /v1/tasks/{task_guid}/logs` has that of a task.
 
-mod end;
-mod of_version;
 mod wanted;
 
 use std::sync::Arc;
@@ -10,24 +8,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
 use futures::FutureExt;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use tokio::time::{Instant, sleep};
 
-use self::{end::End, wanted::LogQuery};
+use self::wanted::LogQuery;
 use super::{actual_lrps::InstancePath, at_index, tasks::task_guid};
 use crate::{
     context::{
-        Context, archive,
+        Context, archive, output_query,
         ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
         read,
         streams::{HEARTBEAT, LOOK_EVERY, Open},
     },
     http::{
         error::{ApiError, OutputError, lrps::Refusal},
+        headers,
         request::Head,
         response::{self, Pieces, Response, StreamError},
     },
-    ops::instance_output::{first_page, holder, shown},
+    ops::instance_output::{End, end_of, first_page, holder, of_version, shown},
 };
 
 /// Responds with the selected lines. With `follow` the response continues until the index is gone or runs on
@@ -37,6 +36,22 @@ pub(crate) async fn get(
     head: &Head<'_>,
     guid: &str,
     index: &str,
+) -> Result<Response, ApiError> {
+    let grep = output_query::grep(head.query)?;
+    let is_filtered = grep.is_some();
+    let mut response = of_instance(api, head, guid, index, grep).await?;
+    if is_filtered {
+        response.headers_mut().insert(headers::FILTERED, HeaderValue::from_static("grep"));
+    }
+    Ok(response)
+}
+
+async fn of_instance(
+    api: &Context,
+    head: &Head<'_>,
+    guid: &str,
+    index: &str,
+    grep: Option<String>,
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
     let wanted = LogQuery::of(head.query)?;
@@ -48,7 +63,7 @@ pub(crate) async fn get(
     let known = key.filter(|key| view.state().lrps.group(key).is_some());
     let Some(key) = known else { return Err(Refusal::NoSuchIndex { guid, index }.into()) };
     let output = api.parts.output.clone();
-    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream };
+    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream, grep };
     let at = view.index();
     let (node, page) = match wanted.version {
         None => first_page(api, &view, &selection).await?,
@@ -83,7 +98,7 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     }
     let view = read::view(&api.parts.cluster, head).await?;
     let key = ActualKey::new(&guid, ReadOutput::TASK_INDEX);
-    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream };
+    let mut selection = ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None };
     let (output, at) = (api.parts.output.clone(), view.index());
     let (node, page) = match view.state().tasks.get(guid.as_str()) {
         Some(task) => {
@@ -103,23 +118,6 @@ pub(crate) async fn of_task(api: &Context, head: &Head<'_>, guid: &str) -> Resul
     let end = if wanted.follow { End::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, version: None, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), at))
-}
-
-/// The end of a response without `follow` whose first page is `first`.
-async fn end_of(
-    output: &dyn InstanceOutput,
-    node: NodeId,
-    selection: &ReadOutput,
-    first: &OutputPage,
-) -> Result<End, ApiError> {
-    if let OutputFrom::Lines { tail: Some(tail), .. } = selection.from {
-        return Ok(End::After(tail));
-    }
-    if first.is_last {
-        return Ok(End::At(first.next));
-    }
-    let now = ReadOutput { from: OutputFrom::Lines { since: None, tail: Some(0) }, ..selection.clone() };
-    Ok(End::At(output.read(node, now).await?.next))
 }
 
 struct Reader {

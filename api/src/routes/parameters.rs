@@ -2,7 +2,7 @@
 
 use capstan_model::auth::Operation;
 use capstan_types::{
-    IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER,
+    FILTERED_HEADER, IDEMPOTENCY_HEADER, INDEX_HEADER, NEXT_HEADER,
     cluster::{ALL_EVENT_KINDS, MachineState},
 };
 use serde_json::{Value, json};
@@ -260,12 +260,26 @@ pub(super) const OF_CELLS: &[Parameter] = &[
 ];
 pub(super) const OF_EXPLANATIONS: &[Parameter] =
     &[query("index", Form::From(0), "Only the records of this index")];
+pub(super) const OF_USAGE: &[Parameter] =
+    &[query("index", Form::From(0), "The index of the instance; 0 without it")];
 const TAIL: Parameter = query("tail", Form::From(0), "Only this many of the last lines");
 const STREAM: Parameter = query("stream", Form::OneOf(&["stdout", "stderr"]), "Only lines of this stream");
+const GREP: Parameter =
+    query("grep", Form::Text, "Only lines that match this regular expression; `tail` counts these");
+pub(super) const OF_LRP_OUTPUT: &[Parameter] = &[
+    query("first_index", Form::From(0), "Only instances with this index or a higher one"),
+    query("since", Form::Time, "Only lines written at this time or later"),
+    query("tail", Form::From(0), "Only this many of the last lines of each instance"),
+    STREAM,
+    GREP,
+    query("follow", Form::Flag, "Continue with new lines until the LRP is gone"),
+    query("cursor", Form::Text, "Resume after this `cursor` of an earlier response; `tail` is then ignored"),
+];
 pub(super) const OF_OUTPUT: &[Parameter] = &[
     query("since", Form::Time, "Only lines written at this time or later"),
     TAIL,
     STREAM,
+    GREP,
     query("version", Form::From(1), "Only lines of the last instance that ran this version of the LRP"),
     query("follow", Form::Flag, "Continue with new lines until the instance is gone"),
 ];
@@ -292,6 +306,8 @@ pub(super) const ETAG: (&str, &str) = ("ETag", "The value of If-Match for a writ
 pub(super) const LOCATION: (&str, &str) = ("Location", "The path of the new object");
 pub(super) const NEXT: (&str, &str) =
     (NEXT_HEADER, "The value of `after` for the next page; absent on the last one");
+pub(super) const FILTERED: (&str, &str) =
+    (FILTERED_HEADER, "Present if `grep` has filtered the lines. Nodes of 0.2.0 ignore that parameter");
 pub(super) const SPECS: (&str, &str) =
     ("X-Capstan-Specs", "The version of the specs that the request was built from");
 

@@ -12,7 +12,7 @@ use super::{
     Content::{Empty, Events, Lines},
     Route, delete, get, json,
     parameters::{
-        ETAG, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT, OF_TASK_OUTPUT,
+        ETAG, FILTERED, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT, OF_TASK_OUTPUT,
     },
     post, put,
 };
@@ -115,7 +115,9 @@ pub(super) const ROUTES: &[Route] = &[
     .counted_as("follow")
     .reads()
     .with(OF_OUTPUT)
+    .with_headers(&[FILTERED])
     .responses(&[(200, Lines(SchemaGenerator::subschema_for::<OutputLine>))])
+    .refuses(&[409])
     .by(serve!(|api, call| logs::get(api, call.head, call.params[0], call.params[1]).await)),
     get("follow_lrp_events", "/v1/events", Granted(Read), "Follow the events of LRPs")
         .counted_as("follow")

@@ -62,6 +62,17 @@ async fn an_answer_without_follow_ends_while_more_is_written() {
     assert!((17..30).contains(&lines.len()), "{lines:?}");
 }
 
+#[tokio::test]
+async fn merged_output_names_the_first_instance_that_it_leaves_out() {
+    let node = TestNode::start().await;
+    let body = r#"{"process_guid":"p","domain":"d","rootfs":"preloaded:x","instances":250,"action":{"run":{"path":"p","user":"u"}}}"#;
+    let post = http::Request::post("/v1/desired_lrps").body(body.into()).unwrap();
+    assert_eq!(node.api.call(post).await.status(), StatusCode::CREATED);
+    let mut body = node.open("/cluster/v1/lrps/p/output?first_index=100", None).await.into_body();
+    assert_eq!(body.next().await.unwrap().unwrap(), "{\"type\":\"truncated\",\"next_index\":200}\n");
+    assert!(body.next().await.is_none());
+}
+
 async fn read_all(node: &TestNode, query: &str) -> Vec<String> {
     let path = format!("/v1/actual_lrps/p/index/0/logs?{query}");
     let mut body = node.open(&path, None).await.into_body();

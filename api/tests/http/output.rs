@@ -9,7 +9,8 @@ use std::{
 };
 
 use capstan_api::ports::{
-    InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPlace, OutputStream, ReadOutput,
+    InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace,
+    OutputStream, ReadOutput,
 };
 use capstan_model::{ids::NodeId, lrp::actual::ActualKey, time::Timestamp};
 use futures::future::{self, BoxFuture};
@@ -70,6 +71,8 @@ impl TestOutput {
     fn wanted(&self, node: NodeId, asked: &ReadOutput) -> Vec<OutputLine> {
         let all = self.written.lock().unwrap();
         let lines = all.get(&(node.0, asked.key.clone())).into_iter().flatten();
+        let pattern = OutputPattern::new(asked.grep.as_deref().unwrap_or_default()).unwrap();
+        let lines = lines.filter(|line| pattern.is_match(&line.text));
         lines.filter(|line| asked.stream.is_none_or(|stream| stream == line.stream)).cloned().collect()
     }
 }

@@ -54,6 +54,9 @@ pub const INDEX_HEADER: &str = "X-Capstan-Index";
 /// The header with the value of `after` for the next page of a list; absent on the last page.
 pub const NEXT_HEADER: &str = "X-Capstan-Next";
 
+/// The header of a response whose lines the parameter `grep` has filtered. Older nodes ignore that parameter.
+pub const FILTERED_HEADER: &str = "X-Capstan-Filtered";
+
 /// The header that makes a write safe to repeat: a retry with the same key and body gets the first response
 /// again.
 pub const IDEMPOTENCY_HEADER: &str = "Idempotency-Key";

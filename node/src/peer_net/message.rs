@@ -176,6 +176,7 @@ mod tests {
             key: ActualKey::new(&"p".parse().unwrap(), 3),
             from: OutputFrom::Lines { since: Some(Timestamp(5)), tail: Some(9) },
             stream: Some(OutputStream::Stderr),
+            grep: None,
         };
         let line = OutputLine {
             at: Timestamp(5),

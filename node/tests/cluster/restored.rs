@@ -42,7 +42,7 @@ const KEYED: &str = "/cluster/v1/variables/keyed";
 const KEY: [(&str, &str); 1] = [("Idempotency-Key", "once")];
 
 /// Calls that are not compared, with the reason.
-const LEFT_OUT: [(&str, &str); 22] = [
+const LEFT_OUT: [(&str, &str); 25] = [
     ("/cluster/v1/triggers/{request_type}/{trigger}", "the list of triggers has the same fields"),
     ("/ready", "the nodes are others"),
     ("/metrics", "the nodes are others"),
@@ -50,6 +50,8 @@ const LEFT_OUT: [(&str, &str); 22] = [
     ("/cluster/v1/nodes", "the nodes are others"),
     ("/cluster/v1/machines", "the nodes are others"),
     ("/cluster/v1/machines/{machine}", "the nodes are others"),
+    ("/cluster/v1/machines/{machine}/usage", "the nodes are others"),
+    ("/cluster/v1/lrps/{process_guid}/usage", "nothing runs before the release"),
     ("/cluster/v1/bundle", "the nodes are others"),
     ("/cluster/v1/cells", "the cells are others"),
     ("/cluster/v1/cells/{cell_id}", "the cells are others"),
@@ -60,6 +62,7 @@ const LEFT_OUT: [(&str, &str); 22] = [
     ("/cluster/v1/endpoints/{service}", "nothing runs before the release"),
     ("/api/v1/status/running", "nothing runs before the release"),
     ("/v1/actual_lrps/{process_guid}/index/{index}/logs", "a backup has no output of instances"),
+    ("/cluster/v1/lrps/{process_guid}/output", "a backup has no output of instances"),
     ("/v1/tasks/{task_guid}/logs", "a backup has no output of tasks"),
     ("/cluster/v1/events", "a backup has no events"),
     ("/v1/events", "a backup has no events"),

@@ -6,7 +6,13 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_types::receptor as wire;
+use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
+
+/// The longest pattern of a search.
+const PATTERN_BYTES_MAX: usize = 256;
+/// The largest compiled pattern. Matching takes time in proportion to this size and that of the line.
+const COMPILED_BYTES_MAX: usize = 64 * 1024;
 
 /// Selects lines that the instances of one index of an LRP, or a task, wrote on a cell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +21,10 @@ pub struct ReadOutput {
     pub from: OutputFrom,
     /// `None` selects both.
     pub stream: Option<OutputStream>,
+    /// Only lines that match this [`OutputPattern`]; `tail` counts these. It travels beside the released fields,
+    /// in an RPC of its own, so that an older node refuses it instead of ignoring it.
+    #[serde(skip)]
+    pub grep: Option<String>,
 }
 
 impl ReadOutput {
@@ -25,6 +35,36 @@ impl ReadOutput {
     /// The guid, if this selects the output of a task.
     pub fn task(&self) -> Option<&Guid> {
         (self.key.index == Self::TASK_INDEX).then_some(&self.key.guid)
+    }
+}
+
+/// A regular expression that selects lines.
+#[derive(Debug)]
+pub enum OutputPattern {
+    /// A pattern without special characters, which is found many times faster.
+    Literal(String),
+    Regex(Regex),
+}
+
+impl OutputPattern {
+    /// # Errors
+    /// The pattern is invalid or too large. The message completes a sentence that begins with the pattern.
+    pub fn new(pattern: &str) -> Result<Self, String> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(format!("is longer than {PATTERN_BYTES_MAX} bytes"));
+        }
+        if !pattern.contains(|c| r"\.+*?()|[]{}^$".contains(c)) {
+            return Ok(Self::Literal(pattern.to_owned()));
+        }
+        let built = RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
+        built.map(Self::Regex).map_err(|error| format!("is not a valid regular expression: {error}"))
+    }
+
+    pub fn is_match(&self, line: &str) -> bool {
+        match self {
+            Self::Literal(literal) => line.contains(literal.as_str()),
+            Self::Regex(regex) => regex.is_match(line),
+        }
     }
 }
 

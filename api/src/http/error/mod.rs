@@ -203,4 +203,7 @@ pub enum OutputError {
     /// The node cannot read the output.
     #[error("the output on node {node} cannot be read: {reason}")]
     Unreadable { node: NodeId, reason: String },
+    /// The node runs a release without `grep`, or the search took too long.
+    #[error("the output on node {node} cannot be searched: {reason}")]
+    Unsearchable { node: NodeId, reason: String },
 }

@@ -292,6 +292,7 @@ impl ApiError {
             Self::Output(e) => match e {
                 OutputError::Unreachable { .. } => (S::SERVICE_UNAVAILABLE, "cell_unreachable"),
                 OutputError::Unreadable { .. } => (S::INTERNAL_SERVER_ERROR, "output"),
+                OutputError::Unsearchable { .. } => (S::CONFLICT, "search_failed"),
             },
             Self::Backup(BackupFailure::NotFounded) => (S::SERVICE_UNAVAILABLE, "not_founded"),
             Self::Backup(BackupFailure::Disk(_)) => (S::INTERNAL_SERVER_ERROR, "backup"),

@@ -5,7 +5,7 @@ use crate::{
         output_query,
         ports::{OutputFrom, OutputStream},
     },
-    http::{error::InputError, query},
+    http::error::InputError,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,17 +24,10 @@ impl LogQuery {
     /// # Errors
     /// [`InputError::Query`].
     pub(super) fn of(query: &str) -> Result<Self, InputError> {
-        let since = query::first(query, "since").map(|text| query::time("since", &text)).transpose()?;
-        let from = OutputFrom::Lines { since, tail: output_query::tail(query)? };
-        let version = query::first(query, "version").map(|text| {
-            let number = output_query::number("version", &text, "the number of a version")?;
-            u32::try_from(number)
-                .map_err(|_| output_query::refused("version", &text, "the number of a version"))
-        });
         Ok(Self {
-            from,
+            from: OutputFrom::Lines { since: output_query::since(query)?, tail: output_query::tail(query)? },
             stream: output_query::stream(query)?,
-            version: version.transpose()?,
+            version: output_query::version(query)?,
             follow: output_query::follow(query)?,
         })
     }

@@ -12,7 +12,7 @@ mod writer;
 
 pub use self::{
     lines::{LINE_BYTES_MAX, Lines},
-    reader::{Cursor, Page, Query, exists, find, read_from},
+    reader::{Cursor, Page, Query, exists, find, find_where, read_from},
     record::{Record, Stream},
     segments::{Bounds, remove_old},
     writer::Writer,

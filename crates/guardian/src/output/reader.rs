@@ -55,6 +55,18 @@ pub fn exists(folder: &Path) -> io::Result<bool> {
 /// # Errors
 /// The files cannot be read. A missing folder has no lines.
 pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
+    find_where(folder, query, |_| Ok(true))
+}
+
+/// As [`find`], but `tail` counts only the lines that `is_wanted` accepts.
+///
+/// # Errors
+/// As [`find`], and the first error of `is_wanted`.
+pub fn find_where(
+    folder: &Path,
+    query: &Query,
+    mut is_wanted: impl FnMut(&Record) -> io::Result<bool>,
+) -> io::Result<Cursor> {
     let numbers = segments::list(folder)?;
     if let (Some(first), None, None) = (numbers.first(), query.since, query.tail) {
         return Ok(Cursor { segment: *first, offset: 0 });
@@ -72,7 +84,8 @@ pub fn find(folder: &Path, query: &Query) -> io::Result<Cursor> {
             if left == 0 || query.since.is_some_and(|since| record.at < since) {
                 return Ok(found.unwrap_or_default());
             }
-            if query.stream.is_none_or(|stream| stream == record.stream) {
+            let is_of_stream = query.stream.is_none_or(|stream| stream == record.stream);
+            if is_of_stream && (query.tail.is_none() || is_wanted(record)?) {
                 left -= 1;
                 found = Some(Cursor { segment: *number, offset: start });
             }

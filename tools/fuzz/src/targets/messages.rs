@@ -144,6 +144,7 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         key: ActualKey::new(&"p".parse().expect("a guid"), 3),
         from: OutputFrom::Lines { since: Some(Timestamp(1)), tail: Some(2) },
         stream: Some(OutputStream::Stdout),
+        grep: None,
     };
     let read_job_output = ReadJobOutput {
         request: RequestId([7; 12]),

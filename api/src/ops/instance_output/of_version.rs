@@ -16,10 +16,10 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 
+use super::SEARCHES_MAX;
 use crate::{
     context::ports::{InstanceOutput, OutputFrom, OutputLine, ReadOutput},
     http::error::OutputError,
-    ops::instance_output::SEARCHES_MAX,
 };
 
 /// The most events of one search.
@@ -30,22 +30,22 @@ const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
 /// The last cell on which a version ran at an index, and the time. Several instances may have run there one
 /// after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Run {
-    pub(super) node: NodeId,
+pub(crate) struct Run {
+    pub(crate) node: NodeId,
     /// `None` if the events about its start were deleted.
     from: Option<Timestamp>,
     /// `None` while an instance runs.
-    pub(super) until: Option<Timestamp>,
+    pub(crate) until: Option<Timestamp>,
 }
 
 /// The node that runs or starts an instance of this version.
-pub(super) fn holder(state: &State, key: &ActualKey, version: u32) -> Option<NodeId> {
+pub(crate) fn holder(state: &State, key: &ActualKey, version: u32) -> Option<NodeId> {
     let mut records = state.lrps.group(key)?.records().filter(|(_, actual)| actual.version == version);
     records.find_map(|(_, actual)| Some(actual.instance()?.cell.node))
 }
 
 /// `None` if the version never ran there, or so long ago that its events were deleted.
-pub(super) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<Run>, LoadError> {
+pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<Run>, LoadError> {
     let state = view.state();
     let mut range = state.history.range();
     let created = state.lrps.versions_of(&key.guid).find(|(number, _)| *number == version);
@@ -98,13 +98,13 @@ fn lasts(state: &State, key: &ActualKey, event: &PublicEvent) -> Duration {
 
 impl Run {
     /// The first wanted line that is not older than the run.
-    pub(super) fn limit(&self, from: OutputFrom) -> OutputFrom {
+    pub(crate) fn limit(&self, from: OutputFrom) -> OutputFrom {
         not_before(self.from, from)
     }
 }
 
 /// The first wanted line that is not older than `start`, in log time.
-pub(super) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFrom {
+pub(crate) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFrom {
     let start = start.map(|start| start.before(CLOCKS_DIFFER));
     match from {
         OutputFrom::Lines { since, tail } => OutputFrom::Lines { since: since.max(start), tail },
@@ -113,7 +113,7 @@ pub(super) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFr
 }
 
 /// Reads the lines of a run that is over. A cell keeps at most some 10 MiB of them.
-pub(super) async fn read(
+pub(crate) async fn read(
     output: &dyn InstanceOutput,
     node: NodeId,
     until: Timestamp,
@@ -233,7 +233,7 @@ mod tests {
         for (since, tail, expected) in cases {
             let cell = Cell(Mutex::default());
             let from = run.limit(OutputFrom::Lines { since: since.map(second), tail });
-            let selection = ReadOutput { key: key(), from, stream: None };
+            let selection = ReadOutput { key: key(), from, stream: None, grep: None };
             let read = read(&cell, run.node, second(10), selection).now_or_never().unwrap().unwrap();
             let texts: Vec<&str> = read.iter().map(|line| &*line.text).collect();
             assert_eq!(texts, expected, "{since:?} {tail:?}");

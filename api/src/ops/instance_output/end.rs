@@ -1,9 +1,14 @@
 //! The end of a response. Without `follow` it has only the lines that existed when the call arrived.
 
-use crate::context::ports::{OutputLine, OutputPlace};
+use capstan_model::ids::NodeId;
+
+use crate::{
+    context::ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, OutputPlace, ReadOutput},
+    http::error::OutputError,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     /// With `follow`: the response ends with the index.
     Open,
     /// After this many more lines.
@@ -14,7 +19,7 @@ pub(super) enum End {
 
 impl End {
     /// Removes unwanted lines from a page that ends at `next`. Returns whether this is the last page.
-    pub(super) fn cut(&mut self, lines: &mut Vec<OutputLine>, next: OutputPlace) -> bool {
+    pub(crate) fn cut(&mut self, lines: &mut Vec<OutputLine>, next: OutputPlace) -> bool {
         match self {
             Self::Open => false,
             Self::After(left) => {
@@ -25,6 +30,23 @@ impl End {
             Self::At(end) => (next.file, next.offset) >= (end.file, end.offset),
         }
     }
+}
+
+/// The end of a response without `follow` whose first page is `first`.
+pub(crate) async fn end_of(
+    output: &dyn InstanceOutput,
+    node: NodeId,
+    selection: &ReadOutput,
+    first: &OutputPage,
+) -> Result<End, OutputError> {
+    if let OutputFrom::Lines { tail: Some(tail), .. } = selection.from {
+        return Ok(End::After(tail));
+    }
+    if first.is_last {
+        return Ok(End::At(first.next));
+    }
+    let now = ReadOutput { from: OutputFrom::Lines { since: None, tail: Some(0) }, ..selection.clone() };
+    Ok(End::At(output.read(node, now).await?.next))
 }
 
 #[cfg(test)]

@@ -1,0 +1,104 @@
+//! Finds the cells with output of an LRP. The state has the present ones. The events have former ones, and
+//! those of instances that came and went between two polls.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use capstan_model::{
+    history::{self, EventPlace, PublicEvent},
+    lrp::{event::LrpEvent, guid::ProcessGuid, rollout::Rules},
+    rows::LoadError,
+    state::State,
+    time::Timestamp,
+};
+use capstan_raft_store::handle::View;
+
+use super::{CLOCK_SKEW, MergeQuery, SourceId};
+use crate::{context::archive, http::error::ArchiveError};
+
+/// The most searches for former cells. Each reads at most 10,000 events of the cluster.
+const SEARCHES_MAX: u32 = 5;
+/// The most events about the LRP that one search returns.
+const EVENTS_MAX: usize = 1_000;
+
+/// The time in which instances of an index may write on a cell.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Placement {
+    pub(super) from: Timestamp,
+    pub(super) until: Timestamp,
+}
+
+/// The sources in the state, and in the events from the number `first_event` on.
+pub(super) async fn find(
+    view: &View,
+    query: &MergeQuery,
+    first_event: u64,
+    now: Timestamp,
+) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
+    let state = view.state();
+    let (events, linger) = (state.history.first().max(first_event)..state.history.next(), linger(state, &query.guid));
+    let mut seen = Vec::new();
+    if !events.is_empty() {
+        let query = query.clone();
+        seen = archive::read(view.clone(), move |view| in_events(view, &query, events)).await?;
+    }
+    for (key, group) in state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index)) {
+        for (_, actual) in group.records() {
+            let Some(instance) = actual.instance() else { continue };
+            seen.extend([actual.since, now].map(|at| ((key.index, instance.cell.node), at)));
+        }
+    }
+    let mut found = BTreeMap::new();
+    for (id, at) in seen {
+        let until = at.after(linger);
+        let placement = found.entry(id).or_insert(Placement { from: at, until });
+        *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
+    }
+    Ok(found)
+}
+
+/// The time for which a source stays after the last sign of its instance. A replaced instance stops only after
+/// its record is gone. A source that returns later starts [`CLOCK_SKEW`] early, by a clock that may be as wrong.
+pub(super) fn linger(state: &State, guid: &ProcessGuid) -> Duration {
+    let rules = state.lrps.rollout(guid.as_str()).map_or_else(Rules::default, |rollout| rollout.rules);
+    Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms) + 2 * CLOCK_SKEW
+}
+
+/// Adds all servers for each index that has crashed so long ago that no event names its cell.
+pub(super) fn guess(state: &State, query: &MergeQuery, found: &mut BTreeMap<SourceId, Placement>) {
+    for (key, group) in state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index)) {
+        let has_crashed = group.records().any(|(_, actual)| actual.crash_count > 0);
+        if has_crashed && found.keys().all(|(index, _)| *index != key.index) {
+            let servers = state.nodes.iter().filter(|(_, record)| !record.lost);
+            found.extend(servers.map(|(node, _)| ((key.index, *node), Placement::default())));
+        }
+    }
+}
+
+fn in_events(view: &View, query: &MergeQuery, events: Range<u64>) -> Result<Vec<(SourceId, Timestamp)>, LoadError> {
+    let (mut seen, mut place) = (Vec::new(), EventPlace::Newest);
+    for _ in 0..SEARCHES_MAX {
+        let is_wanted = |event: &PublicEvent| !sources(event, query).is_empty();
+        let found = history::find_events(view, events.clone(), place, EVENTS_MAX, is_wanted)?;
+        for recorded in &found.events {
+            seen.extend(sources(&recorded.event, query).into_iter().map(|id| (id, recorded.at)));
+        }
+        let Some(older) = found.older else { break };
+        place = EventPlace::Before(older);
+    }
+    Ok(seen)
+}
+
+/// The wanted sources that an event names.
+fn sources(event: &PublicEvent, query: &MergeQuery) -> Vec<SourceId> {
+    let (key, records) = match event {
+        PublicEvent::Lrp(
+            LrpEvent::ActualCreated { key, actual, .. } | LrpEvent::ActualRemoved { key, actual, .. },
+        ) => (key, [actual, actual]),
+        PublicEvent::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => (key, [before, after]),
+        _ => return Vec::new(),
+    };
+    if key.guid != query.guid || !query.indices.contains(&key.index) {
+        return Vec::new();
+    }
+    records.iter().filter_map(|actual| Some((key.index, actual.instance()?.cell.node))).collect()
+}

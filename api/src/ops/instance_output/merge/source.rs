@@ -1,0 +1,161 @@
+//! The output of one index on one cell, as a merge reads it.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::{ids::NodeId, time::Timestamp};
+use capstan_types::cluster::LrpOutputRecord;
+
+use super::SourceId;
+use crate::{
+    context::ports::{InstanceOutput, OutputFrom, OutputLine, OutputPage, ReadOutput},
+    http::error::OutputError,
+    ops::instance_output::{End, end_of},
+};
+
+/// The time between two reads of a source that fails. Each may wait for a timeout.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+pub(super) struct Source {
+    /// No instance writes here after this time.
+    pub(super) until: Timestamp,
+    /// The start of the next page.
+    next: OutputFrom,
+    /// Read, and not yet released.
+    lines: Vec<OutputLine>,
+    /// The position of the first of `lines`.
+    first: OutputFrom,
+    /// `None` before the first page.
+    end: Option<End>,
+    status: SourceStatus,
+    /// The time of the last read, if it failed.
+    failed_at: Option<Timestamp>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SourceStatus {
+    /// The cell may have lines after `next`.
+    Behind,
+    /// At this time it had no more.
+    CaughtUp(Timestamp),
+    Failed,
+}
+
+impl Source {
+    pub(super) fn new(from: OutputFrom, until: Timestamp) -> Self {
+        let status = SourceStatus::Behind;
+        Self { until, next: from, lines: Vec::new(), first: from, end: None, status, failed_at: None }
+    }
+
+    /// Where a read finds exactly the lines that were not released.
+    pub(super) fn position(&self) -> OutputFrom {
+        if self.lines.is_empty() { self.next } else { self.first }
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.lines.is_empty() && self.status != SourceStatus::Behind
+    }
+
+    /// The start of the page to read now, if any.
+    pub(super) fn wanted(&self) -> Option<OutputFrom> {
+        (self.lines.is_empty() && self.status == SourceStatus::Behind).then_some(self.next)
+    }
+
+    pub(super) fn end(&self, follow: bool) -> Option<End> {
+        if follow { Some(End::Open) } else { self.end }
+    }
+
+    /// Expects new lines. Returns false if none can come, and all are released.
+    pub(super) fn poll(&mut self, now: Timestamp) -> bool {
+        if matches!(self.status, SourceStatus::CaughtUp(at) if at > self.until) {
+            return !self.lines.is_empty();
+        }
+        if self.failed_at.is_none_or(|at| now.since(at) >= RETRY_AFTER) {
+            self.status = SourceStatus::Behind;
+        }
+        true
+    }
+
+    /// Takes the result of [`page`]. Returns a notice if the source begins or ceases to fail.
+    pub(super) fn take(
+        &mut self,
+        (index, node): SourceId,
+        read: Result<(OutputPage, End), OutputError>,
+        now: Timestamp,
+    ) -> Option<LrpOutputRecord> {
+        let (mut page, mut end) = match read {
+            Ok(read) => read,
+            Err(error) => {
+                // Later, the last lines would be others, and those written meanwhile would be missing.
+                if let OutputFrom::Lines { since, tail: Some(_) } = self.next {
+                    self.next = OutputFrom::Lines { since: since.max(Some(now)), tail: None };
+                }
+                self.status = SourceStatus::Failed;
+                let notice = LrpOutputRecord::Unreadable { index, node: node.0, message: error.to_string() };
+                return self.failed_at.replace(now).is_none().then_some(notice);
+            }
+        };
+        let is_end = end.cut(&mut page.lines, page.next);
+        self.status = if is_end || page.is_last { SourceStatus::CaughtUp(now) } else { SourceStatus::Behind };
+        (self.lines, self.end) = (page.lines, Some(end));
+        self.first = match self.next {
+            OutputFrom::Lines { .. } => self.by_time(),
+            place => place,
+        };
+        self.next = OutputFrom::Place(page.next);
+        self.failed_at.take().map(|_| LrpOutputRecord::Readable { index, node: node.0 })
+    }
+
+    /// The time before which no unread line belongs; `None` if any time is possible.
+    pub(super) fn horizon(&self) -> Option<Timestamp> {
+        match self.status {
+            SourceStatus::Behind => self.lines.last().map(|line| line.at),
+            SourceStatus::CaughtUp(_) | SourceStatus::Failed => Some(Timestamp(u64::MAX)),
+        }
+    }
+
+    /// Removes the lines up to the last one that is not after `horizon`.
+    pub(super) fn release(&mut self, horizon: Timestamp) -> Vec<OutputLine> {
+        let Some(last) = self.lines.iter().rposition(|line| line.at <= horizon) else { return Vec::new() };
+        let released = self.lines.drain(..=last).collect();
+        // All other lines are later than the last released one, so their time identifies them.
+        self.first = self.by_time();
+        released
+    }
+
+    fn by_time(&self) -> OutputFrom {
+        OutputFrom::Lines { since: self.lines.iter().map(|line| line.at).min(), tail: None }
+    }
+}
+
+/// Reads a page, and finds the end of the source if it is not known yet.
+pub(super) async fn page(
+    output: Arc<dyn InstanceOutput>,
+    node: NodeId,
+    query: ReadOutput,
+    end: Option<End>,
+) -> Result<(OutputPage, End), OutputError> {
+    let page = output.read(node, query.clone()).await?;
+    let end = match end {
+        Some(end) => end,
+        None => end_of(&*output, node, &query, &page).await?,
+    };
+    Ok((page, end))
+}
+
+/// The times of all selected lines.
+pub(super) async fn times(
+    output: Arc<dyn InstanceOutput>,
+    node: NodeId,
+    mut query: ReadOutput,
+) -> Result<Vec<Timestamp>, OutputError> {
+    let (mut times, mut known_end) = (Vec::new(), None);
+    loop {
+        let (mut read, mut end) = page(Arc::clone(&output), node, query.clone(), known_end).await?;
+        let is_end = end.cut(&mut read.lines, read.next);
+        times.extend(read.lines.iter().map(|line| line.at));
+        if is_end || read.is_last {
+            return Ok(times);
+        }
+        (query.from, known_end) = (OutputFrom::Place(read.next), Some(end));
+    }
+}
