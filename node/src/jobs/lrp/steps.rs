@@ -12,6 +12,7 @@ use capstan_client::{
     receptor::{
         ActualLrp, ActualLrpState, DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, OutputLine, Rollout,
     },
+    words::copied::{CopiedFrom, INDENT},
 };
 use humantime::format_duration;
 use serde_json::Value;
@@ -194,14 +195,13 @@ async fn show_output(
     report: &mut impl Report,
 ) {
     let Some(index) = Course::index_in(reason, guid) else { return };
-    let of_version = version.map_or_else(String::new, |version| format!(" --version {version}"));
-    report.done(&format!("the end of `capstan lrp logs {guid} --index {index}{of_version}`:"));
+    report.done(&CopiedFrom { guid: guid.to_owned(), index, version }.to_string());
     let copied = timeout(OUTPUT_WAIT_MAX, async {
         let query = LogQuery { tail: Some(OUTPUT_LINES_MAX), version, ..LogQuery::default() };
         let mut lines = client.instance_logs(guid, index, query).await?;
         while let Some(line) = lines.next().await? {
             let text = serde_json::from_str::<OutputLine>(&line).map_or(line, |line| line.text);
-            report.done(&format!("  {text}"));
+            report.done(&format!("{INDENT}{text}"));
         }
         Ok::<(), CallError>(())
     });
