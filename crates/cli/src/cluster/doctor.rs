@@ -1,7 +1,13 @@
 //! `capstan cluster doctor`: names the problems of a cluster, the facts that show them, and the commands that
 //! mend them.
 
-use capstan_client::doctor::{self, Finding};
+use std::collections::BTreeSet;
+
+use capstan_client::{
+    CallError,
+    doctor::{self, Finding},
+    spin_cycle::UtcTime,
+};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -13,25 +19,58 @@ use crate::{
     text::escape,
 };
 
-pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let now = (console.now)();
-    let mut answers = answers::statuses(options).await?;
-    let first = doctor::findings(&statuses_of(&answers), now);
+/// The responses of all servers, and the lasting problems that they show.
+pub(crate) struct Examination {
+    responses: Vec<NodeResponse>,
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Examination {
+    /// The number of servers that responded.
+    pub(crate) fn responding(&self) -> usize {
+        let ids: BTreeSet<u64> = statuses_of(&self.responses).iter().map(|status| status.node_id).collect();
+        ids.len()
+    }
+
+    /// The numbers of servers and of workers.
+    pub(crate) fn machines(&self) -> (usize, u64) {
+        doctor::best(&statuses_of(&self.responses)).map_or((0, 0), |best| (best.nodes.len(), best.workers))
+    }
+
+    /// Fails if no server responded: with a refusal if there is one, because it says the most.
+    pub(crate) fn or_error(self) -> Result<Self, CallError> {
+        if self.responding() > 0 {
+            return Ok(self);
+        }
+        let errors = self.responses.into_iter().filter_map(|response| response.result.err());
+        Err(errors.max_by_key(CallError::status).unwrap_or(CallError::Unreachable { tried: Vec::new() }))
+    }
+}
+
+/// Asks all servers, and again if a problem may pass by itself.
+pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Examination, Failure> {
+    let mut responses = answers::statuses(options).await?;
+    let first = doctor::findings(&statuses_of(&responses), now);
     if first.iter().any(|finding| finding.code.may_pass()) {
         sleep(doctor::LASTS_MIN).await;
-        answers = answers::statuses(options).await?;
+        responses = answers::statuses(options).await?;
     }
-    let statuses = statuses_of(&answers);
-    if statuses.is_empty() {
-        return Err(answers::nobody());
+    let findings = doctor::lasting(&first, doctor::findings(&statuses_of(&responses), now));
+    Ok(Examination { responses, findings })
+}
+
+pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    let Examination { responses, findings } = examine(options, (console.now)()).await?;
+    let nodes = statuses_of(&responses).len();
+    if nodes == 0 {
+        return Err(answers::nobody(responses));
     }
-    let findings = doctor::lasting(&first, doctor::findings(&statuses, now));
     match options.output {
         Output::Json => console.json(&json!({ "findings": findings }))?,
-        Output::Table => draw(&findings, statuses.len(), console)?,
+        Output::Table => draw(&findings, nodes, console)?,
     }
-    for answer in &answers {
-        note_silent(answer, console)?;
+    for response in &responses {
+        note_silent(response, console)?;
     }
     // The findings are the message.
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }

@@ -4,7 +4,7 @@
 mod answers;
 mod bundle;
 mod ca;
-mod doctor;
+pub(crate) mod doctor;
 mod finalize;
 mod release;
 mod status;

@@ -1,0 +1,89 @@
+//! A sentence and a next command for each thing that needs a person.
+
+use capstan_client::{
+    cluster::{LrpSummary, OpenUpdate, PendingApproval, RequestDetail, TriggerEntry, UpdateStage},
+    doctor::Finding,
+    spin_cycle::UtcTime,
+};
+
+use super::report::{Item, Part};
+use crate::{
+    text::{quoted, time::ago},
+    trigger::open_miss,
+};
+
+pub(super) fn finding(finding: &Finding) -> Item {
+    Item { part: Part::Cluster, problem: finding.problem.clone(), next: finding.next.clone() }
+}
+
+pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
+    let PendingApproval { request_id, request_type, job_id, name, message, since, .. } = approval;
+    let question = if message.is_empty() { String::new() } else { format!(": {message}") };
+    Item {
+        part: Part::Approvals,
+        problem: format!(
+            "request {request_type} asked for approval of {name} {}{question}",
+            ago(*since, now)
+        ),
+        next: format!("capstan request approve {} {}", quoted(request_id), quoted(job_id)),
+    }
+}
+
+pub(super) fn update(open: &OpenUpdate, now: UtcTime) -> Item {
+    let OpenUpdate { process_guid: guid, update } = open;
+    let (what, command) = match &update.failed {
+        _ if update.stage == UpdateStage::Waiting => (update.to_string(), "promote"),
+        Some(failed) => {
+            let outcome = match update.stage {
+                UpdateStage::Halted => "the update has stopped".to_owned(),
+                UpdateStage::Complete => format!("version {} is back", update.version),
+                _ => format!("it returns to version {}", update.version),
+            };
+            let when = ago(failed.at, now);
+            (format!("version {} failed {when}, {outcome}: {}", failed.version, failed.reason), "show")
+        }
+        None => (update.to_string(), "show"),
+    };
+    let next = format!("capstan lrp {command} {}", quoted(guid));
+    Item { part: Part::Updates, problem: format!("process {guid}: {what}"), next }
+}
+
+pub(super) fn process(lrp: &LrpSummary) -> Item {
+    let LrpSummary { process_guid: guid, running, wanted, problem, .. } = lrp;
+    Item {
+        part: Part::Processes,
+        problem: format!("process {guid} runs {running} of {wanted}: {problem}"),
+        next: format!("capstan lrp explain {}", quoted(guid)),
+    }
+}
+
+pub(super) fn failure(request: &RequestDetail, now: UtcTime) -> Item {
+    let when = ago(request.finished_at.unwrap_or(request.created_at), now);
+    let how = match request.jobs.iter().find(|job| job.state == "FAIL") {
+        _ if request.timed_out_at.is_some() => format!("timed out {when}"),
+        Some(job) => format!("failed {when} at {}", job.name),
+        None => format!("failed {when}"),
+    };
+    Item {
+        part: Part::FailedRequests,
+        problem: format!("request {} {how}", request.kind),
+        next: format!("capstan request show {}", quoted(&request.id)),
+    }
+}
+
+pub(super) fn paused(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
+    let pause = entry.paused.as_ref()?;
+    let by = if pause.by.is_empty() { String::new() } else { format!(" by {}", pause.by) };
+    Some(trigger(entry, &format!("was paused{by} {}", ago(pause.since.min(now), now)), "resume"))
+}
+
+pub(super) fn missed(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
+    let miss = open_miss(entry)?;
+    Some(trigger(entry, &format!("missed a start {}: {}", ago(miss.at, now), miss.reason), "show"))
+}
+
+fn trigger(entry: &TriggerEntry, what: &str, command: &str) -> Item {
+    let name = format!("{}/{}", entry.request, entry.name);
+    let next = format!("capstan trigger {command} {}", quoted(&name));
+    Item { part: Part::Triggers, problem: format!("trigger {name} {what}"), next }
+}

@@ -1,0 +1,205 @@
+//! The report of `capstan status`, which is also its JSON.
+
+use capstan_client::{
+    CallError,
+    cluster::{LrpSummary, UpdateStage},
+    doctor::{Finding, Problem},
+    spin_cycle::{State, UtcTime},
+};
+use serde::Serialize;
+
+use super::{
+    items::{approval, failure, finding, missed, paused, process, update},
+    read::{Responses, Unfinished},
+};
+use crate::cluster::doctor::Examination;
+
+/// A count is `None` if its part is in `unchecked`.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    pub(super) cluster: Option<Machines>,
+    pub(super) processes: Option<Processes>,
+    pub(super) requests: Option<Requests>,
+    /// In the order of [`Part`].
+    pub(super) attention: Vec<Item>,
+    /// The parts that have more than the report counts or lists.
+    pub(super) truncated: Vec<Part>,
+    pub(super) unchecked: Vec<Unchecked>,
+}
+
+/// A part of the report, with its own call. The most urgent comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Part {
+    Cluster,
+    Approvals,
+    Updates,
+    Processes,
+    FailedRequests,
+    Triggers,
+    Requests,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Machines {
+    pub(super) servers: usize,
+    pub(super) responding: usize,
+    pub(super) workers: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Processes {
+    pub(super) count: usize,
+    pub(super) instances_wanted: u64,
+    pub(super) instances_running: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Requests {
+    pub(super) running: usize,
+    /// Pending or suspended.
+    pub(super) waiting: usize,
+    /// The types of the running ones, each once, the newest first.
+    pub(super) types: Vec<String>,
+}
+
+/// Something that needs a person.
+#[derive(Debug, Serialize)]
+pub(super) struct Item {
+    pub(super) part: Part,
+    pub(super) problem: String,
+    pub(super) next: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Unchecked {
+    pub(super) part: Part,
+    pub(super) reason: String,
+    pub(super) next: String,
+}
+
+impl Report {
+    /// Fails if every call has failed.
+    pub(super) fn of(responses: Responses, now: UtcTime) -> Result<Self, CallError> {
+        let Responses { cluster, processes, updates, requests, approvals, failures, triggers } = responses;
+        let has_response = cluster.is_ok()
+            || processes.is_ok()
+            || updates.is_ok()
+            || approvals.is_ok()
+            || failures.is_ok()
+            || triggers.is_ok();
+        let requests = match requests {
+            Err(error) if !has_response => return Err(error),
+            requests => requests,
+        };
+
+        let mut report = Self::default();
+        let cluster = report.called(Part::Cluster, cluster);
+        let approvals = report.called(Part::Approvals, approvals).unwrap_or_default();
+        let updates = report.called(Part::Updates, updates).unwrap_or_default();
+        let processes = report.called(Part::Processes, processes);
+        let failures = report.called(Part::FailedRequests, failures);
+        let triggers = report.called(Part::Triggers, triggers).map(|list| list.triggers).unwrap_or_default();
+        let requests = report.called(Part::Requests, requests);
+
+        let more = [
+            (Part::Approvals, approvals.next.is_some()),
+            (Part::Updates, updates.has_more),
+            (Part::FailedRequests, failures.as_ref().is_some_and(|failures| failures.has_more)),
+            (Part::Requests, requests.as_ref().is_some_and(|requests| requests.has_more)),
+        ];
+        report.truncated = more.into_iter().filter_map(|(part, has_more)| has_more.then_some(part)).collect();
+        report.cluster = cluster.as_ref().map(Machines::of);
+        report.processes = processes.as_deref().map(Processes::of);
+        report.requests = requests.as_ref().map(Requests::of);
+
+        // Each problem is listed once, where it has the most detail.
+        let (processes, mut updates) = (processes.unwrap_or_default(), updates.updates);
+        let is_repeated = |finding: &&Finding| match finding.code {
+            Problem::UnplacedInstances => processes.iter().any(|lrp| lrp.unplaced > 0),
+            Problem::MissedSchedule => triggers.iter().any(|entry| missed(entry, now).is_some()),
+            _ => false,
+        };
+        let findings = cluster.iter().flat_map(|cluster| &cluster.findings);
+        report.attention.extend(findings.filter(|found| !is_repeated(found)).map(finding));
+        report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
+        updates.sort_by_key(|open| open.update.stage != UpdateStage::Waiting);
+        report.attention.extend(updates.iter().map(|open| update(open, now)));
+        let has_failing_update = |lrp: &LrpSummary| {
+            updates.iter().any(|open| {
+                matches!(open.update.stage, UpdateStage::Halted | UpdateStage::Reverting)
+                    && open.process_guid == lrp.process_guid
+            })
+        };
+        let troubled = processes.iter().filter(|lrp| !lrp.problem.is_empty() && !has_failing_update(lrp));
+        report.attention.extend(troubled.map(process));
+        let failed = failures.iter().flat_map(|failures| &failures.requests);
+        report.attention.extend(failed.map(|request| failure(request, now)));
+        let stalled = triggers.iter().filter_map(|entry| paused(entry, now).or_else(|| missed(entry, now)));
+        report.attention.extend(stalled);
+        Ok(report)
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        // More running requests are no problem, but more failures may hide one.
+        let hides_problems = self.truncated.iter().any(|part| *part != Part::Requests);
+        self.attention.is_empty() && self.unchecked.is_empty() && !hides_problems
+    }
+
+    /// The response of a part. Without one, the part is listed as unchecked.
+    fn called<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
+        response.inspect_err(|error| self.unchecked.push(Unchecked::of(part, error))).ok()
+    }
+}
+
+impl Unchecked {
+    /// Usual errors get a short reason that several parts can share.
+    fn of(part: Part, error: &CallError) -> Self {
+        let message = error.to_string();
+        let (reason, next) = match error {
+            CallError::Refused { status: 401, .. } => ("this needs a valid token", "capstan login --help"),
+            CallError::Refused { status: 403, .. } => {
+                ("the token may not read this", "use a token with the role reader")
+            }
+            CallError::Refused { status: 404, .. } => {
+                ("the node runs an older release", "install this version of capstan on all nodes")
+            }
+            CallError::Timeout { .. } | CallError::Refused { status: 503, .. } => {
+                ("the cluster did not respond in time", "capstan cluster status")
+            }
+            _ => (message.as_str(), error.next_step()),
+        };
+        Self { part, reason: reason.to_owned(), next: next.to_owned() }
+    }
+}
+
+impl Machines {
+    fn of(cluster: &Examination) -> Self {
+        let (servers, workers) = cluster.machines();
+        let responding = cluster.responding();
+        Self { servers: servers.max(responding), responding, workers }
+    }
+}
+
+impl Processes {
+    fn of(lrps: &[LrpSummary]) -> Self {
+        Self {
+            count: lrps.len(),
+            instances_wanted: lrps.iter().map(|lrp| u64::from(lrp.wanted)).sum(),
+            instances_running: lrps.iter().map(|lrp| u64::from(lrp.running)).sum(),
+        }
+    }
+}
+
+impl Requests {
+    fn of(unfinished: &Unfinished) -> Self {
+        let (mut running, mut types) = (0, Vec::new());
+        for (kind, _) in unfinished.requests.iter().filter(|(_, state)| *state == State::Running) {
+            running += 1;
+            if !types.contains(kind) {
+                types.push(kind.clone());
+            }
+        }
+        Self { running, waiting: unfinished.requests.len() - running, types }
+    }
+}

@@ -1,0 +1,168 @@
+//! Draws the report on one screen. If the items do not fit, each part gets an equal share of the lines.
+
+use super::report::{Item, Part, Report, Unchecked};
+use crate::{
+    console::{Console, Shade},
+    text::{escape, facts::facts},
+};
+
+/// The height of the screen, in lines.
+const LINES_MAX: usize = 24;
+/// The counts, and the empty line after them.
+const HEAD_LINES: usize = 4;
+/// The longest sentence, in characters. Commands stay whole, so that they can be pasted.
+const SENTENCE_CHARS_MAX: usize = 118;
+/// The most types of running requests that are named.
+const TYPES_MAX: usize = 3;
+
+/// The parts with items: the name of one item, that of several, and the command that lists all.
+const LISTS: [(Part, &str, &str, &str); 6] = [
+    (Part::Cluster, "problem of the cluster", "problems of the cluster", "capstan cluster doctor"),
+    (Part::Approvals, "approval", "approvals", "capstan approval ls"),
+    (Part::Updates, "update", "updates", "capstan status -o json"),
+    (Part::Processes, "process", "processes", "capstan lrp ls --problems"),
+    (
+        Part::FailedRequests,
+        "failed request",
+        "failed requests",
+        "capstan request ls --state FAIL --since 24h",
+    ),
+    (Part::Triggers, "trigger", "triggers", "capstan trigger ls"),
+];
+
+/// The items of one part.
+struct List<'a> {
+    items: Vec<&'a Item>,
+    is_truncated: bool,
+    /// The number of items on the screen.
+    shown: usize,
+}
+
+impl List<'_> {
+    fn has_rest(&self) -> bool {
+        self.is_truncated || self.shown < self.items.len()
+    }
+
+    fn lines(&self) -> usize {
+        2 * self.shown + usize::from(self.has_rest())
+    }
+}
+
+pub(super) fn draw(report: &Report, console: &Console) -> String {
+    let mut lines = vec![counts(report), String::new()];
+    let unchecked = unchecked(&report.unchecked, console);
+    let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len());
+    for ((part, one, many, command), list) in LISTS.into_iter().zip(&lists) {
+        let mark = match part {
+            Part::Approvals => console.painted(Shade::Busy, "?"),
+            _ => console.painted(Shade::Bad, "!"),
+        };
+        for item in &list.items[..list.shown] {
+            lines.extend(entry(&mark, &item.problem, &item.next, console));
+        }
+        if list.has_rest() {
+            let rest = match (list.items.len() - list.shown, list.is_truncated) {
+                (0, _) => format!("further {many} were not checked"),
+                (left, true) => format!("and at least {left} more {}", if left == 1 { one } else { many }),
+                (left, false) => format!("and {left} more {}", if left == 1 { one } else { many }),
+            };
+            lines.push(format!("  {rest}: {command}"));
+        }
+    }
+    lines.extend(unchecked);
+    if report.is_healthy() {
+        lines.push(console.painted(Shade::Good, "nothing needs attention"));
+    }
+    lines.join("\n")
+}
+
+/// The lists of all parts, which together take at most `lines_max` lines.
+fn fitted(report: &Report, lines_max: usize) -> [List<'_>; 6] {
+    let mut lists = LISTS.map(|(part, ..)| {
+        let items: Vec<&Item> = report.attention.iter().filter(|item| item.part == part).collect();
+        List { shown: items.len().min(lines_max), items, is_truncated: report.truncated.contains(&part) }
+    });
+    while lists.iter().map(List::lines).sum::<usize>() > lines_max {
+        // Of equally long lists, this is the last and least urgent.
+        let Some(longest) = lists.iter_mut().filter(|list| list.shown > 0).max_by_key(|list| list.shown)
+        else {
+            break;
+        };
+        longest.shown -= 1;
+    }
+    lists
+}
+
+fn counts(report: &Report) -> String {
+    let cluster = report.cluster.as_ref().map(|machines| {
+        let workers = match machines.workers {
+            0 => String::new(),
+            1 => ", 1 worker".to_owned(),
+            count => format!(", {count} workers"),
+        };
+        format!("{} of {} servers responding{workers}", machines.responding, machines.servers)
+    });
+    let processes = report.processes.as_ref().map(|processes| match processes.count {
+        0 => "none".to_owned(),
+        count => format!(
+            "{count}, with {} of {} instances running",
+            processes.instances_running, processes.instances_wanted
+        ),
+    });
+    let requests = report.requests.as_ref().map(|requests| {
+        let at_least = if report.truncated.contains(&Part::Requests) { "at least " } else { "" };
+        let waiting =
+            if requests.waiting == 0 { String::new() } else { format!(", {} waiting", requests.waiting) };
+        let mut types: Vec<&str> = requests.types.iter().take(TYPES_MAX).map(String::as_str).collect();
+        types.extend((requests.types.len() > TYPES_MAX).then_some("…"));
+        let types = if types.is_empty() { String::new() } else { format!(" ({})", types.join(", ")) };
+        sentence(&format!("{at_least}{} running{types}{waiting}", requests.running))
+    });
+    let counts = [("cluster", cluster), ("processes", processes), ("requests", requests)];
+    facts(counts.map(|(name, count)| (name, count.unwrap_or_else(|| "not checked".to_owned()))))
+}
+
+/// Parts with the same reason share an entry.
+fn unchecked(parts: &[Unchecked], console: &Console) -> Vec<String> {
+    let mark = console.painted(Shade::Bad, "!");
+    let mut lines = Vec::new();
+    for (place, Unchecked { reason, next, .. }) in parts.iter().enumerate() {
+        if parts[..place].iter().all(|earlier| earlier.reason != *reason) {
+            let alike = parts.iter().filter(|other| other.reason == *reason);
+            let names: Vec<&str> = alike.map(|other| name(other.part)).collect();
+            lines.extend(entry(
+                &mark,
+                &format!("not checked: {}: {reason}", names.join(", ")),
+                next,
+                console,
+            ));
+        }
+    }
+    lines
+}
+
+fn name(part: Part) -> &'static str {
+    match part {
+        Part::Cluster => "cluster",
+        Part::Approvals => "approvals",
+        Part::Updates => "updates",
+        Part::Processes => "processes",
+        Part::FailedRequests => "failed requests",
+        Part::Triggers => "triggers",
+        Part::Requests => "requests",
+    }
+}
+
+fn entry(mark: &str, problem: &str, next: &str, console: &Console) -> [String; 2] {
+    let label = console.painted(Shade::Strong, "next:");
+    [format!("{mark} {}", sentence(problem)), format!("  {label} {}", escape::line(next))]
+}
+
+/// A string of users or nodes, escaped and shortened to one line.
+fn sentence(text: &str) -> String {
+    let line = escape::line(text);
+    if line.chars().count() <= SENTENCE_CHARS_MAX {
+        return line;
+    }
+    line.chars().take(SENTENCE_CHARS_MAX - 1).chain(['…']).collect()
+}
