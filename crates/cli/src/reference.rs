@@ -8,10 +8,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap_complete::{
-    Generator,
-    shells::{Bash, Fish, Zsh},
-};
 use clap_mangen::{
     Man,
     roff::{Roff, roman},
@@ -19,12 +15,14 @@ use clap_mangen::{
 
 pub use self::commands::{commands_page, help_and_default};
 use crate::{
+    completion,
     console::Console,
     failure::{Exit, Failure},
 };
 
 const COMPLETION_HELP: &str = "\
-To install the script for one user:
+The script completes commands, options, and the names of requests, processes, machines and contexts.
+To install it for one user:
   bash  capstan completion bash > ~/.local/share/bash-completion/completions/capstan
   zsh   capstan completion zsh > ~/.zfunc/_capstan    with fpath+=~/.zfunc before compinit in ~/.zshrc
   fish  capstan completion fish > ~/.config/fish/completions/capstan.fish";
@@ -62,26 +60,14 @@ pub(crate) fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     match command {
-        ReferenceCommand::Completion { shell } => Ok(console.bytes(&completion(*shell, definitions)?)?),
+        ReferenceCommand::Completion { shell } => {
+            Ok(console.bytes(completion::script(*shell, definitions)?.as_bytes())?)
+        }
         ReferenceCommand::Man { directory } => write_pages(definitions, directory).map_err(|error| {
             let message = format!("cannot write man pages to {}: {error}", directory.display());
             Failure::new(Exit::Usage, message, "name a directory that you may write to")
         }),
     }
-}
-
-/// The script for a shell. It is made in memory, because the generators panic if their output is closed.
-fn completion(shell: Shell, mut definitions: clap::Command) -> io::Result<Vec<u8>> {
-    let name = definitions.get_name().to_owned();
-    definitions.set_bin_name(name);
-    definitions.build();
-    let mut script = Vec::new();
-    match shell {
-        Shell::Bash => Bash.try_generate(&definitions, &mut script),
-        Shell::Zsh => Zsh.try_generate(&definitions, &mut script),
-        Shell::Fish => Fish.try_generate(&definitions, &mut script),
-    }?;
-    Ok(script)
 }
 
 fn write_pages(definitions: clap::Command, directory: &Path) -> io::Result<()> {
@@ -115,37 +101,10 @@ fn write_page(command: &clap::Command, source: &str, directory: &Path) -> io::Re
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use clap::CommandFactory;
 
     use super::*;
     use crate::testing::Capstan;
-
-    /// Lets a shell check the syntax of its script.
-    fn check(shell: &str, script: &[u8]) {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), script).unwrap();
-        let checked = Command::new(shell).arg("-n").arg(file.path()).output();
-        let checked = checked.unwrap_or_else(|error| panic!("{shell}: {error}; script/test installs it"));
-        let errors = String::from_utf8_lossy(&checked.stderr);
-        assert!(checked.status.success() && errors.is_empty(), "{shell}: {errors}");
-    }
-
-    #[test]
-    fn shells_accept_their_scripts_and_complete_nested_commands() {
-        let cases = [
-            (Shell::Bash, "bash", "capstan__subcmd__request,start)"),
-            (Shell::Zsh, "zsh", "'start:Start a request"),
-            (Shell::Fish, "fish", "__fish_capstan_using_subcommand request"),
-        ];
-        for (shell, name, nested) in cases {
-            let script = completion(shell, Capstan::command()).unwrap();
-            check(name, &script);
-            let script = String::from_utf8(script).unwrap();
-            assert!(script.contains(nested), "{name} completes request start: {script}");
-        }
-    }
 
     #[test]
     fn every_command_except_hidden_ones_has_a_man_page() {

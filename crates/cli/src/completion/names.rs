@@ -1,0 +1,100 @@
+//! The arguments that take names, and the names that a cluster has for them.
+
+use std::time::Duration;
+
+use capstan_client::{
+    CallError, Client, Consistency, MachineQuery, ReadOptions, spin_cycle::RequestFilter, words::is_invisible,
+};
+use clap::Arg;
+
+use crate::{
+    CallOptions,
+    context::{LOCAL, Store},
+    text::escape,
+};
+
+/// The longest time for which a shell waits for names.
+const PATIENCE: Duration = Duration::from_millis(1_500);
+/// The number of newest requests whose ids are offered.
+const REQUESTS_MAX: u64 = 100;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Context,
+    RequestType,
+    RequestId,
+    Process,
+    MachineName,
+    MachineId,
+    CellId,
+}
+
+impl Kind {
+    /// `path` has the names of the subcommands. `names.fish` lists the options too.
+    pub(super) fn of(path: &[&str], arg: &Arg) -> Option<Self> {
+        let value = arg.get_value_names()?.first()?.as_str();
+        Some(match (path, arg.get_long(), value) {
+            (_, Some("context"), _) | (["context", _], None, _) => Self::Context,
+            (["request", "start"], None, "NAME") | (["request", _], Some("type"), _) => Self::RequestType,
+            (["request", _], None, "ID") | (["event", _], Some("request"), _) => Self::RequestId,
+            (["lrp" | "event", _], _, "GUID") | (["exec"], None, "NAME") => Self::Process,
+            (["node", "withdraw"], ..) => return None,
+            (["node", _], None | Some("replaces"), "ID") | (["cell", "show"], None, _) => Self::MachineName,
+            (["event", _], Some("node"), _) | (["cluster", _], Some("without"), _) => Self::MachineId,
+            (["cell", _], None, _) | (["volume", _], Some("cell"), _) => Self::CellId,
+            _ => return None,
+        })
+    }
+}
+
+/// A line for each name with this prefix. There are none if the cluster does not respond in time.
+pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store: &Store) -> Vec<String> {
+    let names = if kind == Kind::Context {
+        let stored = store.read().unwrap_or_default().contexts.into_iter();
+        let stored = stored.map(|(name, context)| (name, context.addresses.into_iter().next()));
+        stored.chain([(LOCAL.to_owned(), Some("this machine".to_owned()))]).collect()
+    } else if let Ok(client) = options.impatient_client(PATIENCE) {
+        let read = tokio::time::timeout(PATIENCE, read(kind, &client)).await;
+        read.ok().and_then(Result::ok).unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let is_offered =
+        |name: &str| name.starts_with(prefix) && !name.contains(|c: char| c.is_control() || is_invisible(c));
+    let line = |(name, about): (String, Option<String>)| match about {
+        Some(about) => format!("{name}\t{}", escape::line(&about)),
+        None => name,
+    };
+    names.into_iter().filter(|(name, _)| is_offered(name)).map(line).collect()
+}
+
+/// The names, each with its description.
+async fn read(kind: Kind, client: &Client) -> Result<Vec<(String, Option<String>)>, CallError> {
+    // It needs no leader.
+    let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
+    Ok(match kind {
+        Kind::Context => Vec::new(),
+        Kind::RequestType => {
+            client.request_list().await?.into_iter().map(|entry| (entry.name, None)).collect()
+        }
+        Kind::RequestId => {
+            let newest = RequestFilter { limit: REQUESTS_MAX, ..RequestFilter::default() };
+            let requests = client.requests(&newest, stale).await?.into_iter();
+            requests
+                .map(|request| (request.id, Some(format!("{} {}", request.kind, request.state))))
+                .collect()
+        }
+        Kind::Process => {
+            client.lrp_summaries(false).await?.into_iter().map(|lrp| (lrp.process_guid, None)).collect()
+        }
+        Kind::MachineName | Kind::MachineId | Kind::CellId => {
+            let machines = client.machines(&MachineQuery::default(), stale).await?.machines.into_iter();
+            let named = machines.map(|machine| match kind {
+                Kind::MachineId => (machine.id.to_string(), Some(machine.name)),
+                Kind::CellId => (format!("cell-{}", machine.id), Some(machine.name)),
+                _ => (machine.name, Some(format!("node {}", machine.id))),
+            });
+            named.collect()
+        }
+    })
+}
