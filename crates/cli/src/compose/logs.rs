@@ -2,14 +2,17 @@
 
 use std::path::PathBuf;
 
-use capstan_client::{CallError, Client, LogQuery, LogStream};
+use capstan_client::{
+    CallError, Client, LogQuery, LogStream, LrpOutputQuery, LrpOutputStream, cluster::LrpOutputRecord,
+};
 use futures::{StreamExt, stream::FuturesUnordered};
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use super::deployed;
 use crate::{
-    console::{Console, Shade},
+    console::Console,
     failure::{Exit, Failure},
+    lrp::logs::all::{incomplete, show_labelled, show_notice},
     options::{CallOptions, Output},
     text::escape,
 };
@@ -19,7 +22,7 @@ pub(super) struct Logs {
     /// Only these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Follow the output until ctrl-C, or until all instances are gone or run on other cells
+    /// Follow the output until ctrl-C, or until all services are gone
     #[arg(short, long)]
     follow: bool,
     /// Maximum number of lines of each instance, counted from the end
@@ -31,14 +34,24 @@ pub(super) struct Logs {
     _files: Vec<PathBuf>,
 }
 
-/// An instance or a task.
+/// An LRP or a task.
 struct Writer {
     service: String,
     guid: String,
-    /// `None` for a task.
-    index: Option<u32>,
-    /// The service, with the index if it has several.
-    label: String,
+    is_task: bool,
+    /// Whether its lines have the index after the name of the service.
+    has_several: bool,
+}
+
+enum Opened {
+    Lrp(Box<LrpOutputStream>),
+    Task(Box<LogStream>),
+}
+
+enum Received {
+    /// The fields of a line, with the index of its instance; a task has none.
+    Line(Value, Option<u32>),
+    Notice(LrpOutputRecord),
 }
 
 pub(super) async fn run(
@@ -49,29 +62,36 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let writers = writers(&client, project, &logs.services).await?;
-    let width = writers.iter().map(|writer| writer.label.len()).max().unwrap_or(0);
-    let query = LogQuery { follow: logs.follow, tail: logs.tail, ..LogQuery::default() };
+    let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);
     let (mut reads, mut outcome) = (FuturesUnordered::new(), Ok(()));
-    // Without `--follow`, the lines of one writer stay together.
+    // Without `--follow`, the lines of one service stay together.
     for batch in writers.chunks(if logs.follow { usize::MAX } else { 1 }) {
-        reads.extend(batch.iter().map(|writer| read_line(&client, writer, query, None)));
+        reads.extend(batch.iter().map(|writer| receive(&client, writer, logs, None)));
         while let Some((writer, read)) = reads.next().await {
-            let label = escape::line(&writer.label);
+            let service = escape::line(&writer.service);
             match read {
-                Ok(Some((line, stream))) => {
-                    show(writer, line, width, options.output, console)?;
-                    reads.push(read_line(&client, writer, query, Some(stream)));
+                Ok(Some((received, opened))) => {
+                    match received {
+                        Received::Line(fields, index) => {
+                            width = width.max(writer.label(index).len());
+                            show(writer, fields, index, width, options.output, console)?;
+                        }
+                        Received::Notice(notice) => {
+                            if !show_notice(&notice, &writer.guid, console)? && !logs.follow {
+                                outcome = Err(incomplete());
+                            }
+                        }
+                    }
+                    reads.push(receive(&client, writer, logs, Some(opened)));
                 }
-                Ok(None) if logs.follow => {
-                    console.note(&format!("{label} has ended, or runs on another cell now"))?;
-                }
+                Ok(None) if logs.follow => console.note(&format!("{service} has ended"))?,
                 Ok(None) => {}
-                Err(error) if error.is_not_found() => {
-                    console.note(&format!("{label} has no output on any cell"))?;
+                Err(error) if error.is_not_found() && error.code() != Some("no_such_route") => {
+                    console.note(&format!("{service} has no output on any cell"))?;
                 }
                 // One unreachable cell does not hide the output of the others.
                 Err(error) => {
-                    console.note(&format!("cannot read the output of {label}"))?;
+                    console.note(&format!("cannot read the output of {service}"))?;
                     outcome = Err(error.into());
                 }
             }
@@ -83,23 +103,23 @@ pub(super) async fn run(
     outcome
 }
 
+impl Writer {
+    fn label(&self, index: Option<u32>) -> String {
+        match index.filter(|index| self.has_several || *index > 0) {
+            Some(index) => format!("{}/{index}", self.service),
+            None => self.service.clone(),
+        }
+    }
+}
+
 async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Vec<Writer>, Failure> {
     let mut writers = Vec::new();
     for deployed::DeployedLrp { marker, lrp } in deployed::lrps(client, project).await? {
-        let (service, count) = (&marker.service, u32::try_from(lrp.instances).unwrap_or_default());
-        let indexes: Vec<u32> = match lrp.everywhere {
-            Some(_) => {
-                client.instances_of(&lrp.process_guid).await?.iter().map(|instance| instance.index).collect()
-            }
-            None => (0..count).collect(),
-        };
-        writers.extend(indexes.into_iter().map(|index| {
-            let label = if count == 1 { service.clone() } else { format!("{service}/{index}") };
-            Writer { service: service.clone(), guid: lrp.process_guid.clone(), index: Some(index), label }
-        }));
+        let has_several = lrp.instances != 1;
+        writers.push(Writer { service: marker.service, guid: lrp.process_guid, is_task: false, has_several });
     }
     for (service, task) in deployed::tasks(client, project).await? {
-        writers.push(Writer { label: service.clone(), service, guid: task.manifest.task_guid, index: None });
+        writers.push(Writer { service, guid: task.manifest.task_guid, is_task: true, has_several: false });
     }
     let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));
     if missing.is_some() || writers.is_empty() {
@@ -114,41 +134,54 @@ async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Ve
     Ok(writers)
 }
 
-/// Opens the stream for the first line, and returns it with each line.
-async fn read_line<'a>(
+/// Opens the stream for the first record, and returns it with each record.
+async fn receive<'a>(
     client: &Client,
     writer: &'a Writer,
-    query: LogQuery,
-    stream: Option<LogStream>,
-) -> (&'a Writer, Result<Option<(String, LogStream)>, CallError>) {
+    logs: &Logs,
+    opened: Option<Opened>,
+) -> (&'a Writer, Result<Option<(Received, Opened)>, CallError>) {
+    let Logs { follow, tail, .. } = *logs;
     let read = async {
-        let mut stream = match (stream, writer.index) {
-            (Some(stream), _) => stream,
-            (None, Some(index)) => client.instance_logs(&writer.guid, index, query).await?,
-            (None, None) => client.task_logs(&writer.guid, query).await?,
+        let mut opened = match opened {
+            Some(opened) => opened,
+            None if writer.is_task => {
+                let query = LogQuery { follow, tail, ..LogQuery::default() };
+                Opened::Task(Box::new(client.task_logs(&writer.guid, query).await?))
+            }
+            None => {
+                let query = LrpOutputQuery { follow, tail, ..LrpOutputQuery::default() };
+                Opened::Lrp(Box::new(client.lrp_output(&writer.guid, query).await?))
+            }
         };
-        Ok::<_, CallError>(stream.next().await?.map(|line| (line, stream)))
+        let received = match &mut opened {
+            Opened::Lrp(records) => records.next().await?.map(|record| match record {
+                LrpOutputRecord::Line(line) => Received::Line(json!(line), Some(line.index)),
+                notice => Received::Notice(notice),
+            }),
+            Opened::Task(lines) => lines.next().await?.map(|line| {
+                let fields = serde_json::from_str(&line).ok().filter(Value::is_object);
+                Received::Line(fields.unwrap_or_else(|| json!({ "text": line })), None)
+            }),
+        };
+        Ok::<_, CallError>(received.map(|received| (received, opened)))
     };
     (writer, read.await)
 }
 
 fn show(
     writer: &Writer,
-    line: String,
+    mut fields: Value,
+    index: Option<u32>,
     width: usize,
     output: Output,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let parsed = serde_json::from_str::<Map<String, Value>>(&line);
-    let mut fields = parsed.unwrap_or_else(|_| Map::from_iter([("text".to_owned(), line.into())]));
     if output == Output::Json {
-        fields.insert("service".to_owned(), writer.service.clone().into());
-        fields.insert("index".to_owned(), writer.index.into());
+        fields["service"] = json!(writer.service);
+        fields["index"] = json!(index);
         // One object on each line, because the output may not end.
-        return Ok(console.line(Value::Object(fields))?);
+        return Ok(console.line(fields)?);
     }
-    let text = fields.get("text").and_then(Value::as_str).unwrap_or_default();
-    let text = if console.terminal.out { escape::line(text) } else { text.to_owned() };
-    let label = console.painted(Shade::Dim, &escape::line(&format!("{:<width$} |", writer.label)));
-    Ok(console.line(format!("{label} {text}"))?)
+    show_labelled(&writer.label(index), width, fields["text"].as_str().unwrap_or_default(), console)
 }

@@ -1,7 +1,12 @@
-//! `capstan lrp logs GUID`: the output of an instance.
+//! `capstan lrp logs GUID`: the output of an instance, or of all.
+
+pub(crate) mod all;
+
+use std::collections::BTreeSet;
 
 use capstan_client::{
-    CallError, LogQuery, Stream, input::search::quoted, receptor::OutputLine, spin_cycle::UtcTime,
+    CallError, LogQuery, LrpOutputQuery, Stream, input::search::quoted, receptor::OutputLine,
+    spin_cycle::UtcTime,
 };
 use serde_json::json;
 
@@ -20,12 +25,20 @@ use crate::{
 pub struct Logs {
     /// Guid of the LRP
     guid: String,
-    /// Index of the instance, from 0. Without it, a system LRP shows its lowest [default: 0]
+    /// Merge all instances by time, each line with its instance
+    #[arg(short, long, conflicts_with = "version")]
+    all: bool,
+    /// Index of the instance, from 0; with --all, of the first one. Without it, a system LRP shows its lowest
+    /// [default: 0]
     #[arg(short, long)]
     index: Option<u32>,
-    /// Follow the output until ctrl-C, or until the index is gone or runs on another cell
+    /// Follow the output until ctrl-C, or until the index is gone or runs on another cell; with --all, until the
+    /// LRP is gone
     #[arg(short, long)]
     follow: bool,
+    /// Only lines that match this regular expression; the cells search, and --tail counts matches
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
+    grep: Option<String>,
     /// Only lines written after this time: a day or a time in UTC ('2026-11-20 14:00'), yesterday, or an age
     /// (2h)
     #[arg(long, value_name = "WHEN", value_parser = when::parse)]
@@ -33,7 +46,7 @@ pub struct Logs {
     /// Only lines of this stream
     #[arg(long, value_enum)]
     stream: Option<StreamArg>,
-    /// Maximum number of lines, counted from the end
+    /// Maximum number of lines of each instance, counted from the end
     #[arg(long, value_name = "LINES")]
     tail: Option<u64>,
     /// Only lines of the last instance that ran this version of the LRP; it may have ended
@@ -60,19 +73,32 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         tail: logs.tail,
         version: logs.version,
     };
-    let (client, guid, mut index) = (options.client()?, &logs.guid, logs.index.unwrap_or(0));
-    let mut opened = client.instance_logs(guid, index, query).await;
-    // The indexes of a system LRP are node ids.
-    if logs.index.is_none()
-        && opened.as_ref().is_err_and(CallError::is_not_found)
-        && let Ok(instances) = client.instances_of(guid).await
-        && let Some(lowest) =
-            instances.iter().map(|instance| instance.index).min().filter(|lowest| *lowest > 0)
-    {
-        index = lowest;
-        opened = client.instance_logs(guid, index, query).await;
+    let (client, guid) = (options.client()?, &logs.guid);
+    if logs.all {
+        let LogQuery { follow, since, stream, tail, .. } = query;
+        let query =
+            LrpOutputQuery { first_index: logs.index, since, tail, stream, grep: logs.grep.clone(), follow };
+        return all::run(&client, guid, query, options.output, console).await;
     }
+    let indexes: BTreeSet<u32> = match client.instances_of(guid).await {
+        Ok(instances) => instances.iter().map(|instance| instance.index).collect(),
+        // The read of the output reports it, with the index.
+        Err(error) if error.is_not_found() => BTreeSet::new(),
+        Err(error) => return Err(error.into()),
+    };
+    // The indexes of a system LRP are node ids.
+    let index = logs.index.or(indexes.first().copied()).unwrap_or(0);
+    let opened = match &logs.grep {
+        Some(pattern) => client.search_instance_logs(guid, index, query, pattern).await,
+        None => client.instance_logs(guid, index, query).await,
+    };
     let mut lines = opened.map_err(|error| about_instance(error, logs))?;
+    if indexes.len() > 1 {
+        console.note(&format!(
+            "showing {guid}/{index}, one of {} instances; --all merges them",
+            indexes.len()
+        ))?;
+    }
     let mut last = None;
     while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last))? {
         last = show_line(line, options.output, console)?.or(last);
@@ -100,11 +126,16 @@ pub(crate) fn show_line(
         (Output::Json, Some(_)) => console.line(line)?,
         (Output::Json, None) => console.line(json!({ "text": line }))?,
         (Output::Table, written) => {
-            let text = written.map_or(line, |written| written.text);
-            console.line(if console.terminal.out { escape::line(&text) } else { text })?;
+            let text = shown_text(&written.map_or(line, |written| written.text), console);
+            console.line(text)?;
         }
     }
     Ok(at)
+}
+
+/// A terminal gets no control characters.
+fn shown_text(text: &str, console: &Console) -> String {
+    if console.terminal.out { escape::line(text) } else { text.to_owned() }
 }
 
 /// Suggests the command that continues after the last line.
@@ -117,10 +148,14 @@ fn broken(error: CallError, logs: &Logs, index: u32, last: Option<UtcTime>) -> F
 fn resume(logs: &Logs, index: u32, last: UtcTime) -> String {
     let guid = &logs.guid;
     let version = logs.version.map_or_else(String::new, |version| format!(" --version {version}"));
-    format!("capstan lrp logs {guid} --index {index}{version} --follow --since {last}")
+    let grep = logs.grep.as_ref().map_or_else(String::new, |grep| format!(" --grep {}", quoted(grep)));
+    format!("capstan lrp logs {guid} --index {index}{version}{grep} --follow --since {last}")
 }
 
 fn about_instance(error: CallError, logs: &Logs) -> Failure {
+    if error.status() == Some(409) {
+        return Failure::from(error).suggesting("leave out --grep, and pipe the lines through grep");
+    }
     let missing = error.is_not_found();
     let failure = about_lrp(error);
     let next = format!("capstan lrp show {} lists its instances", quoted(&logs.guid));

@@ -59,6 +59,14 @@ pub enum CallError {
         /// The node, and the failure.
         tried: Vec<Tried>,
     },
+    /// A node of an older release ignored a parameter, so its response was discarded.
+    #[error("{address} runs an older release, which ignores the parameter {parameter}")]
+    Unsupported {
+        /// The node's address.
+        address: String,
+        /// The name of the parameter.
+        parameter: &'static str,
+    },
     /// A name cannot be part of a URL; nothing was sent.
     #[error("the name \"{name}\" cannot be part of a URL")]
     InvalidName {
@@ -93,6 +101,7 @@ impl CallError {
                 "check that the address belongs to a Capstan node of a compatible version"
             }
             Self::Broken { .. } => "continue after the last line or event that arrived",
+            Self::Unsupported { .. } => "upgrade that node, or use the address of an upgraded one",
             Self::InvalidName { .. } => "choose another name",
         }
     }

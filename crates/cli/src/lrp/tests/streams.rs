@@ -42,6 +42,44 @@ next: capstan lrp logs web --index 0 --follow --since 2026-11-20T14:16:50Z
 }
 
 #[tokio::test]
+async fn a_node_that_ignores_grep_gets_no_line_printed() {
+    let written = json!({"at": "2026-11-20T14:16:50Z", "stream": "stdout", "source": "APP", "text": "one"});
+    let node = node(vec![ok("GET /v1/actual_lrps/web/index/0/logs?grep=two ", format!("{written}\n"))]).await;
+    let ran = run(&node, &["lrp", "logs", "web", "--grep", "two"]).await;
+    assert_eq!((&*ran.out, ran.exit), ("", Exit::Refused));
+    assert!(ran.err.contains("runs an older release, which ignores the parameter grep"), "{}", ran.err);
+}
+
+#[tokio::test]
+async fn merged_lines_resume_at_their_cursor_and_missing_ones_are_reported() {
+    let line = |index: u32, text: &str| {
+        let at = "2026-11-20T14:16:50Z";
+        json!({"type": "line", "index": index, "node": 1, "at": at, "stream": "stdout", "source": "APP", "text": text})
+    };
+    let cursor = |cursor: &str| json!({"type": "cursor", "cursor": cursor});
+    let body = |records: &[Value]| records.iter().map(|record| format!("{record}\n")).collect::<String>();
+    let unreadable = json!({"type": "unreadable", "index": 2, "node": 3, "message": "node 3 is down"});
+    let truncated = json!({"type": "truncated", "next_index": 100});
+    let node = node(vec![
+        ok("/output?follow=true ", body(&[line(0, "a"), cursor("7"), line(1, "b")])),
+        ok("/output?follow=true&cursor=7 ", body(&[line(1, "b"), json!({"type": "new"}), cursor("8")])),
+        ok("/output?first_index=0 ", body(&[truncated, unreadable, line(0, "a")])),
+    ])
+    .await;
+    let ran = run(&node, &["lrp", "logs", "web", "--all", "--follow"]).await;
+    assert_eq!((&*ran.out, &*ran.err, ran.exit), ("web/0 | a\nweb/1 | b\n", "web was removed\n", Exit::Done));
+    let ran = run(&node, &["lrp", "logs", "web", "--all", "--index", "0"]).await;
+    let expected = "\
+web has too many instances to merge; those from index 100 on are left out
+next: capstan lrp logs web --all --index 100
+web/2: node 3 is down
+error: the lines of some instances are missing
+next: capstan cluster doctor
+";
+    assert_eq!((&*ran.out, &*ran.err, ran.exit), ("web/0 | a\n", expected, Exit::Unavailable));
+}
+
+#[tokio::test]
 async fn events_are_printed_one_a_line_until_the_stream_ends() {
     let event = |id: &str, name: &str, data: Value| format!("id: {id}\nevent: {name}\ndata: {data}\n\n");
     let (before, after) = (actual(0, "CLAIMED"), actual(0, "RUNNING"));

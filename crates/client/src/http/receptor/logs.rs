@@ -1,5 +1,7 @@
 //! `GET /v1/actual_lrps/{process_guid}/index/{index}/logs`: the output of an instance, line by line.
 
+use capstan_types::FILTERED_HEADER;
+
 use super::super::{
     Client, ReadOptions,
     call::HttpRequest,
@@ -45,15 +47,28 @@ impl Client {
         index: u32,
         query: LogQuery,
     ) -> Result<LogStream, CallError> {
-        self.logs(format!("/v1/actual_lrps/{}/index/{index}/logs", segment(guid)?), query).await
+        self.logs(format!("/v1/actual_lrps/{}/index/{index}/logs", segment(guid)?), query, None).await
+    }
+
+    /// As [`Self::instance_logs`], for the lines that match a regular expression. The cell searches, and `tail`
+    /// counts matches.
+    pub async fn search_instance_logs(
+        &self,
+        guid: &str,
+        index: u32,
+        query: LogQuery,
+        pattern: &str,
+    ) -> Result<LogStream, CallError> {
+        self.logs(format!("/v1/actual_lrps/{}/index/{index}/logs", segment(guid)?), query, Some(pattern))
+            .await
     }
 
     /// Reads the output of a task, which has no versions. The status is 404 if no cell has any.
     pub async fn task_logs(&self, guid: &str, query: LogQuery) -> Result<LogStream, CallError> {
-        self.logs(format!("/v1/tasks/{}/logs", segment(guid)?), query).await
+        self.logs(format!("/v1/tasks/{}/logs", segment(guid)?), query, None).await
     }
 
-    async fn logs(&self, path: String, query: LogQuery) -> Result<LogStream, CallError> {
+    async fn logs(&self, path: String, query: LogQuery, grep: Option<&str>) -> Result<LogStream, CallError> {
         let mut call = HttpRequest::read(path, ReadOptions::default());
         if query.follow {
             call.query.push(("follow", "true".to_owned()));
@@ -62,7 +77,11 @@ impl Client {
         call.query.extend(query.stream.map(|stream| ("stream", stream.name().to_owned())));
         call.query.extend(query.tail.map(|tail| ("tail", tail.to_string())));
         call.query.extend(query.version.map(|version| ("version", version.to_string())));
+        call.query.extend(grep.map(|grep| ("grep", grep.to_owned())));
         let opened = self.open(&call, None).await?;
+        if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
+            return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
+        }
         Ok(LogStream(Lines::new(opened, OUTPUT_LINE_BYTES_MAX)))
     }
 }
