@@ -24,6 +24,12 @@ use crate::{
     time::Timestamp,
 };
 
+/// Whether work cannot choose the value of an environment variable. Capstan keeps `CAPSTAN_*` for itself,
+/// except the variables with which `capstan` finds a cluster and authenticates.
+pub(crate) fn is_reserved_variable(name: &str) -> bool {
+    name.starts_with("CAPSTAN_") && !matches!(name, "CAPSTAN_TOKEN" | "CAPSTAN_ADDR" | "CAPSTAN_CA")
+}
+
 /// The largest value, in bytes.
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 pub const SECRETS_MAX: usize = 10_000;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     labels::WORKER,
-    secrets::{SECRETS_USED_MAX, SecretName, SecretRefs},
+    secrets::{SECRETS_USED_MAX, SecretName, SecretRefs, is_reserved_variable},
     steps::{Data, Scope},
     triggers::TriggerSpec,
     workflow::{
@@ -162,7 +162,7 @@ impl Reader<'_> {
 
     /// Checks the name of an environment variable.
     pub(super) fn variable(&mut self, name: &Text) -> Arc<str> {
-        if name.value.starts_with("CAPSTAN_") {
+        if is_reserved_variable(&name.value) {
             self.fail(
                 Rule::P2,
                 name.at,

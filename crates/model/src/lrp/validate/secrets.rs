@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::faults::{Faults, Wording, shown};
-use crate::secrets::{SECRETS_USED_MAX, SecretName};
+use crate::secrets::{SECRETS_USED_MAX, SecretName, is_reserved_variable};
 
 const KEY_BYTES_MAX: usize = 128;
 
@@ -13,8 +13,9 @@ impl Faults {
         for key in env.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_")
                 && !key.starts_with(|c: char| c.is_ascii_digit())
-                && !key.starts_with("CAPSTAN_");
-            let form = "a variable such as DATABASE_URL that does not begin with CAPSTAN_";
+                && !is_reserved_variable(key);
+            let form =
+                "a variable such as DATABASE_URL or CAPSTAN_TOKEN, not one that Capstan keeps for itself,";
             found.must(is_legal, "a key of secrets", form, shown(key));
         }
         for key in files.keys().take(SECRETS_USED_MAX) {
@@ -54,7 +55,8 @@ mod tests {
     #[test]
     fn keys_are_variables_and_plain_file_names() {
         assert_eq!(faults("DB_2", "tls.key", "shop/db"), "");
-        for variable in ["", "2A", "A=B", "CAPSTAN_SECRETS"] {
+        assert_eq!(faults("CAPSTAN_TOKEN", "f", "shop/token"), "");
+        for variable in ["", "2A", "A=B", "CAPSTAN_SECRETS", "CAPSTAN_TOKEN_FILE"] {
             assert!(faults(variable, "f", "a").starts_with("a key of secrets must be"), "{variable}");
         }
         for file in ["", "..", "a/b", "/a", &"a".repeat(129)] {
