@@ -9,10 +9,11 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
+use super::fold::{Folded, fold};
 use crate::{
     page::{Block, Row},
     pages::text::{encoded, shortened},
-    parts::{Look, at, clock, icon},
+    parts::{Look, at, clock, duration, icon, ms_between},
 };
 
 /// The types of requests, by id. A link to any other request shows its id.
@@ -23,32 +24,27 @@ pub type Args = BTreeMap<String, String>;
 /// The longest list of args, in characters.
 const ARGS_CHARS_MAX: usize = 60;
 
-/// The events in their order, each with links to its objects. `id` names the block.
+/// The events from the newest to the oldest, each with links to its objects. `id` names the block.
 pub fn block(id: &str, events: &[PastEvent], types: &Types) -> Block {
     marked_block(id, events, types, &Args::new(), None)
 }
 
-/// The same for events from the newest to the oldest, with the args of their requests, and with a mark at a
-/// moment.
+/// The same with the args of their requests, and with a mark at a moment.
 pub(super) fn marked_block(
     id: &str,
     events: &[PastEvent],
     types: &Types,
     args: &Args,
-    mut mark: Option<UtcTime>,
+    mark: Option<UtcTime>,
 ) -> Block {
-    let mut rows = Vec::with_capacity(events.len() + 1);
-    for event in events {
-        let sentence = Sentence::of_past(event);
-        let passed = mark.take_if(|moment| sentence.at.is_some_and(|at| at < *moment));
-        rows.extend(passed.map(mark_at));
-        let args = match sentence.parts.first() {
-            Some(Part::Request { id, .. }) => args.get(id),
-            _ => None,
-        };
-        rows.push(row(format!("{id}-{}", event.id), event, &sentence, types, args));
-    }
+    let mut newer: Vec<_> = events.iter().map(|event| (event, Sentence::of_past(event))).collect();
+    let is_older = |sentence: &Sentence| sentence.at.zip(mark).is_some_and(|(at, mark)| at < mark);
+    let first_older = newer.iter().position(|(_, sentence)| is_older(sentence));
+    let older = newer.split_off(first_older.unwrap_or(newer.len()));
+    let row = |line: &Folded<'_>| row(id, line, types, args);
+    let mut rows: Vec<Row> = fold(newer).iter().map(row).collect();
     rows.extend(mark.map(mark_at));
+    rows.extend(fold(older).iter().map(row));
     Block::list(id, rows, |rows| html! { ol.sentences id={ (id) "-rows" } { (rows) } })
 }
 
@@ -57,7 +53,14 @@ fn mark_at(moment: UtcTime) -> Row {
     Row::new("at", html! { li.mark id="at" { time datetime=(moment) { (clock(moment)) } } })
 }
 
-fn row(id: String, event: &PastEvent, sentence: &Sentence, types: &Types, args: Option<&String>) -> Row {
+/// `prefix` makes the id of the row unique in the page.
+pub(in crate::pages) fn row(prefix: &str, line: &Folded<'_>, types: &Types, args: &Args) -> Row {
+    let Folded { event, sentence, count, first_at, .. } = line;
+    let id = format!("{prefix}-{}", event.id);
+    let args = match sentence.parts.first() {
+        Some(Part::Request { id, .. }) => args.get(id),
+        _ => None,
+    };
     let (look, word) = look(sentence.effect);
     let markup = html! {
         li id=(id) {
@@ -68,6 +71,9 @@ fn row(id: String, event: &PastEvent, sentence: &Sentence, types: &Types, args: 
                     span.dim { " · " (shortened(args, ARGS_CHARS_MAX)) }
                 }
                 @if let Some(by) = &event.by { span.dim { " · by " (by) } }
+                @if let Some((first, last)) = first_at.zip(sentence.at).filter(|_| *count > 1) {
+                    span.dim { " · " (count) " such events in " (duration(ms_between(first, last))) }
+                }
             }
             @if let Some(moment) = sentence.at { (at(moment)) }
         }
@@ -75,7 +81,7 @@ fn row(id: String, event: &PastEvent, sentence: &Sentence, types: &Types, args: 
     Row::new(id, markup)
 }
 
-pub(in crate::pages) fn look(effect: Effect) -> (Look, &'static str) {
+fn look(effect: Effect) -> (Look, &'static str) {
     match effect {
         Effect::Good => (Look::Good, "good"),
         Effect::Bad => (Look::Bad, "failure"),
@@ -87,7 +93,7 @@ pub(in crate::pages) fn look(effect: Effect) -> (Look, &'static str) {
 }
 
 /// A part of a sentence. Objects are links to their pages.
-pub(in crate::pages) fn shown(part: &Part, types: &Types) -> Markup {
+fn shown(part: &Part, types: &Types) -> Markup {
     match part {
         Part::Text(text) => html! { (text) },
         Part::Request { id, request_type } => {
@@ -112,6 +118,6 @@ pub(in crate::pages) fn shown(part: &Part, types: &Types) -> Markup {
             None => html! { (cell) },
         },
         Part::Variable(name) => html! { a href={ "/ui/variables?name=" (encoded(name)) } { (name) } },
-        Part::Task(guid) => html! { b { (guid) } },
+        Part::Task(guid) => html! { a href={ "/ui/tasks/" (encoded(guid)) } { (guid) } },
     }
 }

@@ -3,6 +3,7 @@
 //! The address of the newest events names the first one, so later events do not move the rows of an open
 //! page. The page counts them, and a link shows them.
 
+pub(super) mod fold;
 pub(super) mod list;
 
 /// Its name in 0.2.0.

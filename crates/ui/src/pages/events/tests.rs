@@ -6,7 +6,7 @@ use crate::pages::requests::samples::{ODD, at, compare};
 
 const REQUEST: &str = "dc05ckj8di16o61bq710";
 
-fn event(number: u64, name: &str, mut data: Value, by: Option<&str>) -> PastEvent {
+pub(super) fn event(number: u64, name: &str, mut data: Value, by: Option<&str>) -> PastEvent {
     data["at"] = json!(at(10 * number));
     PastEvent {
         id: format!("{number}-0"),
@@ -75,6 +75,16 @@ fn a_moment_is_marked_between_the_events_around_it() {
     let rows = page.content().into_string();
     let place = |id: &str| rows.find(&format!("id=\"{id}\"")).unwrap();
     assert!(place("events-9-0") < place("at") && place("at") < place("events-8-0"));
+}
+
+#[test]
+fn repeated_events_fold_on_each_side_of_a_moment() {
+    let lost =
+        (1..=5).rev().map(|number| event(number, "node_lost", json!({ "id": 3, "incarnation": 1 }), None));
+    let page = shown(Filters::default(), found(PagePosition::Around(at(25)), lost.collect()));
+    compare(&page, "events-folded.html");
+    let html = page.content().0;
+    assert!(html.contains("3 such events in 20.0 s") && html.contains("2 such events in 10.0 s"), "{html}");
 }
 
 #[test]

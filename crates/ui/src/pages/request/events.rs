@@ -11,15 +11,16 @@ use maud::html;
 use super::{Shown, address::Address, steps::names};
 use crate::{
     page::{Block, Row},
-    pages::events::{Types, list},
-    parts::{at, empty, icon},
+    pages::events::{Args, Types, fold::fold, list},
+    parts::empty,
 };
 
 pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
     let events = &shown.events.events;
     let jobs = events.iter().filter_map(|event| event.data.get("id")?.as_str());
     let names = names(&shown.outline.items, jobs);
-    let rows: Vec<Row> = events.iter().filter_map(|event| row(event, &names)).collect();
+    let lines = fold(events.iter().filter_map(|event| Some((event, sentence(event, &names)?))));
+    let rows: Vec<Row> = lines.iter().map(|line| list::row("e", line, &Types::new(), &Args::new())).collect();
     let older = shown.events.next.clone();
     let events = if rows.is_empty() && older.is_none() {
         let nothing = "No events of this request are kept. Events are deleted earlier than requests.";
@@ -36,25 +37,8 @@ pub(super) fn blocks(shown: &Shown, address: &Address) -> Vec<Block> {
     vec![events, Block::new("others", others)]
 }
 
-/// `None` for an event about a job that no author wrote.
-fn row(event: &PastEvent, names: &HashMap<String, String>) -> Option<Row> {
-    let sentence = sentence(event, names)?;
-    let (look, word) = list::look(sentence.effect);
-    let id = format!("e-{}", event.id);
-    let markup = html! {
-        li id=(id) {
-            (icon(look, word))
-            p {
-                @for part in &sentence.parts { (list::shown(part, &Types::new())) }
-                @if let Some(by) = &event.by { span.dim { " · by " (by) } }
-            }
-            @if let Some(moment) = sentence.at { (at(moment)) }
-        }
-    };
-    Some(Row::new(id, markup))
-}
-
 /// The event in words. They name jobs with their elements, and not the request, which the page is about.
+/// `None` for an event about a job that no author wrote.
 fn sentence(event: &PastEvent, names: &HashMap<String, String>) -> Option<Sentence> {
     let mut sentence = Sentence::of_past(event);
     if let Some(Part::Job { id, name, .. }) = sentence.parts.first_mut() {

@@ -1,0 +1,143 @@
+//! Folds repeated events into the newest one. A crash loop repeats several events in turn, and those of other
+//! objects come between them, so repeats need not be neighbours.
+
+use capstan_types::{
+    cluster::PastEvent,
+    spin_cycle::UtcTime,
+    words::events::{Part, Sentence},
+};
+
+use crate::parts::ms_between;
+
+/// The longest pause between two events of one line. It is above the longest backoff of a crashed instance.
+const PAUSE_MS_MAX: u64 = 30 * 60 * 1_000;
+
+/// An event, and the older ones that it repeats.
+pub(in crate::pages) struct Folded<'a> {
+    pub(super) event: &'a PastEvent,
+    pub(super) sentence: Sentence,
+    /// The number of events, with this one.
+    pub(super) count: usize,
+    /// The time of the oldest.
+    pub(super) first_at: Option<UtcTime>,
+    /// What its repeats have in common; empty once no older event may join.
+    gist: Vec<Part>,
+}
+
+/// The events are newest first, and so are the lines.
+pub(in crate::pages) fn fold<'a>(
+    events: impl IntoIterator<Item = (&'a PastEvent, Sentence)>,
+) -> Vec<Folded<'a>> {
+    let mut lines: Vec<Folded<'a>> = Vec::new();
+    for (event, sentence) in events {
+        if let Some(Part::Process { guid, index: None }) = sentence.parts.first() {
+            // The instances before a change of the process are other ones.
+            for line in &mut lines {
+                if matches!(line.gist.first(), Some(Part::Process { guid: of, index: Some(_) }) if of == guid)
+                {
+                    line.gist.clear();
+                }
+            }
+        }
+        let gist = gist(&sentence);
+        let repeated = lines.iter().rposition(|line| {
+            let is_near =
+                sentence.at.zip(line.first_at).is_some_and(|(at, next)| ms_between(at, next) <= PAUSE_MS_MAX);
+            is_near && line.gist == gist && line.event.by == event.by
+        });
+        match repeated {
+            Some(line) => (lines[line].count, lines[line].first_at) = (lines[line].count + 1, sentence.at),
+            None => lines.push(Folded { event, first_at: sentence.at, sentence, count: 1, gist }),
+        }
+    }
+    lines
+}
+
+/// A sentence without what changes at each restart of an instance or a job: ports, and the number of the crash
+/// or the try.
+fn gist(sentence: &Sentence) -> Vec<Part> {
+    let mut parts = sentence.parts.clone();
+    match &mut parts[..] {
+        [Part::Process { index: Some(_), .. }, rest @ ..] => {
+            for part in rest {
+                match part {
+                    Part::Text(text) if text.starts_with(" at ") => text.clear(),
+                    Part::Text(text) if text.starts_with(" crashed ") => text.truncate(" crashed".len()),
+                    _ => {}
+                }
+            }
+        }
+        [Part::Job { try_no, .. }, .., Part::Text(text)] => {
+            *text = text.replacen(&format!(", try {try_no}"), "", 1);
+            *try_no = 0;
+        }
+        _ => {}
+    }
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pages::{events::tests::event, requests::samples::at};
+
+    fn instance(number: u64, index: u32, state: &str, reason: &str) -> PastEvent {
+        let ports =
+            (state == "RUNNING").then(|| json!([{ "container_port": 80, "host_port": 61_000 + number }]));
+        let instance = json!({
+            "process_guid": "web", "instance_guid": "", "cell_id": "", "domain": "d", "index": index,
+            "address": "a", "ports": ports, "state": state, "crash_count": number, "crash_reason": reason,
+            "since": 0, "evacuating": false, "modification_tag": { "epoch": "e", "index": 0 },
+        });
+        event(number, "actual_lrp_created", json!({ "actual_lrp": instance }), None)
+    }
+
+    /// The id of the newest event of each line, and the number of its events.
+    fn folded(events: &[PastEvent]) -> Vec<String> {
+        let lines = fold(events.iter().map(|event| (event, Sentence::of_past(event))));
+        lines.iter().map(|line| format!("{} x{}", line.event.id, line.count)).collect()
+    }
+
+    #[test]
+    fn a_crash_loop_has_a_line_for_each_step() {
+        let events = [
+            instance(7, 0, "CRASHED", "exit 1"),
+            instance(6, 0, "RUNNING", ""),
+            instance(5, 1, "CRASHED", "exit 1"),
+            instance(4, 0, "CRASHED", "exit 1"),
+            instance(3, 0, "RUNNING", ""),
+            instance(2, 0, "CRASHED", "exit 137"),
+            instance(1, 0, "CRASHED", "exit 1"),
+        ];
+        assert_eq!(folded(&events), ["7-0 x3", "6-0 x2", "5-0 x1", "2-0 x1"]);
+        let lines = fold(events.iter().map(|event| (event, Sentence::of_past(event))));
+        assert_eq!(lines[0].first_at, Some(at(10)));
+    }
+
+    #[test]
+    fn tries_of_a_job_fold() {
+        let failed = |try_no: u64, job: &str| {
+            let data = json!({ "request_id": "r", "id": job, "name": "n", "try": try_no, "state": "FAIL" });
+            event(try_no, "job_ended", data, None)
+        };
+        assert_eq!(folded(&[failed(3, "a"), failed(2, "b"), failed(1, "a")]), ["3-0 x2", "2-0 x1"]);
+    }
+
+    #[test]
+    fn an_update_a_long_pause_and_another_user_begin_a_new_line() {
+        let begun = json!({ "process_guid": "web", "domain": "d", "version": 2, "step": "begun" });
+        let runs = |number| instance(number, 0, "RUNNING", "");
+        let drained =
+            |number, by| event(number, "node_drained", json!({ "id": 3, "incarnation": 1 }), Some(by));
+        let cases = [
+            vec![runs(3), event(2, "lrp_update", begun, None), runs(1)],
+            vec![runs(200), runs(1)],
+            vec![drained(2, "ann"), drained(1, "bob")],
+        ];
+        for events in cases {
+            assert_eq!(folded(&events).len(), events.len(), "{events:?}");
+        }
+    }
+}
