@@ -23,16 +23,19 @@ const SCRIPT: &str = concat!(
     include_str!("../assets/sign-in.js"),
     include_str!("../assets/keys.js"),
     include_str!("../assets/rows.js"),
+    include_str!("../assets/dismiss.js"),
 );
 
 const STYLE: &str = concat!(
     include_str!("../assets/base.css"),
+    include_str!("../assets/output.css"),
     include_str!("../assets/timeline.css"),
     include_str!("../assets/graph.css"),
     include_str!("../assets/requests.css"),
     include_str!("../assets/now.css"),
     include_str!("../assets/processes.css"),
     include_str!("../assets/cluster.css"),
+    include_str!("../assets/usage.css"),
     include_str!("../assets/events.css"),
     include_str!("../assets/specs.css"),
 );
@@ -128,8 +131,9 @@ mod tests {
         let of = |wanted: &str| {
             colours.iter().find(|(name, _)| *name == wanted).unwrap_or_else(|| panic!("no --{wanted}")).1
         };
-        let on_them = ["text", "dim", "link", "good", "bad", "asks", "again", "runs", "stopped", "idle"]
-            .map(|name| (name, 4.5));
+        let on_them =
+            ["text", "dim", "link", "good", "bad", "asks", "again", "runs", "stopped", "idle", "cyan"]
+                .map(|name| (name, 4.5));
         for (name, ratio_min) in on_them.into_iter().chain([("edge", 3.0)]) {
             for below in ["back", "panel"] {
                 for theme in 0..2 {

@@ -129,17 +129,17 @@ proptest! {
         prop_assert_eq!(shown(title), text);
     }
 
-    /// Outputs may only add links to web pages.
+    /// Outputs may only add links to web pages, and colours.
     #[test]
     fn outputs_add_nothing_but_links(text in text(), address in "https?://[a-z\"'<>&]{1,20}") {
         let text = format!("{text}{address}{text}");
-        let lines = [OutputLine { at: None, text: &text, look: Some(Look::Bad) }];
+        let lines = [OutputLine { text: &text, look: Some(Look::Bad), ..OutputLine::default() }];
         let block = parts::output("log", &lines, html! {}, Some(&text), html! { (text) });
         let html = Page { title: String::new(), section: Section::Now, blocks: vec![block] }.content().0;
         let (_, lines) = html.split_once("aria-label=\"Output\">").unwrap();
         let (lines, _) = lines.split_once("<div class=\"end\">").unwrap();
         for tag in structure(lines).lines().filter(|tag| !tag.is_empty()) {
-            let is_known = ["div id= class=", "span", "/span", "/div", "a href= rel= target=", "/a"].contains(&tag);
+            let is_known = ["div id= class=", "span", "span class=", "/span", "/div", "a href= rel= target=", "/a"].contains(&tag);
             prop_assert!(is_known, "<{}> in {}", tag, lines);
         }
         let links = lines.matches("<a href=\"").count();

@@ -1,91 +1,158 @@
-//! The newest output of an index, from the cells on which its instances have run.
+//! The newest output of the instances on a page.
+//!
+//! An open page is rendered again every second. So the node keeps its merge, and each version of the page reads
+//! and searches only the new lines.
 
-use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
-use capstan_types::receptor::OutputLine;
-use capstan_ui::pages::process::{InstanceStep, Output, Past};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use capstan_model::{
+    lrp::{actual::ActualKey, guid::ProcessGuid},
+    time::Timestamp,
+};
+use capstan_types::cluster::{InstanceLine, LrpOutputRecord};
+use capstan_ui::pages::process::{Output, indices_around};
 
 use super::Reading;
 use crate::{
-    context::{
-        Context,
-        ports::{OutputFrom, ReadOutput},
+    context::output_query,
+    http::{
+        error::{ArchiveError, InputError},
+        query,
     },
-    http::error::OutputError,
-    ops,
+    ops::instance_output::{
+        last_matches,
+        merge::{Merge, MergeQuery},
+    },
 };
 
-/// The most cells whose output is read: the present one, and former ones.
-const CELLS_MAX: usize = 3;
+/// The most lines of output on the page.
+const LINES_MAX: usize = 200;
+/// The most merges that a node keeps.
+const TAILS_MAX: usize = 32;
+/// The most rounds of a merge for one version of a page.
+const ROUNDS_MAX: usize = 200;
+/// A merge that no page has used for this time starts again, instead of reading all lines since.
+const STALE_AFTER: Duration = Duration::from_secs(10);
 
-/// The last lines, the oldest first. If the present instance has written fewer, those of former ones on other
-/// cells come before them.
-pub(super) async fn newest(reading: &Reading, key: &ActualKey, past: &Past, lines_max: usize) -> Output {
-    let mut output = Output::default();
-    let mut nodes = nodes(reading, key, past);
-    if nodes.is_empty() {
-        match ops::instance_output::of_servers(&reading.api, &reading.view, &select(key, lines_max)).await {
-            Ok((node, _)) => nodes.push(node),
-            Err(error) => output.problem = Some(error.to_string()),
-        }
-    }
-    for (place, node) in nodes.into_iter().enumerate() {
-        let wanted = lines_max.saturating_sub(output.lines.len());
-        if wanted == 0 {
-            break;
-        }
-        match last(&reading.api, node, key, wanted).await {
-            Ok(mut lines) => {
-                lines.append(&mut output.lines);
-                output.lines = lines;
-            }
-            Err(error) if place == 0 => output.problem = Some(error.to_string()),
-            Err(error) => tracing::debug!(%node, %error, "the output of a former instance cannot be read"),
-        }
-    }
-    output
+/// The merges of the pages of a node. The one that was used last comes last.
+#[derive(Default)]
+pub(crate) struct Tails(Mutex<VecDeque<(MergeQuery, SharedTail)>>);
+
+type SharedTail = Arc<tokio::sync::Mutex<Option<Tail>>>;
+
+/// A merge, and its last lines.
+struct Tail {
+    merge: Merge,
+    used_at: Timestamp,
+    lines: Vec<InstanceLine>,
+    /// By index and node.
+    problems: BTreeMap<(u32, u64), String>,
 }
 
-/// The nodes with output of an index that answer, the present one first.
-fn nodes(reading: &Reading, key: &ActualKey, past: &Past) -> Vec<NodeId> {
-    let state = reading.view.state();
-    let placed = past.news.iter().rev().filter(|news| news.index == key.index);
-    let former = placed.filter_map(|news| match news.step {
-        InstanceStep::Placed { node } => Some(NodeId(node)),
-        _ => None,
-    });
-    let responses = |node: NodeId| {
-        state.lrps.cell_on(node).is_some_and(|cell| !cell.silent && !state.lrps.is_away(cell.incarnation))
+/// The output that the address selects: without `index` or with `all`, that of all instances on the page.
+pub(super) async fn selected(reading: &Reading, key: &ActualKey) -> Result<Output, InputError> {
+    let version = output_query::version(&reading.query)?;
+    let is_all = !query::has(&reading.query, "index") || query::bare_flag(&reading.query, "all")?;
+    let pattern = query::first(&reading.query, "grep").unwrap_or_default().into_owned();
+    let mut output =
+        Output { is_merged: is_all && version.is_none(), version, grep: pattern, ..Output::default() };
+    let indices =
+        if output.is_merged { indices_around(key.index) } else { key.index..key.index.saturating_add(1) };
+    // The page keeps its search field, so that the reader can correct the pattern.
+    let read = match (output_query::grep(&reading.query), version) {
+        (Err(error), _) => Err(error.to_string()),
+        (Ok(grep), None) => {
+            newest(reading, &key.guid, indices, grep, LINES_MAX).await.map_err(|error| error.to_string())
+        }
+        (Ok(grep), Some(_)) => {
+            let read = last_matches(&reading.api, &reading.view, key, version, LINES_MAX, grep).await;
+            read.map_err(|error| error.to_string()).map(|(node, lines)| {
+                let lines =
+                    lines.into_iter().map(|line| InstanceLine { index: key.index, node: node.0, line });
+                (lines.collect(), Vec::new())
+            })
+        }
     };
-    let mut nodes: Vec<NodeId> = Vec::new();
-    for node in
-        ops::instance_output::holder(state, key).into_iter().chain(former.filter(|node| responses(*node)))
-    {
-        if nodes.len() < CELLS_MAX && !nodes.contains(&node) {
-            nodes.push(node);
-        }
-    }
-    nodes
+    (output.lines, output.problems) = read.unwrap_or_else(|problem| (Vec::new(), vec![problem]));
+    Ok(output)
 }
 
-async fn last(
-    api: &Context,
-    node: NodeId,
-    key: &ActualKey,
+/// The last lines of these indices, the oldest first, and the reasons why some are missing.
+pub(super) async fn newest(
+    reading: &Reading,
+    guid: &ProcessGuid,
+    indices: Range<u32>,
+    grep: Option<String>,
     lines_max: usize,
-) -> Result<Vec<OutputLine>, OutputError> {
-    let mut selection = select(key, lines_max);
-    let mut lines = Vec::new();
-    loop {
-        let page = api.parts.output.read(node, selection.clone()).await?;
-        lines.extend(page.lines.iter().map(ops::instance_output::shown));
-        if page.is_last || lines.len() >= lines_max {
-            return Ok(lines);
+) -> Result<(Vec<InstanceLine>, Vec<String>), ArchiveError> {
+    let (guid, tail) = (guid.clone(), Some(lines_max as u64));
+    let query =
+        MergeQuery { guid: guid.clone(), indices, since: None, tail, stream: None, grep, follow: true };
+    let shared = reading.ui.tails.of(&query);
+    let mut kept = shared.lock().await;
+    let now = reading.api.parts.clock.wall();
+    let mut tail = match kept.take().filter(|tail| now.since(tail.used_at) < STALE_AFTER) {
+        Some(mut tail) => {
+            tail.merge.poll(&reading.view, now).await?;
+            tail
         }
-        selection.from = OutputFrom::Place(page.next);
+        None => {
+            let merge =
+                Merge::open(Arc::clone(&reading.api.parts.output), &reading.view, query, None, now).await?;
+            Tail { merge, used_at: now, lines: Vec::new(), problems: BTreeMap::new() }
+        }
+    };
+    tail.catch_up(lines_max).await;
+    tail.used_at = reading.api.parts.clock.wall();
+    let problems = tail.problems.iter().map(|((index, _), problem)| format!("{guid}/{index}: {problem}"));
+    let newest = (tail.lines.clone(), problems.collect());
+    // If the instances write faster than the page reads, the next version skips to their last lines.
+    *kept = tail.merge.is_caught_up().then_some(tail);
+    Ok(newest)
+}
+
+impl Tail {
+    async fn catch_up(&mut self, lines_max: usize) {
+        for _ in 0..ROUNDS_MAX {
+            if self.merge.is_caught_up() {
+                break;
+            }
+            for record in self.merge.next().await {
+                match record {
+                    LrpOutputRecord::Line(line) => self.lines.push(line),
+                    LrpOutputRecord::Unreadable { index, node, message } => {
+                        self.problems.insert((index, node), message);
+                    }
+                    LrpOutputRecord::Readable { index, node } => {
+                        self.problems.remove(&(index, node));
+                    }
+                    // A page has fewer instances than a merge may have.
+                    LrpOutputRecord::Truncated { .. }
+                    | LrpOutputRecord::Cursor { .. }
+                    | LrpOutputRecord::Unknown => {}
+                }
+            }
+            self.lines.drain(..self.lines.len().saturating_sub(lines_max));
+        }
     }
 }
 
-fn select(key: &ActualKey, lines_max: usize) -> ReadOutput {
-    let from = OutputFrom::Lines { since: None, tail: Some(lines_max as u64) };
-    ReadOutput { key: key.clone(), from, stream: None }
+impl Tails {
+    fn of(&self, query: &MergeQuery) -> SharedTail {
+        let mut tails = self.0.lock().expect("no holder of this lock panics");
+        let place = tails.iter().position(|(of, _)| of == query);
+        let entry =
+            place.and_then(|place| tails.remove(place)).unwrap_or_else(|| (query.clone(), Arc::default()));
+        let shared = Arc::clone(&entry.1);
+        tails.push_back(entry);
+        if tails.len() > TAILS_MAX {
+            tails.pop_front();
+        }
+        shared
+    }
 }

@@ -15,6 +15,7 @@
 //! changing while a user types in one.
 
 mod action;
+mod ansi;
 mod bar;
 mod heading;
 mod look;
@@ -25,10 +26,11 @@ mod time;
 pub(crate) use self::time::{COUNTED, ms_between};
 pub use self::{
     action::{Action, Field},
+    ansi::plain,
     bar::bar,
     heading::{Tab, find, head, tabs},
     look::{Look, badge, icon},
     notice::{command, copy_link, empty, failure, problem},
-    output::{OutputLine, output},
+    output::{OutputLine, coloured, output, output_with_search},
     time::{at, clock, counted, duration, since, took, until},
 };

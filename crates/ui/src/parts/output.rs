@@ -1,20 +1,23 @@
 //! A panel with the output of a job or an instance.
 
-use std::{borrow::Cow, collections::HashMap};
+use std::collections::HashMap;
 
 use capstan_types::spin_cycle::UtcTime;
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Look, clock};
+use super::{Look, ansi, clock};
 use crate::page::{Block, Row};
 
 /// A line of an output.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct OutputLine<'a> {
     /// When it was written; `None` if that is not known.
     pub at: Option<UtcTime>,
+    /// Its writer, if the panel has several.
+    pub instance: Option<&'a str>,
     pub text: &'a str,
+    pub is_stderr: bool,
     /// [`Look::Bad`] for errors; [`Look::Idle`] for lines that the page adds, such as the end of an instance.
     pub look: Option<Look>,
 }
@@ -25,16 +28,36 @@ pub struct OutputLine<'a> {
 /// `tools` are more controls above the lines, `raw` is the address of the whole output, and `end` says below
 /// the lines whether more will come.
 pub fn output(id: &str, lines: &[OutputLine<'_>], tools: Markup, raw: Option<&str>, end: Markup) -> Block {
+    let tools = html! {
+        (tools)
+        input type="search" id={ (id) "-filter" } data-filter placeholder="Filter lines"
+            aria-label="Filter lines";
+    };
+    output_with_search(id, lines, tools, raw, end)
+}
+
+/// As [`output`], for `tools` that have their own search field.
+pub fn output_with_search(
+    id: &str,
+    lines: &[OutputLine<'_>],
+    tools: Markup,
+    raw: Option<&str>,
+    end: Markup,
+) -> Block {
     // The oldest lines leave the panel, so a line is named by its content instead of its number.
     let mut copies: HashMap<u64, u32> = HashMap::new();
     let rows = lines.iter().map(|line| {
-        let hash = xxh3_64(format!("{:?} {}", line.at, line.text).as_bytes()) >> 32;
+        let hash =
+            xxh3_64(format!("{:?} {}{}", line.at, line.instance.unwrap_or_default(), line.text).as_bytes())
+                >> 32;
         let copy = copies.entry(hash).and_modify(|copy| *copy += 1).or_insert(0);
         let id = format!("{id}-{hash:08x}-{copy}");
         let markup = html! {
             div id=(id) class=[line.look.map(Look::class)] {
                 @if let Some(at) = line.at { time data-at=(at) { (clock(at)) } }
-                span { (linked(&plain(line.text))) }
+                @if let Some(instance) = line.instance { b.instance { (instance) } }
+                @if line.is_stderr { abbr title="standard error" { "err" } }
+                span { (coloured(line.text)) }
             }
         };
         Row::new(id, markup)
@@ -44,8 +67,6 @@ pub fn output(id: &str, lines: &[OutputLine<'_>], tools: Markup, raw: Option<&st
             div.output {
                 div.tools {
                     (tools)
-                    input type="search" id={ (id) "-filter" } data-filter placeholder="Filter lines"
-                        aria-label="Filter lines";
                     label.plain { input.wrap type="checkbox" id={ (id) "-wrap" } checked; "Wrap" }
                     button.plain type="button" data-copy-lines { "Copy" }
                     @if let Some(raw) = raw { a href=(raw) { "Raw" } }
@@ -59,24 +80,14 @@ pub fn output(id: &str, lines: &[OutputLine<'_>], tools: Markup, raw: Option<&st
     })
 }
 
-/// The text without the sequences that colour it in a terminal.
-fn plain(text: &str) -> Cow<'_, str> {
-    if !text.contains('\x1b') {
-        return Cow::Borrowed(text);
+/// Output with its colours, and with links where it has the address of a web page.
+pub fn coloured(text: &str) -> Markup {
+    html! {
+        @for (style, piece) in ansi::pieces(text) {
+            @let classes = style.classes();
+            @if classes.is_empty() { (linked(&piece)) } @else { span class=(classes) { (linked(&piece)) } }
+        }
     }
-    let mut plain = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, sequence)) = rest.split_once('\x1b') {
-        plain.push_str(before);
-        rest = sequence.strip_prefix('[').map_or(sequence, |sequence| {
-            // Parameters, and then the character that ends the sequence.
-            let mut end = sequence.trim_start_matches(|c: char| (' '..='?').contains(&c)).chars();
-            end.next();
-            end.as_str()
-        });
-    }
-    plain.push_str(rest);
-    Cow::Owned(plain)
 }
 
 /// The text, with links where it has the address of a web page.
@@ -141,23 +152,23 @@ mod tests {
     }
 
     #[test]
-    fn colours_of_terminals_are_left_out() {
-        let cases = [
-            ("plain", "plain"),
-            ("\x1b[1;31mred\x1b[0m end", "red end"),
-            ("\x1b[2K\x1b]0;", "]0;"),
-            ("cut\x1b[3", "cut"),
-            ("\x1b[mä\x1b[", "ä"),
-        ];
-        for (text, expected) in cases {
-            assert_eq!(plain(text), expected);
-        }
+    fn a_line_has_its_instance_its_stream_and_its_colours() {
+        let text = "\x1b[31m<b>\x1b[0m end";
+        let lines = [OutputLine { instance: Some("web/1"), text, is_stderr: true, ..OutputLine::default() }];
+        let blocks = vec![output("log", &lines, html! {}, None, html! {})];
+        let html = Page { title: String::new(), section: Section::Requests, blocks }.content().0;
+        let expected = concat!(
+            r#"<b class="instance">web/1</b><abbr title="standard error">err</abbr>"#,
+            r#"<span><span class="ansi-red">&lt;b&gt;</span> end</span>"#,
+        );
+        assert!(html.contains(expected), "{html}");
     }
 
     #[test]
     fn new_lines_are_added_and_no_line_is_replaced() {
         let page = |lines: &[&str]| {
-            let lines: Vec<_> = lines.iter().map(|text| OutputLine { at: None, text, look: None }).collect();
+            let lines: Vec<_> =
+                lines.iter().map(|text| OutputLine { text, ..OutputLine::default() }).collect();
             let block = output("log", &lines, html! {}, None, html! {});
             Page { title: "t".to_owned(), section: Section::Requests, blocks: vec![block] }
         };

@@ -1,48 +1,120 @@
-//! The output of an index. It continues after a restart of the instance, with a line at that place.
+//! The output of all instances on the page, or of one. It continues after a restart of an instance, with a line
+//! at that place.
 
-use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState, spin_cycle::UtcTime};
+use capstan_types::{
+    cluster::{ExplainedRecord, InstanceLine},
+    receptor::{ActualLrpState, OutputStream},
+    spin_cycle::UtcTime,
+};
 use maud::{Markup, html};
 
-use super::{Process, past::InstanceStep};
+use super::{Process, indices_around, past::InstanceStep};
 use crate::{
     page::Block,
-    pages::text::shortened,
-    parts::{Look, OutputLine, failure, output},
+    pages::text::{address, shortened},
+    parts::{Look, OutputLine, failure, output_with_search},
 };
 
 /// The longest line, in characters.
 const LINE_CHARS_MAX: usize = 1_000;
+/// The most problems of cells below the lines.
+const PROBLEMS_MAX: usize = 5;
+
+/// The output that the address of the page selects.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Output {
+    /// Whether it is that of all instances on the page, or only of [`Process::index`].
+    pub is_merged: bool,
+    /// Only lines of the last instance that ran this version.
+    pub version: Option<u32>,
+    /// The pattern of the search; empty for all lines.
+    pub grep: String,
+    /// The newest lines, the oldest first.
+    pub lines: Vec<InstanceLine>,
+    /// Why lines are missing.
+    pub problems: Vec<String>,
+}
 
 /// A line with its own text.
 struct Line {
     at: UtcTime,
+    instance: String,
     text: String,
+    is_stderr: bool,
     look: Option<Look>,
 }
 
 pub(super) fn block(shown: &Process) -> Block {
-    let (guid, index) = (&shown.explanation.process_guid, shown.index);
+    let (guid, index, output) = (&shown.explanation.process_guid, shown.index, &shown.output);
     let lines = lines(shown);
     let lines: Vec<OutputLine<'_>> = lines
         .iter()
-        .map(|line| OutputLine { at: Some(line.at), text: &line.text, look: line.look })
+        .map(|line| OutputLine {
+            at: Some(line.at),
+            instance: output.is_merged.then_some(line.instance.as_str()),
+            text: &line.text,
+            is_stderr: line.is_stderr,
+            look: line.look,
+        })
         .collect();
-    let tools = html! { h2 id="output" { "Output of " (guid) "/" (index) } };
-    let raw = format!("/v1/actual_lrps/{guid}/index/{index}/logs");
-    output(&format!("out-{index}"), &lines, tools, Some(&raw), end(shown, lines.is_empty()))
+    let grep = ("grep", output.grep.as_str());
+    let (id, raw) = if output.is_merged {
+        let first = indices_around(index).start.to_string();
+        let path = format!("/cluster/v1/lrps/{guid}/output");
+        ("out-merged".to_owned(), address(&path, &[("first_index", first.as_str()), grep]))
+    } else {
+        let version = output.version.map(|version| version.to_string()).unwrap_or_default();
+        let path = format!("/v1/actual_lrps/{guid}/index/{index}/logs");
+        (format!("out-{index}"), address(&path, &[("version", version.as_str()), grep]))
+    };
+    output_with_search(&id, &lines, tools(shown), Some(&raw), end(shown, lines.is_empty()))
+}
+
+/// The heading, the way to all instances, and the search field.
+fn tools(shown: &Process) -> Markup {
+    let (guid, index, output) = (&shown.explanation.process_guid, shown.index, &shown.output);
+    let (path, indices) = (format!("/ui/processes/{guid}"), indices_around(index));
+    let is_paged = shown.explanation.records.iter().any(|record| !indices.contains(&record.index));
+    let index_text = index.to_string();
+    let all =
+        address(&path, &[("index", index_text.as_str()), ("all", "true"), ("grep", output.grep.as_str())]);
+    html! {
+        h2 id="output" {
+            "Output of " (guid)
+            @if !output.is_merged { "/" (index) }
+            @else if is_paged { "/" (indices.start) " to " (indices.end - 1) }
+            @if let Some(version) = output.version { ", version " (version) }
+        }
+        @if !output.is_merged { a href={ (all) "#output" } { "All instances" } }
+        form action={ (path) "#output" } role="search" aria-label="Output" {
+            input type="hidden" name="index" value=(index);
+            @if output.is_merged { input type="hidden" name="all" value="true"; }
+            @if let Some(version) = output.version { input type="hidden" name="version" value=(version); }
+            input type="search" id="find-grep" name="grep" value=(output.grep) placeholder="Search (regex)"
+                aria-label="Search the output with a regular expression";
+        }
+    }
 }
 
 /// The newest lines, and the starts and ends of instances among them.
 fn lines(shown: &Process) -> Vec<Line> {
-    let written = shown.output.lines.iter().map(|line| Line {
+    let (guid, output) = (&shown.explanation.process_guid, &shown.output);
+    let written = output.lines.iter().map(|InstanceLine { index, line, .. }| Line {
         at: line.at,
+        instance: format!("{}/{index}", shortened(guid, 20)),
         text: shortened(&line.text, LINE_CHARS_MAX),
+        is_stderr: line.stream == OutputStream::Stderr,
         look: None,
     });
     let mut lines: Vec<Line> = written.collect();
+    if !output.grep.is_empty() {
+        return lines;
+    }
     let first = lines.first().map(|line| line.at);
-    let is_among_them = |at: UtcTime| first.is_none_or(|first| first <= at);
-    for news in shown.past.of(shown.index).filter(|news| is_among_them(news.at)) {
+    let of_instances = shown.past.news.iter().filter(|news| output.is_merged || news.index == shown.index);
+    let of_instances =
+        of_instances.filter(|news| output.version.is_none_or(|version| news.version == version));
+    for news in of_instances.filter(|news| first.is_none_or(|first| first <= news.at)) {
         let (text, look) = match &news.step {
             InstanceStep::Wanted | InstanceStep::Healthy => continue,
             InstanceStep::Placed { node } => {
@@ -54,22 +126,32 @@ fn lines(shown: &Process) -> Vec<Line> {
             InstanceStep::Crashed { reason } => (format!("── ended: {reason}"), Look::Bad),
             InstanceStep::Ended => ("── stopped".to_owned(), Look::Idle),
         };
-        lines.push(Line { at: news.at, text, look: Some(look) });
+        let instance = format!("{}/{}", shortened(guid, 20), news.index);
+        lines.push(Line { at: news.at, instance, text, is_stderr: false, look: Some(look) });
     }
     // Of lines with the same time, the output of the instance comes first.
     lines.sort_by_key(|line| line.at);
     lines
 }
 
-/// Whether more lines will come.
+/// What is missing, and whether more lines will come.
 fn end(shown: &Process, is_empty: bool) -> Markup {
-    let mut records = shown.explanation.records.iter();
+    let output = &shown.output;
+    let is_shown = |record: &&ExplainedRecord| {
+        record.index == shown.index && output.version.is_none_or(|version| record.version == version)
+    };
     // If the index has two records, the running instance is the last one.
-    let record = records.rfind(|record| record.index == shown.index);
+    let record = shown.explanation.records.iter().rfind(is_shown);
+    let more = output.problems.len().saturating_sub(PROBLEMS_MAX);
     html! {
-        @if let Some(problem) = &shown.output.problem { (failure(problem)) }
-        @if is_empty { "Nothing was written yet. " }
-        (next(record))
+        @for problem in output.problems.iter().take(PROBLEMS_MAX) { (failure(problem)) }
+        @if more > 0 { (more) " more cannot be read. " }
+        @if is_empty && output.problems.is_empty() {
+            @if !output.grep.is_empty() { "No line matches. " }
+            @else if output.version.is_some() { "No output of this version is left. " }
+            @else { "Nothing was written yet. " }
+        }
+        @if output.is_merged { "New lines appear here." } @else { (next(record)) }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use capstan_types::{
     cluster::{JobOutputLine, JobTry},
+    receptor::OutputStream,
     spin_cycle::UtcTime,
 };
 use maud::html;
@@ -25,8 +26,8 @@ const TRIES_MAX: usize = 20;
 /// The longest line of output, in characters.
 const LINE_CHARS_MAX: usize = 1_000;
 
-/// A line with its own text.
-type Line = (Option<UtcTime>, String, Option<Look>);
+/// A line with its own text, and whether it is from standard error.
+type Line = (Option<UtcTime>, String, Option<Look>, bool);
 
 /// The tries whose output the page shows, in its order.
 pub(super) fn wanted<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
@@ -43,9 +44,11 @@ pub(super) fn block(shown: &Shown, address: &Address, bytes_max: usize) -> Block
     for (tried, read) in tries.iter().zip(&shown.outputs) {
         lines.extend(of_try(tried, names.get(&tried.job).unwrap_or(&tried.job), read));
     }
-    let first = first_fitting(lines.iter().map(|(_, text, _)| &**text), bytes_max);
-    let fitting: Vec<OutputLine<'_>> =
-        lines[first..].iter().map(|(at, text, look)| OutputLine { at: *at, text, look: *look }).collect();
+    let first = first_fitting(lines.iter().map(|(_, text, ..)| &**text), bytes_max);
+    let fitting: Vec<OutputLine<'_>> = lines[first..]
+        .iter()
+        .map(|&(at, ref text, look, is_stderr)| OutputLine { at, instance: None, text, is_stderr, look })
+        .collect();
     let older = shown.tries.len().saturating_sub(address.from + tries.len());
     let from = |from: usize| Address { from, ..address.clone() };
     let tools = html! {
@@ -66,11 +69,12 @@ fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>)
     let written: Vec<Line> = match read {
         Ok(read) => {
             let line = |line: &JobOutputLine| {
-                (line.at, shortened(&line.text, LINE_CHARS_MAX), line_look(tried, line))
+                let is_stderr = line.stream == OutputStream::Stderr;
+                (line.at, shortened(&line.text, LINE_CHARS_MAX), line_look(tried, line), is_stderr)
             };
             read.iter().map(line).collect()
         }
-        Err(reason) => vec![(None, reason.clone(), Some(Look::Bad))],
+        Err(reason) => vec![(None, reason.clone(), Some(Look::Bad), false)],
     };
     let has_failed = is_failure(tried);
     if written.is_empty() && !has_failed {
@@ -79,7 +83,7 @@ fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>)
     let (look, why) =
         if has_failed { (Look::Bad, format!(": {}", reason(tried))) } else { (Look::Idle, String::new()) };
     let head = format!("── {name}, try {} {}{why}", tried.try_no, state_word(&tried.state));
-    let head = (Some(tried.finished_at.unwrap_or(tried.started_at)), head, Some(look));
+    let head = (Some(tried.finished_at.unwrap_or(tried.started_at)), head, Some(look), false);
     [head].into_iter().chain(written).collect()
 }
 
@@ -113,7 +117,7 @@ mod tests {
         let written = Ok(vec![serde_json::from_value(line).unwrap()]);
         let failed = of_try(&tried("a", 2, "FAIL", 0, Some(10)), "a for b", &written);
         let lines: Vec<(&str, Option<Look>)> =
-            failed.iter().map(|(_, text, look)| (&**text, *look)).collect();
+            failed.iter().map(|(_, text, look, _)| (&**text, *look)).collect();
         let head = "── a for b, try 2 failed: exit status 1";
         assert_eq!(lines, [(head, Some(Look::Bad)), ("no route", Some(Look::Bad))]);
     }

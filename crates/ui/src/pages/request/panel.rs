@@ -202,7 +202,13 @@ fn lines(shown: &Shown, tried: &JobTry, address: &Address, bytes_max: usize) -> 
     let lines: Vec<OutputLine<'_>> = chosen[first..]
         .iter()
         .zip(&texts[first..])
-        .map(|(line, text)| OutputLine { at: line.at, text, look: line_look(tried, line) })
+        .map(|(line, text)| OutputLine {
+            at: line.at,
+            instance: None,
+            text,
+            is_stderr: line.stream == OutputStream::Stderr,
+            look: line_look(tried, line),
+        })
         .collect();
     let request = &shown.request.id;
     let raw = format!("/cluster/v1/requests/{request}/jobs/{}/output?try={}", tried.job, tried.try_no);
