@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use capstan_types::{DesiredLrpCreate, OwnMembers, member_names, short::ShortForms};
+
 use super::{
     StepsReader, files,
     visible::{EndedSteps, Visible},
@@ -10,6 +12,7 @@ use crate::{
     spec::{
         Level, Rule, Wait,
         decode::Reader,
+        did_you_mean,
         options::Call,
         strict::Fields,
         words::shown,
@@ -18,6 +21,9 @@ use crate::{
     steps::{Action, Data, Scope, Template},
     workflow::job::runs_process,
 };
+
+pub(super) const COMPOSE_RECIPE: &str =
+    "write run: capstan compose up, as in docs/guides/compose.md#deploying-from-a-pipeline";
 
 /// A step has one of these keys.
 pub const ACTIONS: [&str; 8] = ["run", "http", "approve", "sleep", "apply", "uses", "request", "steps"];
@@ -140,7 +146,13 @@ impl StepsReader<'_, '_> {
 
     fn apply(&mut self, tree: &Tree, visible: &Visible) -> Action {
         let manifest = match (&tree.value, tree.get("file")) {
-            (Value::Mapping(_), None) => Some(self.data(tree, "apply", visible)),
+            (Value::Mapping(_), None) => {
+                let manifest = self.data(tree, "apply", visible);
+                if let Err(reason) = check_manifest(&manifest) {
+                    self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
+                }
+                Some(manifest)
+            }
             (_, None) => self.manifest(tree),
             (_, Some(file)) => {
                 let fields = self.reader.fields(tree, "apply", &["file", "set"], &[]);
@@ -173,10 +185,10 @@ impl StepsReader<'_, '_> {
             let read = yaml::read(text).map_err(|malformed| malformed.to_string())?;
             let mut reader = Reader::new(&read.source, Level::Error);
             let manifest = reader.data(&read.tree, "the manifest", None);
-            reader
-                .problems
-                .pop()
-                .map_or(Ok(manifest), |problem| Err(format!("line {}: {}", problem.at.line, problem.message)))
+            match reader.problems.pop() {
+                Some(problem) => Err(format!("line {}: {}", problem.at.line, problem.message)),
+                None => check_manifest(&manifest).map(|()| manifest),
+            }
         });
         read.inspect_err(|reason| {
             self.reader.fail(Rule::P7, file.at, format!("'{}': {reason}", shown(&name)));
@@ -213,6 +225,25 @@ impl StepsReader<'_, '_> {
             self.reader.mentions.job_types.push(call);
         }
         Action::Job { job_type: called, args: Data::Mapping(args) }
+    }
+}
+
+/// Checks only the names of the top-level fields. The job checks the values, which `set` may still change.
+fn check_manifest(manifest: &Data) -> Result<(), String> {
+    let known =
+        [member_names::<ShortForms>(), member_names::<DesiredLrpCreate>(), member_names::<OwnMembers>()]
+            .concat();
+    let names: Vec<&str> = manifest.fields().iter().map(|(name, _)| &**name).collect();
+    if names.contains(&"services") {
+        return Err(format!("this is a compose file, not a manifest; {COMPOSE_RECIPE}"));
+    }
+    match names.iter().copied().find(|name| !known.contains(name)) {
+        Some(name) => {
+            let near = did_you_mean(name, known.iter().copied());
+            Err(format!("a manifest has no field '{}'{near}", shown(name)))
+        }
+        None if names.is_empty() => Err("expected a manifest such as {name: web, image: nginx}".to_owned()),
+        None => Ok(()),
     }
 }
 

@@ -52,7 +52,7 @@ pub const OPTION_KEYS: [&str; 22] = [
     "everywhere",
     "skip_down",
 ];
-const HABITS: [(&[&str], &str); 15] = [
+const HABITS: [(&[&str], &str); 16] = [
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
     (&["script", "command", "cmd", "commands"], "write 'run'"),
     (&["when", "condition", "preconditions"], "write if: args.NAME == 'value'"),
@@ -73,6 +73,7 @@ const HABITS: [(&[&str], &str); 15] = [
     (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
     (&["runs-on", "tags", "nodeSelector", "agent", "hosts"], "write where: {LABEL: VALUE}, or 'everywhere'"),
     (&["container"], "write image: NAME:TAG"),
+    (&["compose", "docker-compose", "stack"], super::action::COMPOSE_RECIPE),
     (&["concurrency", "synchronization", "mutex"], "write lock: NAME"),
 ];
 
