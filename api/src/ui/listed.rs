@@ -3,10 +3,7 @@
 //! Both need the whole job chain, which takes long to read. So the node remembers the facts that do not
 //! change.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::sync::Arc;
 
 use capstan_model::{
     archive::{self, ArchiveCursor, Filter, JobLog, Page},
@@ -24,17 +21,17 @@ use capstan_model::{
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::RequestOutline;
 use capstan_ui::pages::{
+    crash::FailedDeploy,
     request::first_failed,
     requests::{FailedJob, Failure, JobCounts, ListedRequest},
     text::{readable, shortened},
 };
 
+use super::recent::Recent;
 use crate::ops::requests::{outline::outline, shapes};
 
 /// The most steps of one search. Each takes about ten milliseconds.
 const STEPS_MAX: usize = 10;
-/// The most requests that are remembered since the last clearing. As many older ones may be left.
-const REMEMBERED_MAX: usize = 500;
 /// The longest list of args, in characters.
 const ARGS_CHARS_MAX: usize = 200;
 /// The longest line of an output or an error, in characters.
@@ -73,8 +70,8 @@ pub(crate) fn find(
 #[derive(Default)]
 pub(crate) struct Remembered {
     /// Of live requests: whether an author wrote the job at each place of the chain.
-    written: Recent<Box<[bool]>>,
-    ended: Recent<Ended>,
+    written: Recent<RequestId, Box<[bool]>>,
+    ended: Recent<RequestId, Ended>,
 }
 
 /// The facts about a finished request that its summary does not have.
@@ -233,7 +230,9 @@ fn failure(
         element: element(outline, place),
         try_no: detail.jobs[place.0 as usize].try_no.0,
     });
-    Ok(Failure { job: step.or(job), reason, output: log.as_ref().map(last_lines).unwrap_or_default() })
+    let output = log.as_ref().map(last_lines).unwrap_or_default();
+    let deploy = log.as_ref().and_then(|log| FailedDeploy::find(log.stdout.text().lines()));
+    Ok(Failure { job: step.or(job), reason, output, deploy })
 }
 
 /// Why a try failed, in one line.
@@ -267,66 +266,9 @@ pub(super) fn element(outline: &Outline, job: JobPlace) -> String {
     names.join(", ")
 }
 
-/// Values that were used lately.
-struct Recent<T>(Mutex<Generations<T>>);
-
-struct Generations<T> {
-    new: BTreeMap<RequestId, Arc<T>>,
-    /// Dropped when `new` is full again.
-    old: BTreeMap<RequestId, Arc<T>>,
-}
-
-impl<T> Default for Recent<T> {
-    fn default() -> Self {
-        Self(Mutex::new(Generations { new: BTreeMap::new(), old: BTreeMap::new() }))
-    }
-}
-
-impl<T> Recent<T> {
-    fn get(&self, id: RequestId) -> Option<Arc<T>> {
-        let mut generations = self.lock();
-        if let Some(known) = generations.new.get(&id) {
-            return Some(Arc::clone(known));
-        }
-        let known = generations.old.remove(&id)?;
-        Some(generations.add(id, known))
-    }
-
-    fn add(&self, id: RequestId, value: T) -> Arc<T> {
-        self.lock().add(id, Arc::new(value))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Generations<T>> {
-        self.0.lock().expect("no holder of this lock panics")
-    }
-}
-
-impl<T> Generations<T> {
-    fn add(&mut self, id: RequestId, value: Arc<T>) -> Arc<T> {
-        if self.new.len() >= REMEMBERED_MAX {
-            self.old = std::mem::take(&mut self.new);
-        }
-        self.new.insert(id, Arc::clone(&value));
-        value
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn values_stay_as_long_as_they_are_used() {
-        let id = |number: usize| RequestId::from_parts(7, (number as u64).to_be_bytes());
-        let recent = Recent::default();
-        for number in 0..5 * REMEMBERED_MAX {
-            recent.add(id(number), number);
-            assert_eq!(recent.get(id(0)).as_deref(), Some(&0), "after {number} others");
-        }
-        assert_eq!(recent.get(id(1)), None);
-        let generations = recent.lock();
-        assert!(generations.new.len() + generations.old.len() <= 2 * REMEMBERED_MAX);
-    }
 
     #[test]
     fn only_jobs_of_an_author_count() {

@@ -6,7 +6,7 @@
 //! * `pages` is the table of pages. `around` has the facts about this node that all pages show.
 //! * `live` streams the changes of an open page. `open_pages` has the newest version of each, which its
 //!   readers share, and `pace` bounds the time that they take.
-//! * `listed` has the facts that lists show about requests, and `updates` those about updates of processes.
+//! * `listed` has the facts that lists show about requests, and `failed_version` the output of a failed update.
 //! * `csp` adds the headers that protect the pages, and `error` shows errors.
 
 mod access;
@@ -15,8 +15,11 @@ mod cluster;
 mod csp;
 pub(crate) mod error;
 mod events;
+mod failed_version;
+mod hosts;
 mod listed;
 mod live;
+mod manifest;
 mod named;
 mod node;
 mod now;
@@ -25,11 +28,12 @@ mod pace;
 mod pages;
 mod process;
 mod processes;
+mod recent;
 mod request;
 mod requests;
 mod specs;
 mod start;
-mod updates;
+mod tasks;
 mod variables;
 
 use std::{sync::Arc, time::Duration};
@@ -49,10 +53,12 @@ use tokio::time::timeout;
 
 use self::{
     around::{Watch, around},
+    failed_version::FailedVersions,
+    hosts::Hosts,
     listed::Remembered,
     open_pages::OpenPages,
     pages::Screen,
-    process::Pasts,
+    process::{Pasts, Tails},
 };
 pub(crate) use self::{csp::guard, live::follow};
 use crate::{
@@ -79,13 +85,25 @@ pub(crate) struct Ui {
     open_pages: OpenPages,
     watch: Watch,
     listed: Remembered,
+    failed_versions: FailedVersions,
     pasts: Pasts,
+    tails: Tails,
+    hosts: Hosts,
 }
 
 impl Ui {
     pub(crate) fn new(api: Arc<Context>) -> Self {
         let (open_pages, watch) = (OpenPages::new(), Watch::new());
-        Self { api, open_pages, watch, listed: Remembered::default(), pasts: Pasts::default() }
+        Self {
+            api,
+            open_pages,
+            watch,
+            listed: Remembered::default(),
+            failed_versions: FailedVersions::default(),
+            pasts: Pasts::default(),
+            tails: Tails::default(),
+            hosts: Hosts::default(),
+        }
     }
 }
 

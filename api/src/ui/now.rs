@@ -9,7 +9,9 @@ use capstan_model::{
     archive::{self as model, Filter},
     auth::Operation,
     ids::RequestId,
+    lrp::version,
     rows::LoadError,
+    state::State,
     time::Timestamp,
     workflow::{
         request::{LiveRequest, RequestState},
@@ -18,24 +20,23 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
-    cluster::{ClusterStatus, UpdateStage},
+    cluster::{ClusterStatus, LrpSummary, UpdateStage},
     doctor::{self, Finding, Problem},
     input::when,
 };
 use capstan_ui::{
     page::Page,
     pages::{
-        now::{self as ui, Approval, Counted, Day, Hour, ListedUpdate, Now, SHOWN_MAX},
+        now::{self as ui, Approval, Counted, Day, Hour, ListedLrp, ListedUpdate, Now, SHOWN_MAX},
         requests::ListedRequest,
     },
 };
-use futures::future::join;
+use futures::future::{join, join_all};
 
 use super::{
-    Reading,
+    Reading, failed_version,
     listed::{self, Found, Remembered, find},
     request::{acl, format_of},
-    updates,
 };
 use crate::{
     context::archive,
@@ -44,7 +45,7 @@ use crate::{
         query,
         times::{timestamp, utc},
     },
-    ops::{self, nodes, requests::approvals},
+    ops::{self, lrps::updates, nodes, requests::approvals},
 };
 
 /// The default of the parameter `since`.
@@ -54,6 +55,8 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 const HOURS: usize = 24;
 /// The most items of each kind that are counted.
 const COUNTED_MAX: usize = 500;
+/// The most failed updates whose output is read: the newest ones.
+const OUTPUTS_MAX: usize = 10;
 
 /// The parts of the page about requests.
 struct OfRequests {
@@ -80,10 +83,11 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         findings.retain(|finding| finding.code != Problem::UnplacedInstances);
     }
     let has_more_lrps = lrps.len() == COUNTED_MAX;
+    let lrps = lrps.into_iter().filter_map(|lrp| listed_lrp(reading.view.state(), lrp)).collect();
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
-        updates: open_updates(reading, failed_since),
+        updates: open_updates(reading, failed_since).await,
         failed,
         since,
         lrps: Counted::of(lrps, has_more_lrps),
@@ -101,20 +105,36 @@ async fn findings(reading: &Reading) -> Vec<Finding> {
     doctor::findings(&statuses, reading.now)
 }
 
-/// The updates that need a person. Those that wait for a promotion come first.
-fn open_updates(reading: &Reading, failed_since: Timestamp) -> Counted<ListedUpdate> {
+fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
+    let epoch = state.lrps.desired(&summary.process_guid)?.tag.epoch;
+    let version = state.lrps.rollout(&summary.process_guid).map_or(version::FIRST, |rollout| rollout.wanted);
+    Some(ListedLrp { summary, version, epoch })
+}
+
+/// The updates that need a person: those that wait for a promotion, then the newest failures.
+async fn open_updates(reading: &Reading, failed_since: Timestamp) -> Counted<ListedUpdate> {
     let refused = reading.refusal(Operation::WriteLrps, None);
-    let open = updates::waiting_or_failed(reading.view.state(), failed_since).take(COUNTED_MAX);
-    let listed = open.map(|(desired, update)| ListedUpdate {
+    let mut open: Vec<_> =
+        updates::waiting_or_failed(reading.view.state(), failed_since).take(COUNTED_MAX).collect();
+    let is_waiting = |stage: UpdateStage| stage == UpdateStage::Waiting;
+    open.sort_by_key(|(_, update)| {
+        Reverse((is_waiting(update.stage), update.failed.as_ref().map(|failed| failed.at)))
+    });
+    let waiting = open.iter().filter(|(_, update)| is_waiting(update.stage)).count();
+    let mut reads = Vec::new();
+    for (desired, update) in open.iter().take(SHOWN_MAX.min(waiting + OUTPUTS_MAX)) {
+        reads.push(failed_version::last_lines(reading, desired, update));
+    }
+    let mut last_lines = join_all(reads).await.into_iter();
+    let has_more = open.len() == COUNTED_MAX;
+    let listed = open.into_iter().map(|(desired, update)| ListedUpdate {
         process_guid: desired.guid.to_string(),
         domain: desired.definition.domain.to_string(),
         update,
+        last_lines: last_lines.next().unwrap_or_default(),
         refused: refused.clone(),
     });
-    let mut listed: Vec<ListedUpdate> = listed.collect();
-    listed.sort_by_key(|listed| listed.update.stage != UpdateStage::Waiting);
-    let has_more = listed.len() == COUNTED_MAX;
-    Counted::of(listed, has_more)
+    Counted::of(listed.collect(), has_more)
 }
 
 /// The approvals of all requests, and the cursor behind those on the page.

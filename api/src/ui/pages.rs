@@ -11,11 +11,12 @@ use capstan_model::{
 use capstan_ui::page::{Page, Section};
 
 use super::{
-    Reading, access, cluster, events, named, node, now, process, processes, request, requests, specs, start,
-    variables,
+    Reading, access, cluster, events, manifest, named, node, now, process, processes, request, requests,
+    specs, start, tasks, variables,
 };
 use crate::http::{
     error::{ApiError, InputError},
+    query,
     request::decode_segment,
 };
 
@@ -35,6 +36,8 @@ pub(super) enum Screen {
     Start(String),
     Processes,
     Process(String),
+    Tasks,
+    Task(String),
     Cluster,
     Node(String),
     Events,
@@ -65,6 +68,8 @@ impl Screen {
             ("start", Some(request_type)) => Self::Start(request_type),
             ("processes", None) => Self::Processes,
             ("processes", Some(guid)) => Self::Process(guid),
+            ("tasks", None) => Self::Tasks,
+            ("tasks", Some(guid)) => Self::Task(guid),
             ("cluster", None) => Self::Cluster,
             ("nodes", Some(id)) => Self::Node(id),
             ("events", None) => Self::Events,
@@ -85,7 +90,9 @@ impl Screen {
             Self::Requests | Self::Request(_) | Self::Start(_) => Section::Requests,
             Self::Processes | Self::Process(_) => Section::Processes,
             Self::Cluster | Self::Node(_) => Section::Cluster,
-            Self::Events
+            Self::Tasks
+            | Self::Task(_)
+            | Self::Events
             | Self::Specs
             | Self::Triggers
             | Self::Variables
@@ -104,6 +111,8 @@ impl Screen {
             Self::Now
             | Self::Processes
             | Self::Process(_)
+            | Self::Tasks
+            | Self::Task(_)
             | Self::Cluster
             | Self::Node(_)
             | Self::Events
@@ -130,13 +139,18 @@ impl Screen {
         };
         match self {
             Self::Now => requests() || lrps() || nodes(),
-            // With `?start`, the page lists the requests that the specs define.
-            Self::Requests => requests() || now.specs != before.specs,
+            Self::Requests => {
+                // With `?start`, the page lists the requests that the specs define. Its field also finds names.
+                let names = |state: &State| (state.lrps.desired_len(), state.tasks.len());
+                let has_same_names = names(now) == names(before) && now.labels.is_unchanged(&before.labels);
+                requests() || now.specs != before.specs || !has_same_names
+            }
             Self::Request(id) => {
                 let live = |state: &State| live_request(state, id).map(ptr::from_ref);
                 live(now) != live(before)
             }
             Self::Processes | Self::Process(_) => lrps(),
+            Self::Tasks | Self::Task(_) => !now.tasks.is_unchanged(&before.tasks),
             Self::Cluster | Self::Node(_) => nodes() || lrps(),
             Self::Events => now.history != before.history,
             Self::Start(_) | Self::Specs => now.specs != before.specs,
@@ -158,13 +172,19 @@ impl Screen {
         match self {
             Self::Request(id) => live_request(state, id).map(|_| OUTPUT_EVERY),
             Self::Process(_) => Some(OUTPUT_EVERY),
+            // A removed task has no cell in the state, and finding its output is expensive.
+            Self::Task(guid) => state.tasks.get(guid).map(|_| OUTPUT_EVERY),
             Self::Now | Self::Processes | Self::Cluster | Self::Node(_) => Some(NODES_EVERY),
             // The state of a last request and the users of a secret or a volume: most entries may change
             // them, and few do.
             Self::Triggers | Self::Secrets | Self::Volumes => Some(NODES_EVERY),
-            Self::Requests | Self::Start(_) | Self::Events | Self::Specs | Self::Variables | Self::Access => {
-                None
-            }
+            Self::Requests
+            | Self::Start(_)
+            | Self::Tasks
+            | Self::Events
+            | Self::Specs
+            | Self::Variables
+            | Self::Access => None,
         }
     }
 }
@@ -186,7 +206,10 @@ pub(super) async fn read(reading: &Reading, screen: &Screen) -> Result<Page, Api
         Screen::Request(id) => request::page(reading, id).await,
         Screen::Start(request_type) => start::page(reading, request_type).await,
         Screen::Processes => processes::page(reading).await,
+        Screen::Process(guid) if query::has(&reading.query, "manifest") => manifest::page(reading, guid),
         Screen::Process(guid) => process::page(reading, guid).await,
+        Screen::Tasks => tasks::list(reading),
+        Screen::Task(guid) => tasks::one(reading, guid).await,
         Screen::Cluster => cluster::page(reading).await,
         Screen::Node(id) => node::page(reading, id).await,
         Screen::Events => events::page(reading).await,

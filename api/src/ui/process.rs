@@ -1,4 +1,4 @@
-//! `/ui/processes/{guid}`: one process. The parameter `index` names the instance whose output the page shows.
+//! `/ui/processes/{guid}`: one process. The parameters `index`, `all`, `version` and `grep` select its output.
 
 mod output;
 mod past;
@@ -19,17 +19,17 @@ use capstan_model::{
     time::Timestamp,
     versions::UPDATES,
 };
-use capstan_types::{
-    cluster::LrpExplanation,
-    receptor::{ActualLrp, OutputLine},
-};
+use capstan_types::{cluster::LrpExplanation, receptor::ActualLrp};
 use capstan_ui::{
     page::Page,
-    pages::process::{self as ui, Crashing, InstanceStep, Past, Process, VERSIONS_MAX, Version},
+    pages::{
+        crash::{self as evidence, SEARCHED_LINES},
+        process::{self as ui, Crashing, InstanceStep, Past, Process, VERSIONS_MAX, Version},
+    },
 };
-use futures::future::{join_all, join3, try_join};
+use futures::future::{join_all, join4, try_join};
 
-use super::Reading;
+use super::{Reading, failed_version};
 use crate::{
     context::busy,
     http::{
@@ -40,21 +40,14 @@ use crate::{
     ops::{
         cells,
         lrps::{explain, shapes, versions},
+        usage_history,
     },
 };
 
-pub(crate) use self::past::Pasts;
+pub(crate) use self::{output::Tails, past::Pasts};
 
-/// The most lines of output on the page.
-const LINES_MAX: usize = 200;
 /// The most instances whose last lines are on the page because they crash again and again.
 const CRASHING_MAX: usize = 3;
-/// The number of last lines of each such instance.
-const LAST_LINES: usize = 5;
-/// The number of newest lines among which the page searches for them.
-const SEARCHED_LINES: usize = 20;
-/// The beginnings of the lines that cells add to each output, as those of Diego do.
-const LINES_OF_CELLS: [&str; 3] = ["Creating container", "Successfully created container", "Exit status "];
 
 pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
@@ -67,12 +60,17 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
     let (past, versions) = try_join(past::read(reading, &guid, &indices), versions(reading, &guid)).await?;
     let crashing = crashing(state, &guid, timestamp(reading.now));
     let key = ActualKey::new(&guid, index);
-    let ((), output, crashes) = join3(
+    let (usage, (), output, crashes) = join4(
+        usage_history::of_instance(&reading.api, state, &key),
         explain::add_reports(&reading.api, &mut explanation, indices.clone()),
-        output::newest(reading, &key, &past, LINES_MAX),
-        last_lines(reading, &guid, &crashing, &past),
+        output::selected(reading, &key),
+        last_lines(reading, &guid, &crashing),
     )
     .await;
+    let failed_lines = match state.lrps.desired(guid.as_str()).zip(explanation.update.as_ref()) {
+        Some((desired, update)) => failed_version::last_lines(reading, desired, update).await,
+        None => String::new(),
+    };
     let cells = cells::statuses(state, named_nodes(&explanation, &indices, &past));
     Ok(ui::page(&Process {
         explanation,
@@ -80,10 +78,12 @@ pub(super) async fn page(reading: &Reading, guid: &str) -> Result<Page, ApiError
         index,
         reachable: reachable(state, &guid, &indices),
         cells,
+        usage,
         past,
         crashing: crashes,
         crashing_count: crashing.len(),
-        output,
+        failed_lines,
+        output: output?,
         again_after: AGAIN_AFTER,
         versions,
         can_restart: state.allows(UPDATES),
@@ -132,20 +132,17 @@ fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
 }
 
 /// The first of these instances with the end of their outputs.
-async fn last_lines(reading: &Reading, guid: &ProcessGuid, indices: &[u32], past: &Past) -> Vec<Crashing> {
+async fn last_lines(reading: &Reading, guid: &ProcessGuid, indices: &[u32]) -> Vec<Crashing> {
     let read = indices.iter().take(CRASHING_MAX).map(|index| async move {
-        let output = output::newest(reading, &ActualKey::new(guid, *index), past, SEARCHED_LINES).await;
-        Crashing { index: *index, last_lines: own_lines(&output.lines) }
+        let read = output::newest(reading, guid, *index..index + 1, None, SEARCHED_LINES).await;
+        // The panel with the output shows the reason for missing lines.
+        let (lines, _) = read.unwrap_or_default();
+        Crashing {
+            index: *index,
+            last_lines: evidence::last_lines(lines.iter().map(|line| &*line.line.text)),
+        }
     });
     join_all(read).await
-}
-
-/// The last lines that a process wrote itself, without direct repeats.
-fn own_lines(lines: &[OutputLine]) -> String {
-    let is_own = |text: &&str| !LINES_OF_CELLS.iter().any(|begin| text.starts_with(begin));
-    let mut own: Vec<&str> = lines.iter().map(|line| &*line.text).filter(is_own).collect();
-    own.dedup();
-    own[own.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
 /// The running instances with these indices.
@@ -160,25 +157,7 @@ fn reachable(state: &State, guid: &ProcessGuid, indices: &Range<u32>) -> Vec<Act
 
 #[cfg(test)]
 mod tests {
-    use capstan_types::{receptor::OutputStream, spin_cycle::UtcTime};
-
     use super::*;
-
-    #[test]
-    fn the_last_lines_are_those_of_the_process() {
-        let line = |text: &str| OutputLine {
-            at: UtcTime::from_unix_nanos(0),
-            stream: OutputStream::Stdout,
-            source: "APP".to_owned(),
-            text: text.to_owned(),
-        };
-        let run = ["Creating container", "Successfully created container", "no such file", "Exit status 3"];
-        let twice: Vec<OutputLine> = run.iter().chain(&run).map(|text| line(text)).collect();
-        assert_eq!(own_lines(&twice), "no such file");
-        let many: Vec<OutputLine> = ["a", "b", "c", "d", "e", "f"].map(line).into();
-        assert_eq!(own_lines(&many), "b\nc\nd\ne\nf");
-        assert_eq!(own_lines(&[]), "");
-    }
 
     #[test]
     fn an_index_is_a_number() {

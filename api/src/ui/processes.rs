@@ -1,27 +1,17 @@
-//! `/ui/processes`: the processes of all domains or of one, and tasks. The parameters are `domain`, `problem`
-//! and `after`.
+//! `/ui/processes`: the processes of all domains or of one. The parameters are `domain`, `problem` and `after`.
 
 use std::borrow::Cow;
 
-use capstan_model::{
-    state::State,
-    task::{Phase, Task},
-};
-use capstan_types::{cluster::LrpSummary, receptor::TaskState};
+use capstan_types::cluster::LrpSummary;
 use capstan_ui::{
     page::Page,
-    pages::processes::{self as ui, Filter, ListedTask, Processes, ROWS_MAX},
+    pages::processes::{self as ui, Filter, Processes, ROWS_MAX},
 };
 
-use super::{Reading, updates};
+use super::Reading;
 use crate::{
-    http::{
-        error::ApiError,
-        query,
-        quote::excerpt,
-        times::{timestamp, utc},
-    },
-    ops::{lrps::summary::summaries, machines},
+    http::{error::ApiError, query, times::timestamp},
+    ops::lrps::{summary::summaries, updates},
 };
 
 /// The most processes with problems before the list of all.
@@ -30,8 +20,6 @@ const PROBLEMS_MAX: usize = 10;
 const STEP: usize = 200;
 /// The most steps of one page. If a domain has few processes among many, its page may not be full.
 const STEPS_MAX: usize = 50;
-/// The most tasks that are searched.
-const TASKS_SEARCHED_MAX: usize = 10_000;
 
 pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     let state = reading.view.state();
@@ -44,9 +32,6 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
     } else {
         (Vec::new(), None)
     };
-    let mut tasks = if is_first { tasks(state, &filter) } else { Vec::new() };
-    let has_more_tasks = tasks.len() > ROWS_MAX;
-    tasks.truncate(ROWS_MAX);
     let counts = state.lrps.counts();
     let updates = updates::of(state, problems.iter().chain(&list));
     Ok(ui::page(&Processes {
@@ -58,13 +43,11 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         list,
         updates,
         next,
-        tasks,
-        has_more_tasks,
-        now: reading.now,
+        tasks: state.tasks.len(),
     }))
 }
 
-fn filter(query: &str) -> Result<Filter, ApiError> {
+pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
     let given = |name| query::first(query, name).map(Cow::into_owned).filter(|value| !value.is_empty());
     let only_problems = query::flag(query, "problem")?;
     Ok(Filter { domain: given("domain"), only_problems, after: given("after") })
@@ -91,34 +74,6 @@ fn find(reading: &Reading, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, O
         }
     }
     (found, after)
-}
-
-/// The first tasks that a filter selects, and one more if there are others.
-fn tasks(state: &State, filter: &Filter) -> Vec<ListedTask> {
-    let is_of_domain =
-        |task: &Task| filter.domain.as_ref().is_none_or(|domain| *task.definition.domain == **domain);
-    let searched = state.tasks.iter().take(TASKS_SEARCHED_MAX).filter(|task| is_of_domain(task));
-    let listed = searched.map(|task| listed(state, task));
-    let has_problem = |task: &ListedTask| task.failure.is_some() || task.state == TaskState::Pending;
-    listed.filter(|task| !filter.only_problems || has_problem(task)).take(ROWS_MAX + 1).collect()
-}
-
-fn listed(state: &State, task: &Task) -> ListedTask {
-    let outcome = task.completed().map(|completed| &completed.outcome);
-    let cell = task.cell().filter(|_| task.completed().is_none());
-    ListedTask {
-        guid: task.guid.to_string(),
-        state: match task.phase {
-            Phase::Pending => TaskState::Pending,
-            Phase::Running { .. } => TaskState::Running,
-            Phase::Completed(_) => TaskState::Completed,
-            Phase::Resolving(_) => TaskState::Resolving,
-        },
-        node: cell.map(|cell| cell.node.0),
-        node_name: cell.and_then(|cell| machines::name(state, cell.node)),
-        created_at: utc(task.created_at),
-        failure: outcome.filter(|outcome| outcome.failed).map(|outcome| excerpt(&outcome.failure_reason)),
-    }
 }
 
 #[cfg(test)]

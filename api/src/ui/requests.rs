@@ -20,7 +20,7 @@ use capstan_types::{
 };
 use capstan_ui::{
     page::Page,
-    pages::requests::{self as ui, List, ROWS_MAX, Requests, Startable},
+    pages::requests::{self as ui, FoundNames, List, NAMES_MAX, NameKind, ROWS_MAX, Requests, Startable},
 };
 
 use super::{
@@ -72,7 +72,30 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         Err(message) => Err(message),
     };
     let kept_days = reading.view.state().settings.archive_age_max().as_secs() / DAY_SECS;
-    Ok(ui::page(&Requests { find, list, kept_days, now: reading.now }))
+    let names = names(reading, &find);
+    Ok(ui::page(&Requests { find, list, names, kept_days, now: reading.now }))
+}
+
+/// The processes, machines and tasks whose names contain a word, in any case. The shortest names come first.
+fn names(reading: &Reading, word: &str) -> FoundNames {
+    // The permission to read requests does not include these.
+    if word.is_empty() || word.contains(':') || reading.refusal(Operation::Read, None).is_some() {
+        return FoundNames::default();
+    }
+    let state = reading.view.state();
+    let processes = state.lrps.desired_after(None).map(|lrp| (NameKind::Process, lrp.guid.as_str()));
+    let machines = state.labels.iter().map(|(_, labels)| (NameKind::Machine, &*labels.name));
+    let tasks = state.tasks.iter().map(|task| (NameKind::Task, task.guid.as_str()));
+    let has_word = |name: &str| {
+        name.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    let mut found: Vec<_> =
+        processes.chain(machines).chain(tasks).filter(|(_, name)| has_word(name)).collect();
+    found.sort_by_key(|(_, name)| name.len());
+    FoundNames {
+        first: found.iter().take(NAMES_MAX).map(|(kind, name)| (*kind, (*name).to_owned())).collect(),
+        more: found.len().saturating_sub(NAMES_MAX),
+    }
 }
 
 async fn startable(reading: &Reading) -> Result<Page, ApiError> {

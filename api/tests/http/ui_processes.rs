@@ -61,7 +61,12 @@ async fn a_process_shows_why_its_instances_do_not_run() {
     ];
     check(&html, &problems);
     check(&html, &["One more instance would run on cell-1", "10.0.0.1:61001", "41 MiB of 64 MiB"]);
-    check(&html, &["Output of web/1", "<span>out of memory</span>"]);
+    check(&html, &["Output of web/1", "err</abbr><span>out of memory</span>"]);
+    node.output.write(1, key("web/0").unwrap(), OutputStream::Stdout, "enough memory");
+    let found = page(&node, "/ui/processes/web?grep=mem.ry").await;
+    check(&found, &["web/0</b><span>enough memory</span>", "<span>out of memory</span>"]);
+    assert!(!found.contains("<span>starting</span>"), "{found}");
+    check(&page(&node, "/ui/processes/web?grep=(").await, &["is not a valid regular expression"]);
 
     let list = page(&node, "/ui/processes").await;
     check(&list, &["1 of 3 instances running", "id=\"x-web\"", "1 without a cell"]);
@@ -120,6 +125,74 @@ async fn an_update_shows_its_progress_and_waits_for_a_promotion() {
     let promoted = node.api.call(promoted.body(Bytes::new()).unwrap()).await;
     assert_eq!(promoted.status(), StatusCode::ACCEPTED, "{promoted:?}");
     assert!(!page(&node, "/ui/").await.contains("web</b>"), "the update continues by itself");
+}
+
+#[tokio::test]
+async fn a_failed_version_links_to_its_output_and_has_a_manifest() {
+    let node = TestNode::start().await;
+    node.raise_to(versions::UPDATES).await;
+    step(&node.cluster, "announce", None, "").await.unwrap();
+    apply(&node, 64).await;
+    for index in ["web/0", "web/1"] {
+        step(&node.cluster, "place", Some(index), "").await.unwrap();
+        step(&node.cluster, "run", Some(index), "").await.unwrap();
+    }
+    step(&node.cluster, "converge", None, "").await.unwrap();
+    apply(&node, 80).await;
+    step(&node.cluster, "converge", None, "").await.unwrap();
+    for _ in 0..3 {
+        step(&node.cluster, "place", Some("web/1"), "").await.unwrap();
+        step(&node.cluster, "crash", Some("web/1"), "exit 3").await.unwrap();
+    }
+    for _ in 0..2 {
+        step(&node.cluster, "converge", None, "").await.unwrap();
+    }
+    let link = "href=\"/ui/processes/web?index=1&amp;version=2#output\"";
+    let (process, now) = (page(&node, "/ui/processes/web").await, page(&node, "/ui/").await);
+    check(&process, &["2 of 2 running", link, "href=\"?manifest=2\""]);
+    assert!(!process.contains("crashes in the last 24 hours"), "version 1 has not crashed: {process}");
+    check(&now, &[link, "data-dismiss"]);
+    check(&page(&node, "/ui/events").await, &["3 such events in "]);
+
+    check(&page(&node, "/ui/processes/web?manifest=2").await, &["name: web\n", "memory_mb: 80\n"]);
+    check(&page(&node, "/ui/processes/web?manifest").await, &["memory_mb: 64\n", "target version"]);
+    for wrong in ["manifest=3", "manifest=x"] {
+        assert_eq!(get(&node, &format!("/ui/processes/web?{wrong}")).await.0, StatusCode::BAD_REQUEST);
+    }
+    assert_eq!(get(&node, "/ui/processes/api?manifest").await.0, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn tasks_are_paged_and_the_search_field_finds_names() {
+    let node = with_problems().await;
+    for number in 0..52 {
+        let task = format!(
+            r#"{{"task_guid":"web-{number:02}","domain":"shop","rootfs":"preloaded:cflinuxfs2",
+                "action":{{"run":{{"path":"p","user":"u"}}}}}}"#
+        );
+        let created = node.api.call(Request::post("/v1/tasks").body(task.into()).unwrap()).await;
+        assert_eq!(created.status(), StatusCode::CREATED, "{created:?}");
+    }
+    for (name, task, text) in [("do", "web-50", ""), ("do", "web-51", ""), ("failed", "web-51", "exit 4")] {
+        step(&node.cluster, name, Some(task), text).await.unwrap();
+    }
+    let rows = |html: &str| html.matches("<tr id=\"t-").count();
+    let first = page(&node, "/ui/tasks").await;
+    check(&first, &["waits for a cell", "href=\"/ui/tasks?after=web-49\""]);
+    let (rest, problems) = ("/ui/tasks?after=web-49", "/ui/tasks?after=web-49&problem=true");
+    let (rest, problems) = (page(&node, rest).await, page(&node, problems).await);
+    assert_eq!([rows(&first), rows(&rest), rows(&problems)], [50, 2, 1]);
+    check(&problems, &["exit 4", "href=\"/ui/nodes/1\""]);
+    check(&page(&node, "/ui/tasks?domain=infra").await, &["There is no task in this domain."]);
+    check(&page(&node, "/ui/tasks/web-51").await, &["The task failed: exit 4"]);
+    check(&page(&node, "/ui/tasks/web-00").await, &["The task waits for a cell."]);
+    for unknown in ["/ui/tasks/web-52", "/ui/tasks/a%20b"] {
+        assert_eq!(get(&node, unknown).await.0, StatusCode::NOT_FOUND, "{unknown}");
+    }
+
+    let found = page(&node, "/ui/requests?find=WEB").await;
+    check(&found, &["href=\"/ui/processes/web\"", "href=\"/ui/tasks/web-00\"", "33 more."]);
+    check(&page(&node, "/ui/requests?find=www").await, &["www does not begin an id"]);
 }
 
 #[tokio::test]

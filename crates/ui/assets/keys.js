@@ -1,7 +1,8 @@
 // --- Keys. `data-key` says which link, button or field a key stands for. No key changes anything at once.
 
 const ROWS = '[id$="-rows"]:not([data-output]) > *, .problem';
-const rows = () => [...content().querySelectorAll(ROWS)].filter((row) => row.querySelector("a, button"));
+const isReachable = (row) => row.querySelector("a, button") && !row.closest("[hidden]");
+const rows = () => [...content().querySelectorAll(ROWS)].filter(isReachable);
 const isFocused = (row) => row.contains(document.activeElement);
 const focusRow = (row) => row?.querySelector("a, button").focus();
 
@@ -13,6 +14,7 @@ const MOVES = {
     const isFailed = (row) => row.querySelector(".icon")?.classList.contains("bad");
     focusRow([...all.slice(all.findIndex(isFocused) + 1), ...all].find(isFailed));
   },
+  x: () => document.activeElement?.closest(ROWS)?.querySelector("[data-dismiss]")?.click(),
   u: () => {
     const section = document.querySelector("header nav > a[aria-current]")?.getAttribute("href");
     visit(section && section !== shown ? section : "/ui/");
@@ -27,7 +29,7 @@ document.addEventListener("keydown", (event) => {
   const keys = first + event.key;
   first = keys === "g" ? "g " : "";
   const row = document.activeElement?.closest(ROWS);
-  const selector = `[data-key=${JSON.stringify(keys)}]`;
+  const selector = `[data-key=${JSON.stringify(keys)}]:not([hidden] *)`;
   const target = [row, content(), document].map((part) => part?.querySelector(selector)).find(Boolean);
   if (MOVES[keys]) MOVES[keys]();
   else if (target?.matches("input")) target.focus();

@@ -82,8 +82,8 @@ function showPage(page, address) {
   shown = location.pathname + location.search;
   waiting.length = 0;
   showTimes(page);
-  update(() => morph(document.body, page.body));
   document.title = page.title;
+  update(() => morph(document.body, page.body));
   closeMenus();
   if (isOther) content().focus({ preventScroll: true });
   if (!isNew) returnToPlace();

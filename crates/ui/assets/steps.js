@@ -127,6 +127,7 @@ function update(change) {
   const isRead = ({ scrollHeight, scrollTop, clientHeight }) => scrollHeight - scrollTop - clientHeight > 8;
   const read = new Set(outputs().filter(isRead));
   change();
+  showDismissed();
   for (const output of outputs()) {
     filterLines(output);
     if (!read.has(output)) showEnd(output);

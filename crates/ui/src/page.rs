@@ -9,7 +9,7 @@ pub enum Section {
     Requests,
     Processes,
     Cluster,
-    /// Events, specs, triggers, variables, secrets, volumes and access.
+    /// Tasks, events, specs, triggers, variables, secrets, volumes and access.
     More,
 }
 

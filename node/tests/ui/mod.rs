@@ -9,6 +9,7 @@ mod reader;
 mod world;
 
 mod budgets;
+mod failed_deploy;
 mod keys;
 mod lost_nodes;
 mod names;

@@ -170,18 +170,20 @@ fn steps(events: &[Recorded]) -> Vec<InstanceNews> {
         if let LrpEvent::ActualCreated { key, presence: Presence::Evacuating, .. } = change {
             kept = Some(key);
         }
-        steps.extend(step.map(|(index, step)| InstanceNews { index, at: utc(event.at), step }));
+        let at = utc(event.at);
+        steps.extend(step.map(|(index, version, step)| InstanceNews { index, version, at, step }));
     }
     steps
 }
 
-/// `kept` is the index whose running instance was kept on its drained cell by the event before this one.
-fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u32, InstanceStep)> {
+/// The index, the version and the step. `kept` is the index whose running instance was kept on its drained cell
+/// by the event before this one.
+fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u32, u32, InstanceStep)> {
     match event {
         LrpEvent::ActualCreated { key, presence: Presence::Ordinary, actual } => {
             // The old instance of an update continues if its version is wanted again.
             let step = if actual.is_running() { InstanceStep::Healthy } else { InstanceStep::Wanted };
-            Some((key.index, step))
+            Some((key.index, actual.version, step))
         }
         LrpEvent::ActualChanged { key, before, after, .. } => {
             let step = match (before.instance(), after.instance()) {
@@ -195,10 +197,11 @@ fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u3
                 (Some(_), None) => InstanceStep::Ended,
                 _ => return None,
             };
-            Some((key.index, step))
+            let of = if before.instance().is_some() { before } else { after };
+            Some((key.index, of.version, step))
         }
         LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual } => {
-            actual.instance().map(|_| (key.index, InstanceStep::Ended))
+            actual.instance().map(|_| (key.index, actual.version, InstanceStep::Ended))
         }
         _ => None,
     }

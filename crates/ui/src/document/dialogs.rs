@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 /// The keys with their effects.
-const KEYS: [(&str, &str); 15] = [
+const KEYS: [(&str, &str); 16] = [
     ("/", "find"),
     ("g n", "go to Now"),
     ("g r", "go to Requests"),
@@ -16,6 +16,7 @@ const KEYS: [(&str, &str); 15] = [
     ("t", "timeline"),
     ("v", "graph"),
     ("e", "next failure"),
+    ("x", "dismiss the focused card"),
     ("u", "up"),
     ("y", "copy the link to this page"),
     ("?", "show these keys"),

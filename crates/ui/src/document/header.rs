@@ -14,7 +14,8 @@ const SECTIONS: [(Section, &str, &str, &str); 4] = [
 ];
 
 /// The pages of [`Section::More`].
-const MORE: [(&str, &str); 7] = [
+const MORE: [(&str, &str); 8] = [
+    ("/ui/tasks", "Tasks"),
     ("/ui/events", "Events"),
     ("/ui/specs", "Specs"),
     ("/ui/triggers", "Triggers"),
@@ -46,8 +47,8 @@ pub(super) fn header(section: Option<Section>, around: Option<&Around>) -> Marku
             span id="live" data-own {}
             button.plain type="button" data-choice="zone" title="Show times in your zone, or in UTC" { "UTC" }
             form.find action="/ui/requests" role="search" {
-                input type="search" id="find" name="find" data-key="/" placeholder="Find requests"
-                    title="Key: /" aria-label="Find requests by id, type, arg, user or state";
+                input type="search" id="find" name="find" data-key="/" placeholder="Find"
+                    title="Key: /" aria-label="Find requests, processes, tasks and machines";
             }
         }
     }

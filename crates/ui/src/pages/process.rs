@@ -1,7 +1,7 @@
 //! One process: its problems, its instances, the room for one more, the output of an instance, and its
 //! versions.
 //!
-//! The address names an index. The page shows the output of that instance, and the instances around it.
+//! The address names an index. The page shows the instances around it, and the output of all or of that one.
 
 pub(super) mod container;
 pub(super) mod instances;
@@ -21,8 +21,8 @@ use std::{
 
 use capstan_types::{
     Image,
-    cluster::{CellStatus, ExplainedDesire, ExplainedRecord, LrpExplanation, UpdateStage},
-    receptor::{ActualLrp, ActualLrpState, DesiredLrp, OutputLine},
+    cluster::{CellStatus, ExplainedDesire, ExplainedRecord, LrpExplanation, UpdateStage, UsageHistory},
+    receptor::{ActualLrp, ActualLrpState, DesiredLrp},
     spin_cycle::UtcTime,
     words,
 };
@@ -30,6 +30,7 @@ use maud::{Markup, html};
 use serde_json::Value;
 
 pub use self::{
+    output::Output,
     past::{InstanceNews, InstanceStep, Past},
     versions::{VERSIONS_MAX, Version},
 };
@@ -58,11 +59,15 @@ pub struct Process {
     pub reachable: Vec<ActualLrp>,
     /// The cells that the page names.
     pub cells: Vec<CellStatus>,
+    /// Of the instance at `index`; `None` if there is no such index.
+    pub usage: Option<UsageHistory>,
     pub past: Past,
     /// Some of the instances that crash again and again.
     pub crashing: Vec<Crashing>,
     /// The number of all such instances.
     pub crashing_count: usize,
+    /// The last lines of the instance that made the last update fail; may be empty.
+    pub failed_lines: String,
     pub output: Output,
     /// The longest time until the cluster tries again to find a cell for an index.
     pub again_after: Duration,
@@ -105,15 +110,6 @@ pub struct Crashing {
     pub last_lines: String,
 }
 
-/// The output of an index.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Output {
-    /// The newest lines, the oldest first.
-    pub lines: Vec<OutputLine>,
-    /// Why newer lines cannot be read; `None` if they can.
-    pub problem: Option<String>,
-}
-
 /// The indices on the page with this one.
 pub fn indices_around(index: u32) -> Range<u32> {
     let first = index - index % INSTANCES_MAX;
@@ -123,7 +119,12 @@ pub fn indices_around(index: u32) -> Range<u32> {
 pub fn page(shown: &Process) -> Page {
     let mut blocks = vec![Block::new("top", top(shown)), Block::new("problems", problems::problems(shown))];
     blocks.extend(container::block(shown));
-    blocks.extend([instances::block(shown), Block::new("room", room::room(shown)), output::block(shown)]);
+    blocks.extend([
+        instances::block(shown),
+        instances::usage(shown),
+        Block::new("room", room::room(shown)),
+        output::block(shown),
+    ]);
     if let Some(update) = &shown.explanation.update {
         blocks.push(versions::block(shown, update));
     }
@@ -250,6 +251,7 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         (!has_image).then(|| html! { "root file system " (lrp.rootfs) }),
         (!ports.is_empty()).then(|| html! { "listens on " (ports.join(", ")) }),
         (!routes.is_empty()).then(|| html! { "routes: " (routes.join(", ")) }),
+        Some(html! { a href="?manifest" { "manifest" } }),
     ];
     facts.into_iter().flatten().collect()
 }
@@ -285,7 +287,8 @@ fn commands(shown: &Process) -> Markup {
         p.dim { "The same on the command line:" }
         div.actions {
             (command(&format!("capstan lrp explain {guid}")))
-            (command(&format!("capstan lrp logs {guid} --index {} --follow", shown.index)))
+            @if shown.output.is_merged { (command(&format!("capstan lrp logs {guid} --all --follow"))) }
+            @else { (command(&format!("capstan lrp logs {guid} --index {} --follow", shown.index))) }
             @if let Some(desired) = shown.desired.as_ref().filter(|_| !shown.is_everywhere()) {
                 (command(&format!("capstan lrp scale {guid} {}", desired.instances())))
             }

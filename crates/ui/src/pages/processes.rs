@@ -1,26 +1,22 @@
-//! All processes by domain, and tasks.
+//! All processes by domain.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use capstan_types::{
-    cluster::{LrpSummary, LrpUpdate},
-    receptor::TaskState,
-    spin_cycle::UtcTime,
-};
+use capstan_types::cluster::{LrpSummary, LrpUpdate};
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    amounts::amount,
-    text::{address, encoded, node_link},
+    amounts::{amount, count},
+    text::{address, encoded},
     updates,
 };
 use crate::{
     page::{Block, Page, Row, Section},
-    parts::{Look, Tab, badge, command, empty, find, head, icon, since, tabs},
+    parts::{Look, Tab, badge, command, empty, find, head, icon, tabs},
 };
 
 /// The most processes, and the most tasks, on a page.
@@ -44,11 +40,8 @@ pub struct Processes {
     pub updates: BTreeMap<String, LrpUpdate>,
     /// The guid after which the next page begins; `None` on the last page.
     pub next: Option<String>,
-    /// By guid. Only on the first page.
-    pub tasks: Vec<ListedTask>,
-    /// Whether there are more of them.
-    pub has_more_tasks: bool,
-    pub now: UtcTime,
+    /// The number of tasks in all domains.
+    pub tasks: usize,
 }
 
 /// The part of the list that the address names.
@@ -60,40 +53,43 @@ pub struct Filter {
     pub after: Option<String>,
 }
 
-/// A task in the list.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedTask {
-    pub guid: String,
-    pub state: TaskState,
-    /// The node that runs it.
-    pub node: Option<u64>,
-    pub node_name: Option<String>,
-    pub created_at: UtcTime,
-    /// Why it failed; `None` if it has not.
-    pub failure: Option<String>,
-}
-
 pub fn page(shown: &Processes) -> Page {
     let mut blocks = vec![Block::new("top", top(shown))];
     if !shown.problems.is_empty() {
         blocks.push(problems(shown));
     }
     blocks.push(list(shown));
-    if !shown.tasks.is_empty() {
-        blocks.push(tasks(shown));
-    }
     blocks.push(Block::new("commands", commands(&shown.filter)));
     Page { title: "Processes".to_owned(), section: Section::Processes, blocks }
 }
 
 impl Filter {
     fn address(&self) -> String {
+        self.address_of("/ui/processes")
+    }
+
+    /// The address of a list with this filter.
+    pub(super) fn address_of(&self, path: &str) -> String {
         let parameters = [
             ("domain", self.domain.as_deref().unwrap_or_default()),
             ("problem", if self.only_problems { "true" } else { "" }),
             ("after", self.after.as_deref().unwrap_or_default()),
         ];
-        address("/ui/processes", &parameters)
+        address(path, &parameters)
+    }
+
+    /// The views of such a list, and the field for its domain.
+    pub(super) fn choices(&self, path: &str) -> Markup {
+        let tab = |name, only_problems| Tab {
+            name,
+            address: Self { only_problems, after: None, ..self.clone() }.address_of(path),
+            key: None,
+            is_open: self.only_problems == only_problems,
+        };
+        html! {
+            (tabs(&[tab("All", false), tab("With problems", true)]))
+            (find(path, "domain", self.domain.as_deref().unwrap_or_default(), "Show one domain"))
+        }
     }
 }
 
@@ -103,20 +99,11 @@ fn top(shown: &Processes) -> Markup {
     let state = html! {
         @if *wanted > 0 { (badge(look, &format!("{running} of {wanted} instances running"))) }
     };
-    let domain = filter.domain.as_deref().unwrap_or_default();
-    let tab = |name, only_problems| Tab {
-        name,
-        address: Filter { only_problems, after: None, ..filter.clone() }.address(),
-        key: None,
-        is_open: filter.only_problems == only_problems,
-    };
+    let tasks =
+        html! { @if shown.tasks > 0 { a.go href="/ui/tasks" { (count(shown.tasks as u64, "task")) } } };
     html! {
-        (head("Processes", state, html! {}, &[]))
-        div.choices {
-            (tabs(&[tab("All", false), tab("With problems", true)]))
-            (find("/ui/processes", "domain", domain, "Show one domain"))
-            (create())
-        }
+        (head("Processes", state, tasks, &[]))
+        div.choices { (filter.choices("/ui/processes")) (create()) }
     }
 }
 
@@ -257,44 +244,6 @@ fn nothing(filter: &Filter) -> Markup {
     html! { (empty(what, None)) p { a href="/ui/processes" { "All processes" } } }
 }
 
-fn tasks(shown: &Processes) -> Block {
-    let rows = shown.tasks.iter().map(|task| task_row(task, shown.now)).collect();
-    Block::list("tasks", rows, |rows| {
-        html! {
-            h2 { "Tasks" }
-            table.sheet {
-                thead { tr { th { "Task" } th { "State" } th { "Node" } th { "Created" } th { "Failure" } } }
-                tbody id="tasks-rows" { (rows) }
-            }
-            @if shown.has_more_tasks { p.dim { "These are the first " (shown.tasks.len()) " by name." } }
-        }
-    })
-}
-
-fn task_row(task: &ListedTask, now: UtcTime) -> Row {
-    let (look, word) = match task.state {
-        _ if task.failure.is_some() => (Look::Bad, "failed"),
-        TaskState::Pending => (Look::Again, "waits for a cell"),
-        TaskState::Running => (Look::Runs, "runs"),
-        TaskState::Completed => (Look::Good, "complete"),
-        TaskState::Resolving => (Look::Good, "complete, its callback is called"),
-        TaskState::Invalid => (Look::Idle, "unknown"),
-    };
-    let id = format!("t-{}", task.guid);
-    let markup = html! {
-        tr id=(id) {
-            td { (icon(look, word)) " " (task.guid) }
-            td data-name="State" { (word) }
-            td data-name="Node" {
-                @if let Some(node) = task.node { (node_link(node, task.node_name.as_deref())) }
-            }
-            td data-name="Created" { (since(task.created_at, now)) " ago" }
-            td data-name="Failure" { @if let Some(failure) = &task.failure { (failure) } }
-        }
-    };
-    Row::new(id, markup)
-}
-
 fn commands(filter: &Filter) -> Markup {
     // A domain may have characters that a shell would interpret.
     let has_plain_name = |domain: &&String| encoded(domain) == **domain;
@@ -302,6 +251,6 @@ fn commands(filter: &Filter) -> Markup {
     let option = domain.map(|domain| format!(" --domain {domain}")).unwrap_or_default();
     html! {
         p.dim { "The same on the command line:" }
-        div.actions { (command(&format!("capstan lrp ls{option}"))) (command("capstan task ls")) }
+        div.actions { (command(&format!("capstan lrp ls{option}"))) }
     }
 }

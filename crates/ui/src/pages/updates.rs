@@ -7,7 +7,7 @@ use capstan_types::{
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::text::encoded;
+use super::{crash, text::encoded};
 use crate::parts::{Action, Look, since, until};
 
 /// The state of an update in a few words; `None` if it is complete without a [`failure`].
@@ -52,13 +52,31 @@ pub(super) fn sentence(update: &LrpUpdate, now: UtcTime) -> Markup {
 }
 
 /// Why a version failed, and why the update does not continue by itself. Each has a line.
-pub(super) fn reasons(update: &LrpUpdate) -> Option<String> {
+fn reasons(update: &LrpUpdate) -> Option<String> {
     let failed = failure(update).map(|failed| &*failed.reason);
     // The sentence already says why this stage does not continue.
     let waits = Some(&*update.waits_for).filter(|_| update.stage != UpdateStage::Waiting);
     let mut reasons: Vec<&str> = failed.into_iter().chain(waits).filter(|text| !text.is_empty()).collect();
     reasons.dedup();
     (!reasons.is_empty()).then(|| reasons.join("\n"))
+}
+
+/// The [`reasons`], and below them the last lines of the instance that made the version fail.
+pub(super) fn evidence(update: &LrpUpdate, last_lines: &str) -> Option<String> {
+    let reasons = reasons(update);
+    let has_lines = failure(update).is_some() && !last_lines.is_empty();
+    if has_lines { reasons.map(|reasons| format!("{reasons}\n\n{last_lines}")) } else { reasons }
+}
+
+/// A link to the output of that instance; nothing without one.
+pub(super) fn output_link(guid: &str, update: &LrpUpdate) -> Markup {
+    html! {
+        @if let Some(failed) = failure(update) {
+            @if let Some(index) = crash::failed_index(guid, failed) {
+                (crash::output_link(guid, index, Some(failed.version)))
+            }
+        }
+    }
 }
 
 /// The buttons that fit the stage of an update. `refused` is the reason why the reader cannot use them.

@@ -59,7 +59,7 @@ fn users(VolumeEntry { lrps, tasks, .. }: &VolumeEntry) -> Markup {
         @for guid in lrps.iter().take(USERS_MAX) {
             div { a href={ "/ui/processes/" (encoded(guid)) } { (guid) } }
         }
-        @for guid in tasks.iter().take(USERS_MAX) { div { "task " (guid) } }
+        @for guid in tasks.iter().take(USERS_MAX) { div { "task " a href={ "/ui/tasks/" (encoded(guid)) } { (guid) } } }
         @if lrps.len().max(tasks.len()) > USERS_MAX { div.dim { "and others" } }
     }
 }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{Look, icon};
+use super::{Look, icon, plain};
 
 /// A problem that a person must solve. `headline` names it. `detail` is its evidence, such as the end of an
 /// output.
@@ -10,7 +10,7 @@ pub fn problem(look: Look, word: &str, headline: Markup, detail: Option<&str>, a
     html! {
         div class={ "problem " (look.class()) } {
             p { (icon(look, word)) " " (headline) }
-            @if let Some(detail) = detail { pre { (detail) } }
+            @if let Some(detail) = detail { pre { (plain(detail)) } }
             div.actions { (actions) }
         }
     }

@@ -1,18 +1,23 @@
 //! A notice for each problem or approval that needs a person.
 
 use capstan_types::{
-    cluster::{LrpSummary, PendingApproval},
+    cluster::{Course, LrpSummary, PendingApproval},
     doctor::Finding,
     spin_cycle::UtcTime,
 };
 use maud::{Markup, html};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Approval, ListedUpdate};
+use super::{
+    Approval, ListedUpdate,
+    cards::{LrpCard, UpdateCard, deploy},
+    dismiss::{self, FailureKey, card},
+};
 use crate::{
     pages::{
         amounts::count,
         approval::Awaited,
+        crash::{FailedDeploy, output_link},
         requests::ListedRequest,
         text::{encoded, shortened},
         updates,
@@ -48,19 +53,31 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
     }
 }
 
-pub(super) fn update(listed: &ListedUpdate, now: UtcTime) -> Markup {
-    let ListedUpdate { process_guid: guid, domain, update, refused } = listed;
+pub(super) fn update(UpdateCard { listed, lrp, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
+    let ListedUpdate { process_guid: guid, domain, update, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (look, word) = updates::state(update).unwrap_or((Look::Good, "complete"));
+    let failed = updates::failure(update).map(|failed| FailureKey::of_update(guid, failed));
+    let keys = failed.into_iter().chain(lrp.map(FailureKey::of_lrp));
+    let keys: Vec<FailureKey> = keys.chain(requests.iter().copied().map(FailureKey::of_request)).collect();
     let headline = html! {
-        a href=(address) { b { (guid) } } ": " (updates::sentence(update, now)) small { "domain " (domain) }
+        a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
+        small {
+            "domain " (domain)
+            @if let Some(lrp) = lrp { " · " (runs(&lrp.summary)) }
+            (deployed_by(requests))
+        }
     };
     let actions = html! {
         (updates::buttons(guid, update, refused.as_ref()))
+        (updates::output_link(guid, update))
         a.go href={ (address) "#versions" } { "Versions" }
+        @if !keys.is_empty() { (dismiss::button()) }
     };
-    let reasons = updates::reasons(update);
-    html! { div id=(id_of("u", guid)) { (problem(look, word, headline, reasons.as_deref(), actions)) } }
+    // The job has a copy, also if the cell is gone.
+    let copied = requests.first().and_then(|request| deploy(request)?.lines()).unwrap_or_default();
+    let evidence = updates::evidence(update, if last_lines.is_empty() { copied } else { last_lines });
+    card(Some(&id_of("u", guid)), &keys, problem(look, word, headline, evidence.as_deref(), actions))
 }
 
 pub(super) fn failure(listed: &ListedRequest, now: UtcTime) -> Markup {
@@ -79,31 +96,60 @@ pub(super) fn failure(listed: &ListedRequest, now: UtcTime) -> Markup {
         @if let Some(job) = failure.and_then(|failure| failure.job.as_ref()) {
             a.go href={ (address) "?job=" (job.id) "&try=" (job.try_no) "#job" } data-key="l" { "Output" }
         }
+        @if let Some(deploy) = deploy(listed) { (deploy.link()) }
         a.go href={ (address) "?view=retry" } { "Retry…" }
+        (dismiss::button())
     };
-    let output = failure.map(|failure| &*failure.output).filter(|output| !output.is_empty());
-    html! {
-        div id={ "f-" (request.id) } { (problem(Look::Bad, "failed", headline, output, actions)) }
-    }
+    let output = failure.and_then(|failure| match &failure.deploy {
+        Some(deploy) => deploy.lines(),
+        None => Some(&*failure.output).filter(|output| !output.is_empty() && *output != failure.reason),
+    });
+    let notice = problem(Look::Bad, "failed", headline, output, actions);
+    card(Some(&format!("f-{}", request.id)), &[FailureKey::of_request(listed)], notice)
 }
 
-pub(super) fn lrp(lrp: &LrpSummary) -> Markup {
-    let LrpSummary { process_guid, wanted, running, crashed, unplaced, .. } = lrp;
-    let address = format!("/ui/processes/{}", encoded(process_guid));
+pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
+    let LrpSummary { process_guid: guid, domain, crashed, unplaced, problem: reason, .. } = &listed.summary;
+    let address = format!("/ui/processes/{}", encoded(guid));
     let (look, word) =
         if *unplaced > 0 { (Look::Bad, "has no cell") } else { (Look::Again, "starts again later") };
-    let wanted = count((*wanted).into(), "instance");
     let headline = html! {
-        a href=(address) { b { (process_guid) } } " runs " (running) " of " (wanted)
+        a href=(address) { b { (guid) } } " " (runs(&listed.summary))
         small {
-            "domain " (lrp.domain)
+            "domain " (domain)
             @if *unplaced > 0 { " · " (unplaced) " without a cell" }
             @if *crashed > 0 { " · " (crashed) " crashed" }
+            (deployed_by(requests))
         }
     };
-    let reason = Some(&*lrp.problem).filter(|reason| !reason.is_empty());
-    let actions = html! { a.go href=(address) { "Explain" } };
-    html! { div id=(id_of("p", process_guid)) { (problem(look, word, headline, reason, actions)) } }
+    let last_lines = requests.first().and_then(|request| deploy(request)).and_then(FailedDeploy::lines);
+    let evidence = last_lines.map_or_else(|| reason.clone(), |lines| format!("{reason}\n\n{lines}"));
+    let actions = html! {
+        @if let Some(index) = Course::index_in(reason, guid).filter(|_| *unplaced == 0) {
+            (output_link(guid, index, None))
+        }
+        a.go href=(address) { "Explain" }
+        (dismiss::button())
+    };
+    let mut keys = vec![FailureKey::of_lrp(listed)];
+    keys.extend(requests.iter().copied().map(FailureKey::of_request));
+    let evidence = Some(&*evidence).filter(|evidence| !evidence.is_empty());
+    card(Some(&id_of("p", guid)), &keys, problem(look, word, headline, evidence, actions))
+}
+
+fn runs(lrp: &LrpSummary) -> Markup {
+    html! { "runs " (lrp.running) " of " (count(lrp.wanted.into(), "instance")) }
+}
+
+/// The requests that a card stands for, to follow its other facts.
+fn deployed_by(requests: &[&ListedRequest]) -> Markup {
+    let [newest, earlier @ ..] = requests else { return html! {} };
+    html! {
+        " · request " a href=(newest.address()) { (newest.request.kind) }
+        @if !newest.request.user.is_empty() { " by " (newest.request.user) }
+        " failed"
+        @if !earlier.is_empty() { ", and " (earlier.len()) " before it" }
+    }
 }
 
 /// The id of the notice about a process, whose guid may have any characters.
@@ -112,11 +158,21 @@ fn id_of(prefix: &str, guid: &str) -> String {
 }
 
 pub(crate) fn finding(finding: &Finding, look: Look) -> Markup {
+    finding_with(finding, look, html! {})
+}
+
+/// A finding that does not stop the cluster.
+pub(super) fn minor_finding(finding: &Finding) -> Markup {
+    card(None, &[FailureKey::of_finding(finding)], finding_with(finding, Look::Asks, dismiss::button()))
+}
+
+fn finding_with(finding: &Finding, look: Look, button: Markup) -> Markup {
     let Finding { code: _, problem: headline, evidence, next } = finding;
     let (words, line) = with_command(next);
     let next = html! {
         @if !words.is_empty() { span { "Next: " (words) } }
         @if let Some(line) = line { (command(line)) }
+        (button)
     };
     problem(look, "problem", html! { (headline) }, Some(evidence), next)
 }

@@ -2,7 +2,9 @@
 //! ended in the last day.
 
 pub(crate) mod attention;
+mod cards;
 mod day;
+mod dismiss;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +16,7 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
+use self::cards::Cards;
 pub use self::day::{Day, Hour};
 use super::requests::{self, ListedRequest, table};
 use crate::{
@@ -38,7 +41,7 @@ pub struct Now {
     /// How far back the page shows failures, such as `24h`.
     pub since: String,
     /// LRPs with problems.
-    pub lrps: Counted<LrpSummary>,
+    pub lrps: Counted<ListedLrp>,
     /// The findings of the doctor, the worst first.
     pub findings: Vec<Finding>,
     /// Requests that have not ended, the oldest first.
@@ -72,8 +75,20 @@ pub struct ListedUpdate {
     pub process_guid: String,
     pub domain: String,
     pub update: LrpUpdate,
+    /// The last lines of the instance that made it fail; may be empty.
+    pub last_lines: String,
     /// Why the reader cannot change the process; `None` if the reader can.
     pub refused: Option<String>,
+}
+
+/// A process with a problem.
+#[derive(Debug, Clone)]
+pub struct ListedLrp {
+    pub summary: LrpSummary,
+    /// Its target version.
+    pub version: u32,
+    /// Distinguishes it from all other processes, also from a deleted one with the same guid.
+    pub epoch: u128,
 }
 
 impl<T> Counted<T> {
@@ -101,7 +116,8 @@ pub fn page(shown: &Now) -> Page {
     let Now { approvals, updates, failed, lrps, findings, now, .. } = shown;
     let (stopping, other): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| stops_cluster(finding.code));
-    let total = approvals.count + updates.count + failed.count + lrps.count + findings.len();
+    let cards = Cards::of(shown);
+    let total = approvals.count + updates.count + failed.count + lrps.count + findings.len() - cards.merged();
     let approvals_next = format!("/ui/?approvals={}", shown.approvals_next.as_deref().unwrap_or_default());
     let since = quoted(&shown.since);
     let all_failed = requests::address(&format!("state:FAIL since:{since}"));
@@ -121,25 +137,25 @@ pub fn page(shown: &Now) -> Page {
         Block::new(
             "updates",
             html! {
-                @for listed in &updates.first { (attention::update(listed, *now)) }
+                @for card in &cards.updates { (attention::update(card, *now)) }
                 (updates.rest("/ui/processes", "updates"))
             },
         ),
         Block::new(
             "failed",
             html! {
-                @for listed in &failed.first { (attention::failure(listed, *now)) }
+                @for listed in &cards.failed { (attention::failure(listed, *now)) }
                 (failed.rest(&all_failed, "failed requests"))
             },
         ),
         Block::new(
             "lrps",
             html! {
-                @for lrp in &lrps.first { (attention::lrp(lrp)) }
+                @for card in &cards.lrps { (attention::lrp(card)) }
                 (lrps.rest("/ui/processes?problem=true", "processes with problems"))
             },
         ),
-        Block::new("other", html! { @for finding in other { (attention::finding(finding, Look::Asks)) } }),
+        Block::new("other", html! { @for finding in other { (attention::minor_finding(finding)) } }),
         running(shown),
         Block::new("day", day::day(&shown.day)),
         Block::new("commands", commands(&since)),
@@ -158,7 +174,11 @@ fn top(total: usize) -> Markup {
         @if total == 0 {
             h1 { (icon(Look::Good, "well")) " Nothing needs attention." }
         } @else {
-            h1 { "Needs attention" }
+            // The script subtracts the dismissed cards.
+            div.head {
+                h1 data-total=(total) { "Needs attention" }
+                div.actions { button.plain type="button" data-restore hidden { "Show dismissed" } }
+            }
         }
     }
 }
@@ -183,6 +203,7 @@ fn commands(since: &str) -> Markup {
     html! {
         p.dim { "The same on the command line:" }
         div.actions {
+            (command("capstan status"))
             (command("capstan approval ls"))
             (command(&format!("capstan request ls --state=FAIL --since={since}")))
             (command("capstan cluster doctor"))

@@ -2,6 +2,7 @@ use capstan_types::{cluster::UpdateStage, spin_cycle::State};
 
 use super::*;
 use crate::pages::{
+    crash::FailedDeploy,
     requests::samples::{ODD, at, compare, listed, odd},
     updates::tests::{reverted, update},
 };
@@ -37,8 +38,8 @@ fn approval(job: usize, text: &str, refused: Option<&str>) -> Approval {
     Approval { awaited, args: text.to_owned(), refused: refused.map(str::to_owned) }
 }
 
-fn lrp(guid: &str, unplaced: u32) -> LrpSummary {
-    LrpSummary {
+fn lrp(guid: &str, unplaced: u32) -> ListedLrp {
+    let summary = LrpSummary {
         process_guid: guid.to_owned(),
         domain: "shop".to_owned(),
         wanted: 3,
@@ -46,7 +47,33 @@ fn lrp(guid: &str, unplaced: u32) -> LrpSummary {
         crashed: 2 - unplaced,
         unplaced,
         problem: format!("{guid}: insufficient resources: memory"),
+    };
+    ListedLrp { summary, version: 8, epoch: guid.len() as u128 }
+}
+
+fn listed_update(guid: &str, update: LrpUpdate, refused: Option<&str>) -> ListedUpdate {
+    ListedUpdate {
+        process_guid: guid.to_owned(),
+        domain: guid.to_owned(),
+        update,
+        last_lines: String::new(),
+        refused: refused.map(str::to_owned),
     }
+}
+
+/// A request that has failed to deploy a version of `web`.
+fn deploy(number: u8, version: u32) -> ListedRequest {
+    let heading = format!("the end of `capstan lrp logs web --index 5 --version {version}`:");
+    let mut request = listed(number, State::Fail);
+    request.failure.as_mut().unwrap().deploy =
+        FailedDeploy::find([&*heading, "  no config", "  Exit status 3"]);
+    request
+}
+
+/// The keys of each card that can be dismissed.
+fn keys(shown: &Now) -> Vec<String> {
+    let html = page(shown).content().0;
+    html.split("data-card=\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect()
 }
 
 fn finding(code: Problem, next: &str) -> Finding {
@@ -90,21 +117,74 @@ fn the_worst_comes_first() {
 
 #[test]
 fn updates_that_wait_or_have_failed_need_a_person() {
-    let listed = |guid: &str, update: LrpUpdate, refused: Option<&str>| ListedUpdate {
-        process_guid: guid.to_owned(),
-        domain: guid.to_owned(),
-        update,
-        refused: refused.map(str::to_owned),
-    };
     let waits = LrpUpdate { promoted_at: Some(at(2_400)), ..update(UpdateStage::Waiting) };
     let updates = vec![
-        listed("web", waits, None),
-        listed("api", update(UpdateStage::Halted), Some("it takes one of operator, lrps:write")),
-        listed(ODD, reverted(ODD), None),
+        listed_update("web", waits, None),
+        listed_update("api", update(UpdateStage::Halted), Some("it takes one of operator, lrps:write")),
+        listed_update(ODD, reverted(ODD), None),
     ];
     let page = page(&Now { updates: Counted::of(updates, false), ..quiet() });
     assert_eq!(page.title, "(3) Now");
     compare(&page, "now-updates.html");
+}
+
+#[test]
+fn a_failed_deploy_makes_one_card() {
+    let reverted = reverted("web/5 crashed three times with version 8");
+    let shown = |stage: Option<UpdateStage>, requests: Vec<ListedRequest>| {
+        let update = stage.map(|stage| listed_update("web", LrpUpdate { stage, ..reverted.clone() }, None));
+        let mut crashing = lrp("web", 0);
+        crashing.summary.problem = "index 5 waits for its restart".to_owned();
+        page(&Now {
+            updates: Counted::of(Vec::from_iter(update), false),
+            failed: Counted::of(requests, false),
+            lrps: Counted::of(vec![crashing], false),
+            ..quiet()
+        })
+    };
+    let halted = shown(Some(UpdateStage::Halted), vec![deploy(1, 8), deploy(2, 8)]);
+    compare(&halted, "now-failed-deploy.html");
+    let cases = [
+        (halted, 1, 1, "the update stands for the requests and the crashes"),
+        (shown(None, vec![deploy(1, 8)]), 1, 1, "a first version has no failed update"),
+        (shown(Some(UpdateStage::Complete), vec![deploy(1, 8)]), 2, 1, "the good version crashes too"),
+        (shown(Some(UpdateStage::Halted), vec![deploy(1, 8), deploy(2, 6)]), 2, 2, "another version failed"),
+    ];
+    for (page, cards, outputs, case) in cases {
+        let html = page.content().0;
+        assert_eq!(page.title, format!("({cards}) Now"), "{case}");
+        let counts = ["data-card", "no config"].map(|part| html.matches(part).count());
+        assert_eq!(counts, [cards, outputs], "{case}: {html}");
+    }
+}
+
+#[test]
+fn a_dismissed_failure_keeps_its_key_and_the_next_one_gets_another() {
+    let of_update = |failed_at: u64, now: u64| {
+        let mut update = reverted("web/5 crashed");
+        update.failed.as_mut().unwrap().at = at(failed_at);
+        let updates = Counted::of(vec![listed_update("web", update, None)], false);
+        keys(&Now { updates, now: at(now), ..quiet() })
+    };
+    assert_eq!(of_update(600, 700), of_update(600, 900));
+    assert_ne!(of_update(600, 900), of_update(800, 900));
+    let of_lrp = |lrp: ListedLrp| keys(&Now { lrps: Counted::of(vec![lrp], false), ..quiet() });
+    for other in
+        [lrp("web", 1), ListedLrp { version: 9, ..lrp("web", 0) }, ListedLrp { epoch: 0, ..lrp("web", 0) }]
+    {
+        assert_ne!(of_lrp(other), of_lrp(lrp("web", 0)));
+    }
+}
+
+#[test]
+fn decisions_and_a_stopped_cluster_cannot_be_dismissed() {
+    let shown = Now {
+        approvals: Counted::of(vec![approval(1, "release-it", None)], false),
+        updates: Counted::of(vec![listed_update("web", update(UpdateStage::Waiting), None)], false),
+        findings: vec![finding(Problem::NoLeader, "capstan cluster doctor")],
+        ..quiet()
+    };
+    assert!(keys(&shown).is_empty() && !page(&shown).content().0.contains("data-dismiss"));
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub struct Past {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InstanceNews {
     pub index: u32,
+    /// The version of the instance.
+    pub version: u32,
     pub at: UtcTime,
     pub step: InstanceStep,
 }
@@ -48,8 +50,10 @@ impl Past {
         self.news.iter().filter(move |news| news.index == index)
     }
 
-    pub(super) fn crashes(&self, index: u32) -> usize {
-        self.of(index).filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
+    /// The crashes at the index of a record, without those of other versions.
+    pub(super) fn crashes(&self, record: &ExplainedRecord) -> usize {
+        let own = self.of(record.index).filter(|news| news.version == record.version);
+        own.filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
     }
 
     /// When an index without an instance lost it, or was first wanted. `None` if that was too long ago.
@@ -60,12 +64,12 @@ impl Past {
     }
 }
 
-/// A day of an index: a bar while its instance ran, and a mark for each crash.
+/// A day of an index: a bar while its instance ran, and a mark for each crash of the present version.
 pub(super) fn lane(past: &Past, record: &ExplainedRecord, now: UtcTime) -> Markup {
     let scale = Scale::until(now);
     let known = scale.place(past.known_since);
     let (runs, crashes) = drawn(past, record, &scale);
-    let words = match past.crashes(record.index) {
+    let words = match past.crashes(record) {
         0 => "No crash in the last 24 hours".to_owned(),
         1 => "1 crash in the last 24 hours".to_owned(),
         count => format!("{count} crashes in the last 24 hours"),
@@ -118,7 +122,7 @@ fn drawn(past: &Past, record: &ExplainedRecord, scale: &Scale) -> (Vec<(u64, u64
             InstanceStep::Crashed { .. } | InstanceStep::Ended => {
                 // Even a short time is visible.
                 runs.extend(from.take().map(|from| (from, place.max(from + 1))));
-                if news.step != InstanceStep::Ended {
+                if news.step != InstanceStep::Ended && news.version == record.version {
                     crashes.insert(place.min(STEPS - 2));
                 }
             }
@@ -141,6 +145,7 @@ mod tests {
     fn past(known_since: u64, news: &[(u64, InstanceStep)]) -> Past {
         let news = news.iter().map(|(minutes, step)| InstanceNews {
             index: 1,
+            version: record(1, ActualLrpState::Running).version,
             at: at(*minutes),
             step: step.clone(),
         });

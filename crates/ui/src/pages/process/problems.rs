@@ -1,12 +1,15 @@
 //! The problems of a process, and the next step of the cluster for each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState};
 use maud::{Markup, html};
 
 use super::{Crashing, Move, Process, container, instances::replace, moment, moving, versions};
-use crate::parts::{Look, problem, since, until};
+use crate::{
+    pages::updates,
+    parts::{Look, problem, since, until},
+};
 
 pub(super) fn problems(shown: &Process) -> Markup {
     let (records, moving) = (shown.explanation.records.iter(), moving(shown));
@@ -17,11 +20,16 @@ pub(super) fn problems(shown: &Process) -> Markup {
         unplaced.entry(kind).or_default().push(record);
     }
     let more = shown.crashing_count.saturating_sub(shown.crashing.len());
+    // The same lines are on the page only once.
+    let has_failed = shown.explanation.update.as_ref().and_then(updates::failure).is_some();
+    let mut seen = BTreeSet::from(["", if has_failed { shown.failed_lines.as_str() } else { "" }]);
     html! {
         (versions::notice(shown))
         (container::problems(shown))
         @for ((moves, reason), records) in unplaced { (without_cell(shown, moves, reason, &records)) }
-        @for crashing in &shown.crashing { (crashes(shown, crashing)) }
+        @for Crashing { index, last_lines } in &shown.crashing {
+            (crashes(shown, *index, seen.insert(last_lines.as_str()).then_some(last_lines.as_str())))
+        }
         @if more > 0 { p.dim { (more) " more instances crash again and again." } }
     }
 }
@@ -59,10 +67,10 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
     problem(look, one, headline, None, html! { a.go href="#room" { "Show the cells" } })
 }
 
-fn crashes(shown: &Process, Crashing { index, last_lines }: &Crashing) -> Markup {
+fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     let (guid, now) = (&shown.explanation.process_guid, shown.now);
     let mut records = shown.explanation.records.iter();
-    let Some(record) = records.find(|record| record.index == *index && !record.evacuating) else {
+    let Some(record) = records.find(|record| record.index == index && !record.evacuating) else {
         return html! {};
     };
     let (look, then) = match (record.state, record.restart_at) {
@@ -84,8 +92,7 @@ fn crashes(shown: &Process, Crashing { index, last_lines }: &Crashing) -> Markup
     let ask = format!("Start {guid}/{index} now? Its crashes are counted from 0 again.");
     let actions = html! {
         a.go href={ "?index=" (index) "#output" } data-key="l" { "Output" }
-        @if waits { (replace("Start now", guid, *index, ask)) }
+        @if waits { (replace("Start now", guid, index, ask)) }
     };
-    let last_lines = Some(&**last_lines).filter(|lines| !lines.is_empty());
     problem(look, "crashes", headline, last_lines, actions)
 }

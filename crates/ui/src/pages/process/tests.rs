@@ -2,10 +2,12 @@ use std::collections::BTreeMap;
 
 use capstan_types::{
     cluster::{
-        CellIsolation, CellState, CellVerdict, ExplainedDesire, ExplainedRecord, InstanceUse, OneMore,
-        Verdict,
+        CellIsolation, CellState, CellVerdict, ExplainedDesire, ExplainedRecord, InstanceLine, InstanceUse,
+        OneMore, Verdict,
     },
-    receptor::{CellCapacity, DesiredLrpCreate, ModificationTag, OutputStream, PortMapping, Routes},
+    receptor::{
+        CellCapacity, DesiredLrpCreate, ModificationTag, OutputLine, OutputStream, PortMapping, Routes,
+    },
 };
 use serde_json::{json, value::RawValue};
 
@@ -110,10 +112,12 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
         desired: Some(DesiredLrp { manifest, modification_tag: ModificationTag::default() }),
         index: 0,
         reachable: vec![],
+        usage: None,
         cells: vec![cell(1, "a", 200), cell(2, "b", 984)],
         past: Past { news: vec![], known_since: at(0) },
         crashing: vec![],
         crashing_count: 0,
+        failed_lines: String::new(),
         output: Output::default(),
         again_after: Duration::from_secs(30),
         versions: vec![],
@@ -123,16 +127,25 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
     }
 }
 
-fn news(index: u32, seconds: u64, step: InstanceStep) -> InstanceNews {
-    InstanceNews { index, at: at(seconds), step }
+#[test]
+fn the_graphs_link_to_those_of_the_other_instances() {
+    let records = [0, 1, 1, 50].map(|index| record(index, ActualLrpState::Running));
+    let usage = Some(crate::pages::usage::tests::history(&[Some(40)]));
+    let html = page(&Process { index: 1, usage, ..process("web", records.into()) }).content().into_string();
+    let tabs = r##"<a href="?index=0#usage">0</a><a href="?index=1#usage" aria-current="page">1</a></nav>"##;
+    assert!(html.contains(tabs) && html.contains("now 40 MiB, peak 40 MiB, limit 64 MiB"), "{html}");
 }
 
-fn line(seconds: u64, text: &str) -> OutputLine {
-    OutputLine {
-        at: at(seconds),
-        stream: OutputStream::Stdout,
-        source: "APP".to_owned(),
-        text: text.to_owned(),
+fn news(index: u32, seconds: u64, step: InstanceStep) -> InstanceNews {
+    InstanceNews { index, version: record(index, ActualLrpState::Running).version, at: at(seconds), step }
+}
+
+fn line(seconds: u64, text: &str) -> InstanceLine {
+    let (at, stream) = (at(seconds), OutputStream::Stdout);
+    InstanceLine {
+        index: 0,
+        node: 1,
+        line: OutputLine { at, stream, source: "APP".to_owned(), text: text.to_owned() },
     }
 }
 
@@ -197,6 +210,31 @@ fn problems_come_first_with_their_reasons_and_the_next_step() {
 }
 
 #[test]
+fn instances_that_crash_with_the_same_lines_show_them_once() {
+    let crashed = |index| ExplainedRecord { crash_count: 3, ..record(index, ActualLrpState::Crashed) };
+    let mut shown = process("web", (0..3).map(crashed).collect());
+    let crashing = (0..).zip(["no config", "no config", "no disk"]);
+    shown.crashing =
+        crashing.map(|(index, lines)| Crashing { index, last_lines: lines.to_owned() }).collect();
+    let html = page(&shown).content().into_string();
+    let counts = ["crashed 3 times", "no config", "no disk"].map(|part| html.matches(part).count());
+    assert_eq!(counts, [3, 1, 1], "{html}");
+}
+
+#[test]
+fn an_instance_has_only_the_crashes_of_its_version() {
+    let shows_a_crash = |version: u32| {
+        let running = ExplainedRecord { version: 7, ..record(0, ActualLrpState::Running) };
+        let mut shown = process("web", vec![running]);
+        let crash = news(0, 300, InstanceStep::Crashed { reason: "exit 1".to_owned() });
+        shown.past.news = vec![InstanceNews { version, ..crash }];
+        let html = instances::block(&shown).markup.0;
+        [html.contains("1 crash in the last"), html.contains("<rect class=\"bad\"")]
+    };
+    assert_eq!([7, 8].map(shows_a_crash), [[true; 2], [false; 2]]);
+}
+
+#[test]
 fn an_evacuated_index_has_two_rows() {
     let old = ExplainedRecord { evacuating: true, ..record(0, ActualLrpState::Running) };
     let shown = process("web", vec![record(0, ActualLrpState::Claimed), old]);
@@ -233,7 +271,7 @@ fn a_deleted_process_shows_its_last_instances() {
 fn a_reader_without_the_role_sees_why_nothing_can_be_changed() {
     let mut shown = process("web", vec![record(0, ActualLrpState::Running)]);
     shown.refused = Some("it takes one of operator, lrps:write".to_owned());
-    shown.output.problem = Some("the output is on node 1, which does not respond: timed out".to_owned());
+    shown.output.problems = vec!["the output is on node 1, which does not respond: timed out".to_owned()];
     compare(&page(&shown), "process-read-only.html");
 }
 
@@ -267,6 +305,27 @@ fn many_instances_are_on_several_pages() {
     assert!(html.contains("Instances 50 to 99, the last is 119"), "{html}");
     assert!(html.contains("id=\"i-50\"") && html.contains("id=\"i-99\""), "{html}");
     assert!(!html.contains("id=\"i-49\"") && !html.contains("id=\"i-100\""), "{html}");
+}
+
+#[test]
+fn merged_lines_name_their_instance_and_a_search_keeps_the_selection() {
+    let mut shown = process("web", (0..2).map(|index| record(index, ActualLrpState::Running)).collect());
+    shown.output.lines = vec![line(601, "first"), InstanceLine { index: 1, ..line(603, "second") }];
+    shown.past.news = vec![news(1, 602, InstanceStep::Ended)];
+    let one = page(&shown).content().0;
+    assert!(
+        one.contains("All instances") && !one.contains("class=\"instance\"") && !one.contains("── stopped")
+    );
+    shown.output.is_merged = true;
+    let all = page(&shown).content().0;
+    for expected in ["web/0</b><span>first", "web/1</b><span>── stopped", "web/1</b><span>second"] {
+        assert!(all.contains(expected), "{expected} in {all}");
+    }
+    (shown.output.grep, shown.output.lines) = ("a|b".to_owned(), Vec::new());
+    let searched = page(&shown).content().0;
+    for expected in [r#"name="all" value="true""#, r#"name="grep" value="a|b""#, "No line matches."] {
+        assert!(searched.contains(expected), "{expected} in {searched}");
+    }
 }
 
 #[test]

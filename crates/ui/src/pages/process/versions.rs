@@ -115,8 +115,11 @@ pub(super) fn notice(shown: &Process) -> Markup {
             (bar(&[(Look::Good, updated)], all, &format!("{updated} of {all} instances are updated")))
         }
     };
-    let buttons = updates::buttons(guid, update, shown.refused.as_ref());
-    problem(look, word, headline, updates::reasons(update).as_deref(), buttons)
+    let actions = html! {
+        (updates::buttons(guid, update, shown.refused.as_ref()))
+        (updates::output_link(guid, update))
+    };
+    problem(look, word, headline, updates::evidence(update, &shown.failed_lines).as_deref(), actions)
 }
 
 pub(super) fn block(shown: &Process, update: &LrpUpdate) -> Block {
@@ -141,7 +144,7 @@ fn row(shown: &Process, update: &LrpUpdate, version: &Version) -> Row {
     let markup = html! {
         tr id=(id) {
             td {
-                b { "Version " (number) } " "
+                a href={ "?manifest=" (number) } title="Show its manifest" { b { "Version " (number) } } " "
                 @if let Some(label) = &version.label { "(" (label) ") " }
                 (version.state(update))
             }
@@ -167,7 +170,7 @@ mod tests {
     use super::*;
     use crate::pages::{
         process::{
-            page,
+            Crashing, page,
             tests::{process, record},
         },
         requests::samples::{ODD, at, compare},
@@ -225,8 +228,11 @@ mod tests {
 
     #[test]
     fn a_failed_version_has_a_reason_and_the_good_one_is_in_use() {
-        let shown = updated(reverted("web/5 crashed three times with version 8 (exit status 1)"));
+        let mut shown = updated(reverted("web/5 crashed three times with version 8 (exit status 1)"));
+        shown.failed_lines = "no config".to_owned();
         compare(&page(&shown), "process-reverted.html");
+        shown.crashing = vec![Crashing { index: 5, last_lines: shown.failed_lines.clone() }];
+        assert_eq!(page(&shown).content().0.matches("no config").count(), 1);
     }
 
     #[test]

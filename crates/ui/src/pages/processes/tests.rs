@@ -2,7 +2,7 @@ use capstan_types::cluster::UpdateStage;
 
 use super::*;
 use crate::pages::{
-    requests::samples::{ODD, at, compare},
+    requests::samples::{ODD, compare},
     updates::tests::{reverted, update},
 };
 
@@ -28,21 +28,7 @@ fn shown(list: Vec<LrpSummary>) -> Processes {
         list,
         updates: BTreeMap::new(),
         next: None,
-        tasks: vec![],
-        has_more_tasks: false,
-        now: at(660),
-    }
-}
-
-fn task(guid: &str, state: TaskState, failure: Option<&str>) -> ListedTask {
-    let node = (state == TaskState::Running).then_some(2);
-    ListedTask {
-        node_name: Some("db-7".to_owned()),
-        guid: guid.to_owned(),
-        state,
-        node,
-        created_at: at(600),
-        failure: failure.map(str::to_owned),
+        tasks: 0,
     }
 }
 
@@ -57,19 +43,12 @@ fn processes_are_listed_by_domain_and_those_with_problems_come_first() {
     let crashes = LrpSummary { crashed: 1, problem: "exit 137".to_owned(), ..lrp("cart", "shop", 2) };
     let off = LrpSummary { wanted: 0, ..lrp("old", "shop", 0) };
     let list = vec![lrp("api", "infra", 3), crashes.clone(), lrp("dns", "infra", 2), off, unplaced.clone()];
-    let tasks = vec![
-        task("backup", TaskState::Running, None),
-        task("migrate", TaskState::Completed, Some("exit 1")),
-        task("report", TaskState::Pending, None),
-        task("sweep", TaskState::Resolving, None),
-    ];
     let next = Some("web".to_owned());
     let all = Processes {
         problems: vec![crashes, unplaced],
         has_more_problems: true,
         next,
-        tasks,
-        has_more_tasks: true,
+        tasks: 4,
         ..shown(list)
     };
     compare(&page(&all), "processes.html");
@@ -106,8 +85,7 @@ fn an_empty_list_says_what_belongs_there() {
 fn names_and_reasons_stay_text() {
     let odd = LrpSummary { problem: ODD.to_owned(), ..lrp(ODD, ODD, 1) };
     let filter = Filter { domain: Some(ODD.to_owned()), only_problems: true, after: None };
-    let tasks = vec![task(ODD, TaskState::Completed, Some(ODD))];
-    compare(&page(&Processes { filter, tasks, ..shown(vec![odd]) }), "processes-odd.html");
+    compare(&page(&Processes { filter, ..shown(vec![odd]) }), "processes-odd.html");
 }
 
 #[test]

@@ -49,8 +49,8 @@ use crate::{
     parts::{Tab, command, tabs},
 };
 
-/// The number of lines in each of [`Shown::ends`].
-pub const END_LINES_MAX: usize = 4;
+/// The number of lines in each of [`Shown::ends`]. They include all that a failed deploy copies from an instance.
+pub const END_LINES_MAX: usize = 32;
 /// The largest output of a page, in bytes of markup.
 const OUTPUT_BYTES_MAX: usize = 44_000;
 /// The same on a page with all other parts at their largest.

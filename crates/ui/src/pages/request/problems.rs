@@ -7,7 +7,7 @@ use capstan_types::{
 use maud::{Markup, html};
 
 use super::{
-    END_LINES_MAX, Shown,
+    Shown,
     address::Address,
     head::is_over,
     steps::{self, Found, is_failure},
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     page::Block,
-    pages::{approval::Awaited, text::shortened},
+    pages::{approval::Awaited, crash::FailedDeploy, text::shortened},
     parts::{Look, at, problem, since, until},
 };
 
@@ -25,6 +25,8 @@ pub(super) const NOTICES_MAX: usize = 3;
 const MESSAGE_CHARS_MAX: usize = 500;
 /// The longest error in a headline, in characters.
 const ERROR_CHARS_MAX: usize = 200;
+/// The most lines of a job in a notice.
+const LINES_MAX: usize = 4;
 /// The longest line of output in a notice, in characters.
 const LINE_CHARS_MAX: usize = 200;
 
@@ -139,18 +141,16 @@ fn failure(shown: &Shown, found: &Found<'_>, tries: &[&JobTry], address: &Addres
         @if let Some(tried) = tries.last() { ": " (reason(tried)) }
     };
     let lines = shown.ends.get(&job.id).map(Vec::as_slice).unwrap_or_default();
-    let lines: Vec<String> = lines[lines.len().saturating_sub(END_LINES_MAX)..]
+    let look = if is_tolerated { Look::Again } else { Look::Bad };
+    if let Some(deploy) = FailedDeploy::find(lines.iter().map(|line| &*line.text)) {
+        return problem(look, "failed", headline, deploy.lines(), deploy.link());
+    }
+    let lines: Vec<String> = lines[lines.len().saturating_sub(LINES_MAX)..]
         .iter()
         .map(|line| shortened(&line.text, LINE_CHARS_MAX))
         .collect();
     let detail = (!lines.is_empty()).then(|| lines.join("\n"));
-    problem(
-        if is_tolerated { Look::Again } else { Look::Bad },
-        "failed",
-        headline,
-        detail.as_deref(),
-        html! {},
-    )
+    problem(look, "failed", headline, detail.as_deref(), html! {})
 }
 
 /// A failure without a failed job: that of a `noop` around a group, which no author wrote.

@@ -228,6 +228,23 @@ fn a_queued_request_says_what_it_waits_for() {
 }
 
 #[test]
+fn a_failed_deploy_shows_the_lines_of_its_instance_and_links_to_them() {
+    let copied = [
+        "the end of `capstan lrp logs web --index 1 --version 2`:",
+        "  no config",
+        "  Exit status 3",
+        "  up",
+    ];
+    let ends =
+        BTreeMap::from([("web-03-start-agent".to_owned(), copied.map(|text| line("stdout", text)).into())]);
+    let failed = Shown { ends, ..running() };
+    let html = page(&failed, &Address::default()).content().0;
+    for part in ["<pre>no config</pre>", "href=\"/ui/processes/web?index=1&amp;version=2#output\""] {
+        assert_eq!(html.matches(part).count(), 1, "{part} in {html}");
+    }
+}
+
+#[test]
 fn only_a_forced_stop_ends_finally() {
     let is_forced = |closing: bool, try_no: u32| {
         let last =

@@ -1,8 +1,9 @@
-//! The list of requests, with a field that finds them.
+//! The list of requests, with a field that finds them. It also finds processes, tasks and machines by name.
 //!
 //! The address of the list names its first row, so new requests do not move the rows of an open page. The
 //! page counts them, and a link shows them.
 
+mod names;
 mod row;
 mod runs;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use maud::{Markup, html};
 
 pub(crate) use self::row::table;
 pub use self::{
+    names::{FoundNames, NAMES_MAX, NameKind},
     row::{FailedJob, Failure, JobCounts, ListedRequest},
     startable::{Startable, start_page},
 };
@@ -32,7 +34,7 @@ use crate::{
 pub const ROWS_MAX: usize = 50;
 
 /// Filters that the page explains beside a wrong one, with an example of each.
-const FILTERS: [(&str, &str); 7] = [
+const FILTERS: [(&str, &str); 8] = [
     ("type:stop-host", "the name of the request in the specs"),
     ("state:FAIL,STOPPED", "one of these states; the others are PENDING, RUNNING, SUSPENDED and COMPLETE"),
     ("user:ann", "the user who started it"),
@@ -40,6 +42,7 @@ const FILTERS: [(&str, &str); 7] = [
     ("since:2h", "ended in the last two hours, or not yet"),
     ("until:yesterday", "created before this time"),
     ("dc05ck", "the first characters of an id, without any filter"),
+    ("web", "a part of the name of a process, a task or a machine, without any filter"),
 ];
 
 /// What the page shows.
@@ -49,6 +52,8 @@ pub struct Requests {
     pub find: String,
     /// The list, or the error in the text.
     pub list: Result<List, String>,
+    /// Other objects with the text in their names.
+    pub names: FoundNames,
     /// The days for which the cluster keeps finished requests.
     pub kept_days: u64,
     pub now: UtcTime,
@@ -87,7 +92,13 @@ fn address_at(find: &str, name: &str, cursor: &str) -> String {
 
 pub fn page(shown: &Requests) -> Page {
     let title: &str = if shown.find.is_empty() { "Requests" } else { &shown.find };
+    let has_requests = shown.list.as_ref().is_ok_and(|list| !list.requests.is_empty());
     let blocks = match &shown.list {
+        _ if !has_requests && !shown.names.first.is_empty() => vec![
+            Block::new("top", top(shown, &[])),
+            names::block(&shown.names),
+            Block::new("requests", html! { p { (of_type(&shown.find)) } }),
+        ],
         Err(message) => vec![Block::new(
             "top",
             html! {
@@ -111,6 +122,7 @@ pub fn page(shown: &Requests) -> Page {
             };
             vec![
                 Block::new("top", top(shown, &facts(&shown.find, list))),
+                names::block(&shown.names),
                 Block::new("runs", runs),
                 rows,
                 Block::new("older", bottom(shown, list)),
@@ -121,7 +133,7 @@ pub fn page(shown: &Requests) -> Page {
 }
 
 fn top(shown: &Requests, facts: &[Markup]) -> Markup {
-    let field = find("/ui/requests", "find", &shown.find, "Find: type:stop-host since:2h, or an id");
+    let field = find("/ui/requests", "find", &shown.find, "Find: type:stop-host since:2h, an id, or a name");
     head("Requests", field, html! { a.go href="/ui/requests?start" { "Start…" } }, facts)
 }
 

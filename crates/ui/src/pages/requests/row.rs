@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use crate::{
     page::{Block, Row},
+    pages::crash::FailedDeploy,
     parts::{Look, at, bar, icon, took},
 };
 
@@ -43,6 +44,8 @@ pub struct Failure {
     pub reason: String,
     /// The last lines of the job's output; may be empty.
     pub output: String,
+    /// The instance that made the job fail; `None` unless the job deployed a process.
+    pub deploy: Option<FailedDeploy>,
 }
 
 /// A job that failed.

@@ -63,6 +63,7 @@ fn failure() -> Failure {
         }),
         reason: "exit status 1".to_owned(),
         output: "waiting for agentd\ncannot listen on 0.0.0.0:7070".to_owned(),
+        deploy: None,
     }
 }
 
@@ -72,7 +73,7 @@ pub(crate) fn odd(number: u8) -> ListedRequest {
     let text = || ODD.to_owned();
     (odd.request.kind, odd.request.user, odd.args) = (text(), text(), text());
     let job = FailedJob { id: "aB3x".to_owned(), name: text(), element: text(), try_no: 1 };
-    odd.failure = Some(Failure { job: Some(job), reason: text(), output: text() });
+    odd.failure = Some(Failure { job: Some(job), reason: text(), output: text(), deploy: None });
     odd
 }
 

@@ -8,7 +8,7 @@ use super::{
 use crate::changes::Sent;
 
 fn shown(find: &str, list: Result<List, String>) -> Requests {
-    Requests { find: find.to_owned(), list, kept_days: 30, now: at(1_020) }
+    Requests { find: find.to_owned(), list, names: FoundNames::default(), kept_days: 30, now: at(1_020) }
 }
 
 fn newest(requests: Vec<ListedRequest>) -> List {
@@ -61,6 +61,16 @@ fn an_empty_list_says_what_belongs_there() {
 fn a_wrong_filter_is_explained_beside_the_field() {
     let error = format!("{ODD}: not a filter; use type:, state:, user:, arg:, since: or until:");
     compare(&page(&shown(ODD, Err(error))), "requests-wrong-filter.html");
+}
+
+#[test]
+fn a_word_also_finds_names() {
+    let first = [(NameKind::Process, "db"), (NameKind::Machine, "db-7"), (NameKind::Task, ODD)];
+    let names = FoundNames { first: first.map(|(kind, name)| (kind, name.to_owned())).into(), more: 4 };
+    let with_names = |list| page(&Requests { names: names.clone(), ..shown("db", list) });
+    compare(&with_names(Err("db does not begin an id".to_owned())), "requests-names.html");
+    let both = with_names(Ok(newest(mixed()))).content().0;
+    assert!(both.contains("id=\"names-rows\"") && both.contains("id=\"requests-rows\""), "{both}");
 }
 
 #[test]

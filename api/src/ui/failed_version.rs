@@ -1,0 +1,55 @@
+//! The last lines of the instance that made an update fail.
+//!
+//! Reading them searches the events and calls a cell, and open pages are rendered again every second. So the
+//! node remembers them.
+
+use std::time::Duration;
+
+use capstan_model::{
+    lrp::{actual::ActualKey, desired::Desired},
+    time::Timestamp,
+};
+use capstan_types::cluster::LrpUpdate;
+use capstan_ui::pages::crash::{self, SEARCHED_LINES};
+use tokio::time::timeout;
+
+use super::{Reading, recent::Recent};
+use crate::{http::times::timestamp, ops::instance_output};
+
+/// The longest wait for the lines. Their cell may be unreachable.
+const READ_WITHIN: Duration = Duration::from_secs(1);
+/// For this long after the failure, the instance may still write.
+const SETTLED_AFTER: Duration = Duration::from_secs(60);
+/// The time until lines are read again that were missing or may have changed.
+const AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// By the epoch of the LRP and the time of the failure.
+#[derive(Default)]
+pub(super) struct FailedVersions(Recent<(u128, Timestamp), LastLines>);
+
+struct LastLines {
+    text: String,
+    /// `None` if they do not change any more.
+    stale_at: Option<Timestamp>,
+}
+
+/// Empty without a failure, and if the lines cannot be read.
+pub(super) async fn last_lines(reading: &Reading, desired: &Desired, update: &LrpUpdate) -> String {
+    let Some(failed) = &update.failed else { return String::new() };
+    let Some(index) = crash::failed_index(desired.guid.as_str(), failed) else { return String::new() };
+    let (now, failed_at) = (timestamp(reading.now), timestamp(failed.at));
+    let (remembered, failure) = (&reading.ui.failed_versions.0, (desired.tag.epoch, failed_at));
+    if let Some(known) = remembered.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {
+        return known.text.clone();
+    }
+    let (key, version) = (ActualKey::new(&desired.guid, index), Some(failed.version));
+    let read = instance_output::last_lines(&reading.api, &reading.view, &key, version, SEARCHED_LINES);
+    let lines = timeout(READ_WITHIN, read).await.ok().and_then(Result::ok);
+    let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;
+    let text = crash::last_lines(lines.iter().flatten().map(|line| &*line.text));
+    remembered.add(
+        failure,
+        LastLines { text: text.clone(), stale_at: (!is_final).then(|| now.after(AGAIN_AFTER)) },
+    );
+    text
+}

@@ -1,0 +1,114 @@
+//! `/ui/tasks`: the list of tasks, with the parameters of `/ui/processes`. `/ui/tasks/{guid}`: one task.
+
+use capstan_model::{
+    ids::NodeId,
+    lrp::{actual::ActualKey, guid::Guid},
+    state::State,
+    task::{Phase, Task},
+};
+use capstan_types::receptor::{OutputLine, TaskState};
+use capstan_ui::{
+    page::Page,
+    pages::tasks::{self as ui, ListedTask, ROWS_MAX, TaskDetail, Tasks},
+};
+
+use super::{Reading, processes::filter};
+use crate::{
+    context::{
+        Context,
+        ports::{OutputFrom, ReadOutput},
+    },
+    http::{
+        error::{ApiError, OutputError, lrps::Refusal},
+        times::utc,
+    },
+    ops::{
+        instance_output::{self, of_version},
+        machines,
+    },
+};
+
+/// The most lines of output on the page of a task.
+const LINES_MAX: usize = 200;
+
+pub(super) fn list(reading: &Reading) -> Result<Page, ApiError> {
+    let (state, filter) = (reading.view.state(), filter(&reading.query)?);
+    let is_wanted = |task: &Task| {
+        let has_problem =
+            task.phase == Phase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
+        filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after)
+            && filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain)
+            && (has_problem || !filter.only_problems)
+    };
+    let wanted = state.tasks.iter().filter(|task| is_wanted(task));
+    let mut list: Vec<ListedTask> = wanted.take(ROWS_MAX + 1).map(|task| listed(state, task)).collect();
+    let has_more = list.len() > ROWS_MAX;
+    list.truncate(ROWS_MAX);
+    Ok(ui::page(&Tasks { filter, list, has_more, now: reading.now }))
+}
+
+pub(super) async fn one(reading: &Reading, guid: &str) -> Result<Page, ApiError> {
+    let state = reading.view.state();
+    let no_such_task = || Refusal::NoSuchTask { guid: guid.to_owned() };
+    let parsed: Guid = guid.parse().map_err(|_| no_such_task())?;
+    let (task, key) = (state.tasks.get(guid), ActualKey::new(&parsed, ReadOutput::TASK_INDEX));
+    let output = match task.map(|task| (task, task.cell())) {
+        Some((_, None)) => Ok(Vec::new()),
+        Some((task, Some(cell))) => {
+            newest(&reading.api, task, cell.node, key).await.map_err(|error| error.to_string())
+        }
+        None => {
+            let lines =
+                instance_output::last_lines(&reading.api, &reading.view, &key, None, LINES_MAX).await?;
+            if lines.is_empty() {
+                return Err(no_such_task().into());
+            }
+            Ok(lines)
+        }
+    };
+    Ok(ui::task_page(&TaskDetail {
+        guid: guid.to_owned(),
+        task: task.map(|task| listed(state, task)),
+        ended_at: task.and_then(|task| task.completed()).map(|end| utc(end.at)),
+        output,
+    }))
+}
+
+/// The last lines of a task, the oldest first.
+async fn newest(
+    api: &Context,
+    task: &Task,
+    node: NodeId,
+    key: ActualKey,
+) -> Result<Vec<OutputLine>, OutputError> {
+    let last = OutputFrom::Lines { since: None, tail: Some(LINES_MAX as u64) };
+    // An earlier task with this guid may have written to the same files.
+    let from = of_version::not_before(Some(task.created_at), last);
+    let (mut selection, mut lines) = (ReadOutput { key, from, stream: None, grep: None }, Vec::new());
+    loop {
+        let page = api.parts.output.read(node, selection.clone()).await?;
+        lines.extend(page.lines.iter().take(LINES_MAX - lines.len()).map(instance_output::shown));
+        if page.is_last || lines.len() == LINES_MAX {
+            return Ok(lines);
+        }
+        selection.from = OutputFrom::Place(page.next);
+    }
+}
+
+fn listed(state: &State, task: &Task) -> ListedTask {
+    let outcome = task.completed().map(|completed| &completed.outcome);
+    ListedTask {
+        guid: task.guid.to_string(),
+        domain: task.definition.domain.to_string(),
+        state: match task.phase {
+            Phase::Pending => TaskState::Pending,
+            Phase::Running { .. } => TaskState::Running,
+            Phase::Completed(_) => TaskState::Completed,
+            Phase::Resolving(_) => TaskState::Resolving,
+        },
+        node: task.cell().map(|cell| cell.node.0),
+        node_name: task.cell().and_then(|cell| machines::name(state, cell.node)),
+        created_at: utc(task.created_at),
+        failure: outcome.filter(|outcome| outcome.failed).map(|outcome| outcome.failure_reason.to_string()),
+    }
+}

@@ -1,0 +1,46 @@
+//! Cards that a reader can dismiss. `dismiss.js` keeps the keys of their failures in the browser, and hides a
+//! card while it has all of them. So a new failure needs a new key.
+
+use capstan_types::{cluster::FailedVersion, doctor::Finding};
+use maud::{Markup, html};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ListedLrp;
+use crate::pages::requests::ListedRequest;
+
+/// The name of one failure. Those of problems that last begin with `~`: the script forgets them when the
+/// problem is over.
+pub(super) struct FailureKey(String);
+
+impl FailureKey {
+    pub(super) fn of_request(listed: &ListedRequest) -> Self {
+        Self(listed.request.id.clone())
+    }
+
+    pub(super) fn of_update(guid: &str, failed: &FailedVersion) -> Self {
+        Self::hashed("", &format!("{guid} {} {}", failed.version, failed.at))
+    }
+
+    /// It is another problem if the process also lacks a cell, or loses its last instance.
+    pub(super) fn of_lrp(ListedLrp { summary, version, epoch }: &ListedLrp) -> Self {
+        Self::hashed("~", &format!("{epoch} {version} {} {}", summary.unplaced > 0, summary.running == 0))
+    }
+
+    pub(super) fn of_finding(finding: &Finding) -> Self {
+        Self::hashed("~", &finding.problem)
+    }
+
+    fn hashed(prefix: &str, identity: &str) -> Self {
+        Self(format!("{prefix}{:016x}", xxh3_64(identity.as_bytes())))
+    }
+}
+
+/// A card about these failures. Without any, it cannot be dismissed.
+pub(super) fn card(id: Option<&str>, keys: &[FailureKey], notice: Markup) -> Markup {
+    let keys: Vec<&str> = keys.iter().map(|key| &*key.0).collect();
+    html! { div id=[id] data-card=[(!keys.is_empty()).then(|| keys.join(" "))] { (notice) } }
+}
+
+pub(super) fn button() -> Markup {
+    html! { button.plain type="button" data-dismiss title="Hide it in this browser. Key: x" { "Dismiss" } }
+}

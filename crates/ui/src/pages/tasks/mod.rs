@@ -1,0 +1,133 @@
+//! The list of tasks, and the page of one task with its output.
+
+mod one;
+#[cfg(test)]
+mod tests;
+
+use capstan_types::{receptor::TaskState, spin_cycle::UtcTime};
+use maud::{Markup, html};
+
+pub use self::one::{TaskDetail, task_page};
+use super::{
+    processes::Filter,
+    text::{encoded, node_link, shortened},
+};
+use crate::{
+    page::{Block, Page, Row, Section},
+    parts::{Look, command, empty, head, icon, since},
+};
+
+/// The most tasks on a page.
+pub const ROWS_MAX: usize = 50;
+/// The longest reason of a failure in the list, in characters.
+const REASON_CHARS_MAX: usize = 200;
+const PATH: &str = "/ui/tasks";
+
+/// What the list shows.
+#[derive(Debug, Clone)]
+pub struct Tasks {
+    pub filter: Filter,
+    /// By guid.
+    pub list: Vec<ListedTask>,
+    /// Whether more tasks follow.
+    pub has_more: bool,
+    pub now: UtcTime,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedTask {
+    pub guid: String,
+    pub domain: String,
+    pub state: TaskState,
+    /// The node whose cell runs it, or did.
+    pub node: Option<u64>,
+    pub node_name: Option<String>,
+    pub created_at: UtcTime,
+    /// Why it failed; `None` if it has not.
+    pub failure: Option<String>,
+}
+
+impl ListedTask {
+    fn look(&self) -> (Look, &'static str) {
+        match self.state {
+            _ if self.failure.is_some() => (Look::Bad, "failed"),
+            TaskState::Pending => (Look::Again, "waits for a cell"),
+            TaskState::Running => (Look::Runs, "runs"),
+            TaskState::Completed => (Look::Good, "complete"),
+            TaskState::Resolving => (Look::Good, "complete, its callback is called"),
+            TaskState::Invalid => (Look::Idle, "unknown"),
+        }
+    }
+
+    fn cell(&self) -> Option<Markup> {
+        self.node.map(|node| node_link(node, self.node_name.as_deref()))
+    }
+
+    fn domain_link(&self) -> Markup {
+        let filter = Filter { domain: Some(self.domain.clone()), ..Filter::default() };
+        html! { a href=(filter.address_of(PATH)) { (self.domain) } }
+    }
+}
+
+pub fn page(shown: &Tasks) -> Page {
+    let filter = &shown.filter;
+    let top = html! { (head("Tasks", html! {}, html! {}, &[])) div.choices { (filter.choices(PATH)) } };
+    let last = shown.list.last().filter(|_| shown.has_more);
+    let next = last.map(|last| Filter { after: Some(last.guid.clone()), ..filter.clone() });
+    let others = html! {
+        div.actions {
+            @if let Some(next) = next { a.go href=(next.address_of(PATH)) { "More" } }
+            (command("capstan task ls"))
+            a href="/ui/events?kind=task" { "Events of removed tasks" }
+        }
+    };
+    let blocks = vec![Block::new("top", top), list(shown), Block::new("others", others)];
+    Page { title: "Tasks".to_owned(), section: Section::More, blocks }
+}
+
+fn list(shown: &Tasks) -> Block {
+    if shown.list.is_empty() {
+        return Block::new("tasks", nothing(&shown.filter));
+    }
+    Block::list("tasks", shown.list.iter().map(|task| row(task, shown.now)).collect(), |rows| {
+        html! {
+            table.sheet {
+                thead {
+                    tr { @for name in ["Task", "State", "Domain", "Cell", "Created", "Failure"] { th { (name) } } }
+                }
+                tbody id="tasks-rows" { (rows) }
+            }
+        }
+    })
+}
+
+fn row(task: &ListedTask, now: UtcTime) -> Row {
+    let (look, word) = task.look();
+    let id = format!("t-{}", task.guid);
+    let markup = html! {
+        tr id=(id) {
+            td { (icon(look, word)) " " a href={ (PATH) "/" (encoded(&task.guid)) } { (task.guid) } }
+            td data-name="State" { (word) }
+            td data-name="Domain" { (task.domain_link()) }
+            td data-name="Cell" { @if let Some(cell) = task.cell() { (cell) } }
+            td data-name="Created" { (since(task.created_at, now)) " ago" }
+            td.changes data-name="Failure" {
+                @if let Some(reason) = &task.failure { (shortened(reason, REASON_CHARS_MAX)) }
+            }
+        }
+    };
+    Row::new(id, markup)
+}
+
+fn nothing(filter: &Filter) -> Markup {
+    let what = match filter {
+        Filter { after: Some(_), .. } => "There are no more tasks.",
+        Filter { only_problems: true, .. } => "No task has failed, or waits for a cell.",
+        Filter { domain: Some(_), .. } => "There is no task in this domain.",
+        Filter { .. } => {
+            let what = "A task runs once, and the cluster removes it soon after its end. There is none now.";
+            return empty(what, Some("capstan task create task.yaml"));
+        }
+    };
+    html! { (empty(what, None)) p { a href=(PATH) { "All tasks" } } }
+}
