@@ -17,8 +17,9 @@ FUZZ_SECONDS=1800
 # How many power cuts `power` makes, and how many directories it damages in each way.
 POWER_CUTS=1000
 POWER_DAMAGES=200
-# The commit of the first release. Its nodes must work beside those of today.
+# The commits of the first and of the previous release. Their nodes must work beside those of today.
 FIRST_RELEASE=658323e
+PREVIOUS_RELEASE=a9295d62
 
 check_lock() {
   cargo_here metadata --locked --format-version 1 >/dev/null
@@ -104,12 +105,14 @@ check_slow() {
 }
 
 # Runs the tests of a profile in .config/nextest.toml. Without nextest, it runs all tests. Only
-# `--ci` builds the binary of the first release, because that takes minutes.
+# `--ci` builds the binaries of old releases, because that takes minutes.
 run_tests() {
   ensure_chromium
+  ensure_axe
   have xz || install_packages "to unpack old data directories" xz-utils
   have zsh fish || install_packages "to check the scripts for shell completion" zsh fish
   have ip script || install_packages "to test in network namespaces" iproute2 bsdutils
+  ensure_tutorial_packages
   have mkfs.ext4 || install_packages "to cut the power of a file system" e2fsprogs
   # Without these rights, the tests of containers are skipped.
   if ((EUID == 0)) && unshare --mount true 2>/dev/null; then
@@ -120,7 +123,8 @@ run_tests() {
     [[ $(git -C "$ROOT" rev-parse --is-shallow-repository) == false ]] || git -C "$ROOT" fetch --quiet --unshallow || true
     if git -C "$ROOT" rev-parse --verify --quiet "$FIRST_RELEASE^{commit}" >/dev/null; then
       CAPSTAN_OLD_PROGRAM=$("$ROOT/script/old-program" "$FIRST_RELEASE")
-      export CAPSTAN_OLD_PROGRAM
+      CAPSTAN_PREVIOUS_PROGRAM=$("$ROOT/script/old-program" "$PREVIOUS_RELEASE")
+      export CAPSTAN_OLD_PROGRAM CAPSTAN_PREVIOUS_PROGRAM
     else
       unset CAPSTAN_OLD_PROGRAM
       say "this clone lacks the commit of the first release, so upgrades cannot be tested"
@@ -138,10 +142,11 @@ run_tests() {
 # The part of `tests` that runs in Chromium.
 check_ui() {
   ensure_chromium
+  ensure_axe
   if have cargo-nextest; then
-    cargo_here nextest run --workspace --test suite --filterset 'test(/^(ui|browsers)::/)'
+    cargo_here nextest run --workspace --test suite --filterset 'test(/^(ui|browsers?)::/)'
   else
-    cargo_here test --workspace --test suite -- ui:: browsers::
+    cargo_here test --workspace --test suite -- ui:: browser:: browsers::
   fi
 }
 

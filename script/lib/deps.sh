@@ -24,6 +24,28 @@ ensure_chromium() {
   [[ -n ${CHROMIUM:-} ]] || have chromium || install_packages "to test pages in a browser" chromium
 }
 
+# Puts axe-core into the cache, where the tests in Chromium look for it. It comes from npm's registry.
+ensure_axe() {
+  local version=4.14.1 sha256=29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+  local script=$CACHE/tools/axe-core/axe.min.js scratch
+  [[ -f $script && $(sha256sum <"$script") == "$sha256 "* ]] && return 0
+
+  have npm || install_packages "to fetch axe-core, which checks the accessibility of pages" npm
+  say "fetching axe-core $version"
+  rm -f "$script"
+  mkdir -p "${script%/*}"
+  scratch=$(mktemp -d "$script.XXXXXX")
+  if (cd "$scratch" && npm pack --loglevel=error --ignore-scripts "axe-core@$version" >/dev/null); then
+    tar -xzOf "$scratch/axe-core-$version.tgz" package/axe.min.js >"$scratch/script"
+    [[ $(sha256sum <"$scratch/script") == "$sha256 "* ]] ||
+      die "axe-core $version from npm has another checksum than script/lib/deps.sh expects; see $scratch"
+    mv "$scratch/script" "$script"
+  else
+    say "could not fetch axe-core, so the checks of accessibility are skipped"
+  fi
+  rm -rf "$scratch"
+}
+
 # Installs Debian packages: all arguments after $1, which says why, such as "to build RocksDB".
 install_packages() {
   local purpose=$1 as_root=()

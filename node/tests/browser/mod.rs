@@ -1,6 +1,7 @@
 //! A headless Chromium with an empty profile, driven over its debugging pipe: messages in JSON, each ended by
 //! a zero byte.
 
+mod axe;
 mod input;
 pub(crate) mod look;
 mod notes;

@@ -53,6 +53,7 @@ async fn the_pages_of_a_request_with_10_000_jobs_are_small() {
         largest.push(page.read(query).await.0);
     }
     for mut reader in readers {
+        reader.checks_accessibility = false;
         for (name, query) in &queries {
             reader.open(&world.page(1, &format!("requests/{id}{query}"))).await;
             reader.sees("#head", "check-fleet").await;

@@ -28,6 +28,7 @@ async fn names_that_look_like_html_stay_text_on_every_page() {
     let mut world = World::start().await;
     let pages = make(&mut world).await;
     for mut reader in readers {
+        reader.checks_accessibility = false;
         for (name, path, has_text) in &pages {
             reader.open(&world.page(1, path)).await;
             reader.sees("#live.good", "live").await;

@@ -43,6 +43,8 @@ pub(crate) struct Reader {
     pub(crate) browser: Browser,
     pub(crate) page: Page,
     pub(crate) size: Size,
+    /// Tests that only repeat pages with other data turn this off, because it takes time.
+    pub(crate) checks_accessibility: bool,
     album: Album,
     /// Parts of lines that the browser may log.
     expected: &'static [&'static str],
@@ -57,12 +59,13 @@ impl Reader {
     pub(crate) async fn start(size: Size) -> Option<Self> {
         let mut browser = Browser::start(&[]).await?;
         let page = browser.new_tab().await;
-        let mut reader = Self { browser, page, size, album: Album::open(), expected: &[] };
+        let mut reader =
+            Self { browser, page, size, checks_accessibility: true, album: Album::open(), expected: &[] };
         reader.prepare().await;
         Some(reader)
     }
 
-    /// Phones use the dark theme, because people on call use them.
+    /// Phones use the dark theme, because people on call use them. So two readers check both themes.
     fn usual_theme(&self) -> Theme {
         match self.size {
             Size::Phone => Theme::Dark,
@@ -186,7 +189,7 @@ return element.contains(document.elementFromPoint(...place)) ? place : null;"#;
     }
 
     /// Takes pictures of the present state of the page, if they are wanted. Checks that nothing was logged,
-    /// and that the page is not wider than the window.
+    /// that the page is not wider than the window, and that axe-core finds nothing serious.
     pub(crate) async fn looks_right(&mut self, state: &str) {
         let problems = self.record(state).await;
         // With pictures, the test continues, so that it also takes those of later states. The album lists the
@@ -210,6 +213,9 @@ return element.contains(document.elementFromPoint(...place)) ? place : null;"#;
         let mut problems = self.browser.logged(&self.page).await;
         problems.retain(|line| !self.expected.iter().any(|expected| line.contains(expected)));
         problems.extend(self.run(TOO_WIDE).await.as_str().map(str::to_owned));
+        if self.checks_accessibility {
+            problems.extend(self.browser.violations(&self.page).await.into_iter().flatten());
+        }
         let name = format!("{state}-{}", self.size.width());
         let problems: Vec<String> = problems.iter().map(|problem| format!("{name}: {problem}")).collect();
         self.album.note(&problems);
