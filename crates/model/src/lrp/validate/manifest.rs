@@ -16,6 +16,7 @@ use crate::{
         desired::INSTANCES_MAX,
         endpoints,
         guid::ProcessGuid,
+        publish::Publish,
         rollout::{OnFailure, Order, Rules, duration},
         version::Health,
     },
@@ -99,6 +100,14 @@ impl Faults {
         let listed = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
         let listed = if listed.is_empty() { "none" } else { listed.as_str() };
         let form = format!("one of the ports of the LRP ({listed})");
+        let given = |port: u16| {
+            let mut published = lrp.publish.iter().filter_map(|fixed| fixed.parse::<Publish>().ok());
+            if published.any(|fixed| fixed.port == port) {
+                format!("{port}, which is only in publish; add it to ports too")
+            } else {
+                port.to_string()
+            }
+        };
         let has_timing = health.every.is_some() || health.timeout.is_some() || health.retries.is_some();
         if has_timing && health.command.as_ref().is_none_or(Vec::is_empty) {
             self.messages
@@ -110,12 +119,12 @@ impl Faults {
                     path.starts_with('/') && !path.contains(|c: char| c.is_whitespace() || c.is_control());
                 self.must(is_path, "health.http", "a path such as /ready", shown(path));
                 let port = health.port.or(ports.first().copied());
-                let found = port.map_or_else(|| "missing".to_owned(), |port| port.to_string());
+                let found = port.map_or_else(|| "missing".to_owned(), given);
                 self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &form, found);
                 Some(Health::Http { port: port?, path: path.as_str().into() })
             }
             (None, Some(port), None) => {
-                self.must(ports.contains(&port), "health.tcp", &form, port);
+                self.must(ports.contains(&port), "health.tcp", &form, given(port));
                 self.must(health.port.is_none(), "health.port", "left out with tcp", "set");
                 Some(Health::Tcp { port })
             }
@@ -252,6 +261,10 @@ mod tests {
         assert_eq!(with(tcp(9090)), Ok(Health::Tcp { port: 9090 }));
         let wrong = "health.tcp must be one of the ports of the LRP (8080 9090) but is 1";
         assert_eq!(with(tcp(1)), Err(wrong.to_owned()));
+        let mut published = valid();
+        (published.lrp.publish, published.own.health) = (vec!["15432:5432".to_owned()], Some(tcp(5432)));
+        let faults = manifest(&published).map(drop).unwrap_err().to_string();
+        assert!(faults.contains("is 5432, which is only in publish; add it to ports too"), "{faults}");
         assert_eq!(
             with(wire::Health { tcp: Some(8080), ..http }),
             Err("health must have exactly one of http, tcp and command".to_owned())
