@@ -63,13 +63,32 @@ impl Shared {
     pub(crate) fn stalled_peers(&self) -> BTreeMap<NodeId, String> {
         let (end, matched) = self.matched();
         let stalled = matched.into_iter().filter(|(_, index)| self.heartbeats.is_behind(*index));
-        let cause = |peer, index| {
-            let lacks = format!("its log ends at entry {index} of {end}");
-            match self.send_errors.get(peer) {
-                Some(error) => format!("{lacks}, and {error}"),
-                None => lacks,
-            }
-        };
-        stalled.map(|(peer, index)| (peer, cause(peer, index))).collect()
+        stalled.map(|(peer, index)| (peer, cause(index, end, self.send_errors.get(peer)))).collect()
+    }
+}
+
+/// `matched` is 0 until the peer has acknowledged an entry to this leader, whatever its log has.
+fn cause(matched: u64, end: u64, error: Option<PeerError>) -> String {
+    match (matched, error) {
+        (0, Some(error)) => error.to_string(),
+        (0, None) => "it has acknowledged no entry to this leader".to_owned(),
+        (_, Some(error)) => format!("its log ends at entry {matched} of {end}, and {error}"),
+        (_, None) => format!("its log ends at entry {matched} of {end}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_end_of_a_log_is_left_out() {
+        let error = || Some(PeerError::Unreachable { node: NodeId(3), reason: "no route".to_owned() });
+        assert_eq!(cause(0, 244, error()), "node 3 cannot be reached: no route");
+        assert_eq!(cause(0, 244, None), "it has acknowledged no entry to this leader");
+        assert_eq!(
+            cause(7, 9, error()),
+            "its log ends at entry 7 of 9, and node 3 cannot be reached: no route"
+        );
     }
 }

@@ -385,6 +385,15 @@ fn each_planted_problem_is_found_alone_and_with_its_command() {
 }
 
 #[test]
+fn one_of_several_is_called_an_example() {
+    for (count, evidence) in [(1, "db: cell-2 is down"), (3, "for example db: cell-2 is down")] {
+        let mut all = healthy(3);
+        facts(&mut all[0]).stranded_lrps = Some(Waiting { count, ..waiting("db", "cell-2 is down") });
+        assert_eq!(found(&all)[0].evidence, evidence);
+    }
+}
+
+#[test]
 fn healthy_clusters_cause_no_findings() {
     for count in [3, 5, 7] {
         assert_eq!(found(&healthy(count)), vec![], "{count} voters");

@@ -133,5 +133,6 @@ pub(super) fn number(waiting: &Waiting, one: &str, many: &str) -> String {
 }
 
 pub(super) fn reason(waiting: &Waiting) -> String {
-    format!("{}: {}", waiting.example, waiting.reason)
+    let one_of = if waiting.count > 1 { "for example " } else { "" };
+    format!("{one_of}{}: {}", waiting.example, waiting.reason)
 }
