@@ -188,11 +188,9 @@ async fn explain_names_the_reason_if_an_lrp_does_not_run() {
     // An update works without a running instance, and a change of the scale names the crashes.
     user.done(&["lrp", "update", GUID, "--annotation", "known"]).await;
     let scaled = user.run(&["lrp", "scale", GUID, "1"]).await;
-    let expected = "\
-error: some-app/0 has crashed 3 times in a row: Exited with status 17
-next: capstan lrp logs some-app --index 0
-";
-    assert_eq!((scaled.code, &*scaled.err), (1, expected));
+    let first = "error: some-app/0 has crashed 3 times in a row: Exited with status 17\n";
+    let last = "  | Exit status 17\nnext: capstan lrp logs some-app --index 0\n";
+    assert!(scaled.code == 1 && scaled.err.starts_with(first) && scaled.err.ends_with(last), "{scaled:?}");
     let logs = user.done(&["lrp", "logs", GUID, "--index", "0"]).await;
     assert_eq!(logs.matches("Exit status 17\n").count(), 3, "{logs}");
     cluster.end().await;

@@ -170,7 +170,8 @@ pub(crate) fn show_rows(rows: &[(String, String)], console: &mut Console) -> Res
 fn order(plan: &LrpPlan, rules: &Rules) -> String {
     let shown: Vec<String> = plan.replaced.iter().take(INDEXES_MAX).map(ToString::to_string).collect();
     let more = if plan.replaced.len() > INDEXES_MAX { ", …" } else { "" };
-    let indexes = format!("{}{more}", shown.join(", "));
+    let word = if plan.replaced.len() == 1 { "index" } else { "indexes" };
+    let indexes = format!("{word} {}{more}", shown.join(", "));
     let then = if plan.waits_for_promotion { "; then the update waits for a promotion" } else { "" };
     if plan.replaces.is_none() {
         return format!("{indexes}{then}");

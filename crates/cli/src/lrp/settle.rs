@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     instances::moment,
+    last_lines,
     progress::{Done, Progress},
     wait::{Wait, check_crashes},
     words,
@@ -33,6 +34,9 @@ pub(super) const MORE_ROOM: &str =
 pub(super) const ROOM: &str = "capstan cell ls shows the room of the cells";
 /// The same if no cell has the labels.
 pub(super) const LABELS: &str = "capstan node ls shows the labels of the machines";
+
+const STAYS_HEALTHY: &str =
+    "all instances are healthy; waiting until they have stayed so for update.healthy_for";
 
 /// Asking for pulls involves every cell of the LRP, so a wait does it less often than it polls the update.
 const PULLS_EVERY: Duration = Duration::from_secs(3);
@@ -152,6 +156,8 @@ async fn follow(
                 progress.show(update.to_string(), &done, console)?;
                 if !update.waits_for.is_empty() {
                     progress.say_once(update.waits_for, console)?;
+                } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
+                    progress.say_once(STAYS_HEALTHY.to_owned(), console)?;
                 }
                 if pulls_asked.elapsed() >= PULLS_EVERY {
                     for line in pulls(client, guid).await {
@@ -187,7 +193,7 @@ pub(crate) async fn look(client: &Client, guid: &str, version: u32) -> Result<Lr
         return Ok(update);
     }
     match update.course_of(version) {
-        Course::Failed { reason } => return Err(failed(guid, version, &update, reason)),
+        Course::Failed { reason } => return Err(failed(client, guid, version, &update, reason).await),
         Course::Replaced => {
             let message = format!("{guid}: version {} has replaced version {version}", update.version);
             return Err(Failure::new(Exit::Refused, message, format!("capstan lrp history {guid}")));
@@ -195,7 +201,7 @@ pub(crate) async fn look(client: &Client, guid: &str, version: u32) -> Result<Lr
         // After crashes, the cluster returns to the good version by itself.
         Course::Runs if update.good.is_some() => {}
         Course::Runs | Course::Waits | Course::Complete => {
-            check_crashes(&client.instances_of(guid).await?)?;
+            check_crashes(client, &client.instances_of(guid).await?).await?;
         }
     }
     Ok(update)
@@ -211,9 +217,9 @@ pub(crate) fn is_settled(update: &LrpUpdate, version: u32) -> bool {
     }
 }
 
-fn failed(guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure {
+async fn failed(client: &Client, guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure {
     let now = words::version(update.version, update.label.as_deref());
-    let message = if update.version == version {
+    let mut message = if update.version == version {
         format!("{guid}: {now} has failed, and its instances stay: {reason}")
     } else {
         format!("{guid} is back at {now}: {reason}")
@@ -222,7 +228,11 @@ fn failed(guid: &str, version: u32, update: &LrpUpdate, reason: &str) -> Failure
         _ if reason.starts_with("no cell ") && is_about_labels(reason) => LABELS.to_owned(),
         _ if reason.contains(" beside its old copy") => MORE_ROOM.to_owned(),
         _ if reason.starts_with("no cell ") => ROOM.to_owned(),
-        Some(index) => format!("capstan lrp logs {guid} --index {index} --version {version}"),
+        Some(index) => {
+            let output = client.instance_logs(guid, index, last_lines::query(Some(version)));
+            last_lines::append(&mut message, output).await;
+            format!("capstan lrp logs {guid} --index {index} --version {version}")
+        }
         None => format!("capstan lrp history {guid}"),
     };
     Failure::new(Exit::Refused, message, next)

@@ -8,7 +8,7 @@ use capstan_client::{
 };
 
 use super::{
-    about_lrp,
+    about_lrp, last_lines,
     progress::{Done, Progress},
 };
 use crate::{
@@ -71,7 +71,7 @@ async fn follow(
             Ok((rollout, _)) if rollout.is_done() => return Ok(rollout),
             Ok((rollout, instances)) => {
                 if goal == Goal::Running {
-                    check_crashes(&instances)?;
+                    check_crashes(client, &instances).await?;
                 }
                 let doing = if rollout.leaving > 0 { "stopping" } else { "starting" };
                 let done = Done { count: rollout.running, of: rollout.wanted, doing };
@@ -100,11 +100,12 @@ async fn look(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<A
 }
 
 /// Fails if the restart of an instance waits, because it has crashed too often.
-pub(crate) fn check_crashes(instances: &[ActualLrp]) -> Result<(), Failure> {
+pub(crate) async fn check_crashes(client: &Client, instances: &[ActualLrp]) -> Result<(), Failure> {
     let crashed = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed);
     let Some(crashed) = crashed else { return Ok(()) };
     let (guid, index) = (&crashed.process_guid, crashed.index);
     let why = if crashed.crash_reason.is_empty() { "without an error" } else { &crashed.crash_reason };
-    let message = format!("{guid}/{index} has crashed {} times in a row: {why}", crashed.crash_count);
+    let mut message = format!("{guid}/{index} has crashed {} times in a row: {why}", crashed.crash_count);
+    last_lines::append(&mut message, client.instance_logs(guid, index, last_lines::query(None))).await;
     Err(Failure::new(Exit::Refused, message, format!("capstan lrp logs {guid} --index {index}")))
 }

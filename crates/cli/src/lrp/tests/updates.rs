@@ -34,6 +34,12 @@ fn failed(mut update: Value, version: u32, reason: &str) -> Value {
     update
 }
 
+fn output(call: &'static str) -> Reply {
+    let line =
+        json!({"at": "2026-11-20T14:16:00Z", "stream": "stderr", "source": "APP", "text": "no config\u{7}"});
+    ok(call, format!("{line}\n"))
+}
+
 async fn with_manifest(replies: Vec<Reply>, line: &[&str]) -> Ran {
     run_with_input(MANIFEST, Terminal::default(), &node(replies).await, &[&["lrp"], line].concat()).await
 }
@@ -80,11 +86,13 @@ async fn a_failed_version_ends_the_wait_once_the_lrp_is_back() {
         applied("POST /cluster/v1/lrps/web/promote ", 8),
         seen(failed(update(7, "reverting", 1), 8, reason)),
         seen(failed(update(7, "complete", 2), 8, reason)),
+        output("/index/1/logs?tail=10&version=8 "),
     ];
     let ran = run(&node(replies).await, &["lrp", "promote", "web"]).await;
     assert_eq!(ran.exit, Exit::Refused);
     let expected = format!(
-        "error: web is back at version 7: {reason}\nnext: capstan lrp logs web --index 1 --version 8\n"
+        "error: web is back at version 7: {reason}\n  | no config\\u{{7}}\n\
+         next: capstan lrp logs web --index 1 --version 8\n"
     );
     assert!(ran.err.ends_with(&expected), "{}", ran.err);
 
@@ -99,9 +107,21 @@ async fn the_first_version_fails_with_its_third_crash() {
     let mut first = update(1, "rolling", 0);
     first["good"] = Value::Null;
     let crashed = instances(&[actual(0, "CRASHED")]);
-    let ran = with_manifest(vec![applied(APPLY, 1), seen(first), crashed], &["apply", "-"]).await;
-    assert_eq!(ran.exit, Exit::Refused);
-    assert!(ran.err.starts_with("error: web/0 has crashed 3 times in a row"), "{}", ran.err);
+    let output = output("/index/0/logs?tail=10 ");
+    let ran = with_manifest(vec![applied(APPLY, 1), seen(first), crashed, output], &["apply", "-"]).await;
+    let expected = "\
+error: web/0 has crashed 3 times in a row: Exited with status 1
+  | no config\\u{7}
+next: capstan lrp logs web --index 0
+";
+    assert_eq!((&*ran.err, ran.exit), (expected, Exit::Refused));
+}
+
+#[tokio::test]
+async fn the_wait_for_stable_health_is_explained() {
+    let replies = vec![applied(APPLY, 8), seen(update(8, "rolling", 2)), seen(update(8, "complete", 2))];
+    let ran = with_manifest(replies, &["apply", "-"]).await;
+    assert!(ran.err.ends_with("stayed so for update.healthy_for\n"), "{}", ran.err);
 }
 
 #[tokio::test]
@@ -169,7 +189,7 @@ async fn a_plan_shows_the_members_that_differ_and_the_room() {
     let expected = "\
 web: version 8 would replace version 7
   rootfs     preloaded:a → preloaded:b
-  instances  1, 0, one at a time; each new copy starts beside the old one
+  instances  indexes 1, 0, one at a time; each new copy starts beside the old one
   room       every copy finds a cell; 256 MiB more are needed during the update, on cell-2
   duration   at least 20.0 s
 ";
