@@ -21,7 +21,7 @@ services:
     healthcheck: {test: "test -f /data/$SEED", interval: 1s}
   migrate:
     image: $IMAGE
-    command: [sh, -c, "echo run >>/data/runs; exit $STATUS"]
+    command: [sh, -c, "echo run | tee -a /data/runs; exit $STATUS"]
     volumes: [data:/data]
     depends_on: {db: {condition: service_healthy}}
   web:
@@ -95,7 +95,8 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
         .await;
     let touch = ["exec", "shop-db", "--", "touch", "/data/late"];
     until("the container of db", async || (shop.user.run(&touch).await.code == 0).then_some(())).await;
-    shop.ends("up", 1, &["migrate has failed: ", "next: capstan task logs shop-migrate"]).await;
+    shop.ends("up", 1, &["migrate has failed: ", "\n  | run\n", "next: capstan task logs shop-migrate"])
+        .await;
     shop.variables.insert("STATUS", "0".to_owned());
     shop.ends("up", 0, &["healthy", "exited 0"]).await;
     assert_eq!(shop.shell("shop-web", "ls /www; cat /run/secrets/token").await, "page\none");
@@ -120,6 +121,7 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     shop.variables.insert("TOKEN", "two".to_owned());
     shop.ends("up", 0, &[]).await;
     assert_eq!(shop.shell("shop-web", "cat /run/secrets/token").await, "two");
+    assert_eq!(shop.shell("shop-db", "cat /data/runs").await, "run\nrun\nrun\n");
     assert_eq!(shop.instances().await["shop-db"], first["shop-db"]);
 
     fs::write(shop.dir.join("compose.override.yaml"), "services: {web: !reset , migrate: !reset }\n")

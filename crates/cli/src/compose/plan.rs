@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_client::{Client, Image, ReadOptions, cluster::LrpPlan};
+use capstan_client::{
+    Client, Image, ReadOptions,
+    cluster::{LrpPlan, SecretEntry},
+};
 use capstan_model::lrp::publish::Publish;
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use super::{
     convert::{Project, Service},
-    deployed::{self, DeployedLrp, Marker, TaskVersion},
+    deployed::{self, DeployedLrp, Marker},
+    due,
     finding::Findings,
     load::Selection,
     place::{Placement, Survey, place},
@@ -42,6 +45,22 @@ pub(super) struct ProjectPlan {
     pub(super) due_tasks: BTreeSet<String>,
     /// The LRPs whose services are no longer in the file.
     pub(super) orphans: Vec<DeployedLrp>,
+    /// The deployed markers of the LRPs that keep their versions, by service.
+    unchanged: BTreeMap<String, Marker>,
+}
+
+impl ProjectPlan {
+    /// Finds the due tasks for these revisions of the secrets. `up` repeats this after it has set them.
+    pub(super) fn find_due_tasks(&mut self, secrets: &[SecretEntry]) {
+        self.due_tasks = due::mark(&mut self.project.services, &self.unchanged, secrets);
+        // The marker is no change that people have asked for.
+        for service in &self.project.services {
+            let Some(effect) = self.effects.get_mut(&service.name) else { continue };
+            for manifest in effect.before.iter_mut().chain([&mut effect.after]) {
+                manifest.lrp.annotation.clone_from(&service.manifest.lrp.annotation);
+            }
+        }
+    }
 }
 
 pub(super) async fn run(
@@ -51,7 +70,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let plan = make(wishes, selection, &options.client()?, console).await?;
-    let ProjectPlan { project, placement, effects, due_tasks, orphans } = &plan;
+    let ProjectPlan { project, placement, effects, due_tasks, orphans, .. } = &plan;
     let secrets: Vec<_> =
         project.secrets.iter().filter_map(|(name, secret)| secret.value.as_ref().and(Some(name))).collect();
     let orphans: Vec<_> = orphans.iter().map(|orphan| &orphan.lrp.process_guid).collect();
@@ -65,7 +84,8 @@ pub(super) async fn run(
         console.line(format!("{volume}: a new volume on {cell}"))?;
     }
     for secret in secrets {
-        console.line(format!("{secret}: the secret would be set; a new value restarts its services"))?;
+        let effect = "a new value restarts its services, and runs their tasks again";
+        console.line(format!("{secret}: the secret would be set; {effect}"))?;
     }
     let mut restarting = BTreeSet::new();
     for service in &project.services {
@@ -110,7 +130,8 @@ pub(super) async fn make(
     );
     let (survey, findings) = (Survey { cells, volumes, lrps }, Findings::default());
     let placement = place(&mut project, &survey, &findings);
-    let new_secrets = new_secrets(&project, client, &findings).await?;
+    let secrets = stored_secrets(&project, client).await?;
+    let new_secrets = new_secrets(&project, &secrets, &findings);
     let is_wanted = |name: &String| {
         project.inactive.contains(name)
             || project.services.iter().any(|service| service.name == *name && !service.is_task)
@@ -125,9 +146,8 @@ pub(super) async fn make(
         kept,
         pull: wishes.pull,
         digests: if wishes.pull { BTreeMap::new() } else { digests(&survey.lrps) },
-        markers: BTreeMap::new(),
         effects: BTreeMap::new(),
-        due_tasks: BTreeSet::new(),
+        unchanged: BTreeMap::new(),
     };
     // The cluster would only repeat the errors about cells and volumes.
     let services = if findings.has_errors() { &mut [][..] } else { &mut project.services[..] };
@@ -139,7 +159,7 @@ pub(super) async fn make(
             other => other?,
         }
     }
-    let Planner { effects, due_tasks, .. } = planner;
+    let Planner { effects, unchanged, .. } = planner;
     // An orphan may explain an error: it keeps its fixed ports.
     for orphan in kept {
         let service = escape::line(&orphan.marker.service);
@@ -148,19 +168,24 @@ pub(super) async fn make(
         ))?;
     }
     findings.report(console)?;
-    Ok(ProjectPlan { project, placement, effects, due_tasks, orphans })
+    let mut plan =
+        ProjectPlan { project, placement, effects, due_tasks: BTreeSet::new(), orphans, unchanged };
+    plan.find_due_tasks(&secrets);
+    Ok(plan)
 }
 
-async fn new_secrets(
-    project: &Project,
-    client: &Client,
-    findings: &Findings,
-) -> Result<BTreeSet<String>, Failure> {
+/// The secrets of the cluster; none if the project uses none.
+pub(super) async fn stored_secrets(project: &Project, client: &Client) -> Result<Vec<SecretEntry>, Failure> {
+    if project.secrets.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(client.secrets(ReadOptions::default()).await?.secrets)
+}
+
+fn new_secrets(project: &Project, stored: &[SecretEntry], findings: &Findings) -> BTreeSet<String> {
     let mut missing: BTreeSet<String> = project.secrets.keys().cloned().collect();
-    if !missing.is_empty() {
-        for existing in client.secrets(ReadOptions::default()).await?.secrets {
-            missing.remove(&existing.name);
-        }
+    for existing in stored {
+        missing.remove(&existing.name);
     }
     for (name, secret) in
         project.secrets.iter().filter(|(name, secret)| secret.value.is_none() && missing.contains(*name))
@@ -168,7 +193,7 @@ async fn new_secrets(
         let text = format!("the secret {name} is external, but does not exist");
         findings.add(secret.at.error(text, format!("capstan secret put {name}")));
     }
-    Ok(missing)
+    missing
 }
 
 /// The stored `rootfs` of each tag that the project uses.
@@ -193,46 +218,27 @@ struct Planner<'a> {
     pull: bool,
     /// Services with one tag get one digest, so that a migration fits its application.
     digests: BTreeMap<String, String>,
-    /// What each service adds to the markers of its dependants.
-    markers: BTreeMap<String, Marker>,
     effects: BTreeMap<String, LrpPlan>,
-    due_tasks: BTreeSet<String>,
+    unchanged: BTreeMap<String, Marker>,
 }
 
 impl Planner<'_> {
     async fn add(&mut self, service: &mut Service) -> Result<(), Failure> {
-        let mut marker = Marker { service: service.name.clone(), ..Marker::default() };
-        for inherited in service.dependencies.iter().filter_map(|on| self.markers.get(&on.service)) {
-            marker.depends_on.extend(inherited.depends_on.clone());
-            marker.tasks.extend(inherited.tasks.clone());
-        }
         let (deployed, lrp) = (self.survey.lrp(service.guid()), &mut service.manifest.lrp);
         let tag = lrp.rootfs.clone();
         let own = deployed.map(|deployed| &deployed.lrp.rootfs);
         let own = own.filter(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
         lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
-        lrp.annotation = marker.annotation();
 
         let effect = self.ask_cluster(service).await?;
         let rootfs = effect.after.lrp.rootfs.clone();
         self.digests.entry(tag).or_insert_with(|| rootfs.clone());
-        service.manifest.lrp.rootfs.clone_from(&rootfs);
-        if service.is_task {
-            let sha256 = format!("{:x}", Sha256::digest(json!(service.task()).to_string()));
-            marker.tasks.insert(service.name.clone(), TaskVersion { rootfs, sha256 });
-            service.manifest.lrp.annotation = marker.annotation();
-        } else {
-            let is_same = effect.replaces == Some(effect.version);
-            let done = deployed.filter(|_| is_same).map(|deployed| &deployed.marker.tasks);
-            let due = marker
-                .tasks
-                .iter()
-                .filter(|(name, task)| done.and_then(|done| done.get(*name)) != Some(*task));
-            self.due_tasks.extend(due.map(|(name, _)| name.clone()));
+        service.manifest.lrp.rootfs = rootfs;
+        if !service.is_task {
+            let stays = deployed.filter(|_| effect.replaces == Some(effect.version));
+            self.unchanged.extend(stays.map(|deployed| (service.name.clone(), deployed.marker.clone())));
             self.effects.insert(service.name.clone(), effect);
-            marker = Marker { depends_on: [service.name.clone()].into(), ..Marker::default() };
         }
-        self.markers.insert(service.name.clone(), marker);
         Ok(())
     }
 
@@ -259,10 +265,6 @@ impl Planner<'_> {
             (after.volumes, after.secret_files, after.cell) =
                 (real.volumes.clone(), real.secret_files.clone(), real.cell.clone());
             plan.version += u32::from(plan.replaces == Some(plan.version));
-        }
-        // The marker is no change that people have asked for.
-        if let Some(before) = &mut plan.before {
-            before.lrp.annotation.clone_from(&plan.after.lrp.annotation);
         }
         Ok(plan)
     }

@@ -6,14 +6,14 @@ use std::{
 };
 
 use capstan_client::{
-    Client, ReadOptions,
-    cluster::{LrpUpdate, UpdateStage},
+    Client,
+    cluster::{LrpUpdate, SecretEntry, UpdateStage},
     receptor::ActualLrpState,
 };
 
 use super::{
     convert::Service,
-    deployed, down,
+    deployed, down, due,
     load::Selection,
     plan::{self, ProjectPlan, Wishes},
     ps,
@@ -22,6 +22,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     lrp::{
+        last_lines,
         progress::{Done, Progress},
         settle::{check_system_cells, is_settled, look, pulls},
     },
@@ -64,7 +65,14 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let plan = plan::make(up.wishes, selection, &client, console).await?;
+    let mut plan = plan::make(up.wishes, selection, &client, console).await?;
+    for (name, secret) in &plan.project.secrets {
+        if let Some(value) = secret.value.clone() {
+            client.put_secret_if_changed(name, value).await?;
+        }
+    }
+    let secrets = plan::stored_secrets(&plan.project, &client).await?;
+    plan.find_due_tasks(&secrets);
     let ProjectPlan { project, placement, orphans, .. } = &plan;
     let cells: BTreeSet<_> =
         project.services.iter().filter_map(|service| placement.cell_of(service)).cloned().collect();
@@ -87,7 +95,7 @@ pub(super) async fn run(
         ready: BTreeSet::new(),
         waiting: ("no node responds".to_owned(), "capstan cluster status".to_owned()),
     };
-    let ended = tokio::time::timeout(up.wait_max, starter.start_all(console)).await;
+    let ended = tokio::time::timeout(up.wait_max, starter.start_all(&secrets, console)).await;
     starter.progress.clear();
     let (reason, next) = &starter.waiting;
     let timeout = format!("timed out after {}: {reason}", humantime::format_duration(up.wait_max));
@@ -106,12 +114,11 @@ pub(super) async fn run(
 }
 
 impl<'a> Starter<'a> {
-    async fn start_all(&mut self, console: &mut Console) -> Result<(), Failure> {
+    async fn start_all(&mut self, secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
         let ProjectPlan { project, placement, due_tasks, .. } = self.plan;
         for (volume, cell) in &placement.new_volumes {
             self.client.create_volume(volume, cell).await?;
         }
-        let outdated = self.set_secrets().await?;
         for service in
             project.services.iter().filter(|service| !service.is_task || due_tasks.contains(&service.name))
         {
@@ -126,26 +133,13 @@ impl<'a> Starter<'a> {
                 self.run_task(service, console).await?;
                 self.renewed.insert(&service.name);
             } else {
-                self.apply(service, outdated.contains(service.guid())).await?;
+                self.apply(service, due::has_old_secrets(service, secrets)).await?;
             }
         }
         for service in project.services.iter().filter(|service| !service.is_task) {
             self.wait(service, None, console).await?;
         }
         Ok(())
-    }
-
-    /// Returns the LRPs whose instances have old values.
-    async fn set_secrets(&self) -> Result<BTreeSet<String>, Failure> {
-        let secrets = &self.plan.project.secrets;
-        if secrets.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        for (name, value) in secrets.iter().filter_map(|(name, secret)| Some((name, secret.value.clone()?))) {
-            self.client.put_secret_if_changed(name, value).await?;
-        }
-        let all = self.client.secrets(ReadOptions::default()).await?.secrets;
-        Ok(all.into_iter().flat_map(|secret| secret.outdated).map(|old| old.process_guid).collect())
     }
 
     async fn apply(&mut self, service: &'a Service, has_old_secrets: bool) -> Result<(), Failure> {
@@ -177,7 +171,8 @@ impl<'a> Starter<'a> {
         client.create_task(&task).await?;
         let ended = until_ended(client, guid).await?;
         if ended.failed {
-            let text = format!("{} has failed: {}", service.name, escape::line(&ended.failure_reason));
+            let mut text = format!("{} has failed: {}", service.name, escape::line(&ended.failure_reason));
+            last_lines::append(&mut text, client.task_logs(guid, last_lines::query(None))).await;
             return Err(Failure::new(Exit::Refused, text, &self.waiting.1));
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Tests without a cluster. `node/tests/cluster/compose.rs` runs the commands against one.
 
 mod converting;
+mod due;
 mod loading;
 mod placing;
 
