@@ -82,6 +82,10 @@ async fn of_lrp(
         Rollout { crashed: 0, .. } => (rollout.to_string(), Shade::Busy),
         _ => (rollout.to_string(), Shade::Bad),
     };
+    let state = match instances.iter().find(|instance| !instance.placement_error.is_empty()) {
+        Some(waiting) => format!("{state} ({})", waiting.placement_error),
+        None => state,
+    };
     let mut ports = BTreeSet::new();
     for instance in instances.iter().filter(|instance| instance.state == ActualLrpState::Running) {
         let shown = |address: Option<IpAddr>, host_port: u16, port: u16, protocol: &str| {
