@@ -13,7 +13,7 @@ use capstan_client::{
 use tokio::task::JoinSet;
 
 use crate::{
-    failure::{Exit, Failure},
+    failure::{CHECK_NODES, Exit, Failure},
     options::CallOptions,
 };
 
@@ -75,6 +75,10 @@ where
     let others = addresses_not_called(&answers);
     answers.extend(call_all(options, others, &call).await?);
     name_silent_nodes(&mut answers);
+    // A context may have the addresses of nodes that were removed after the login.
+    if options.has_stored_nodes() && answers.iter().any(|answer| answer.result.is_ok()) {
+        answers.retain(|answer| answer.node_id.is_some());
+    }
     answers.sort_by(|a, b| (a.node_id, &a.address).cmp(&(b.node_id, &b.address)));
     Ok(answers)
 }
@@ -130,10 +134,17 @@ pub(super) fn statuses_of<T: HasStatus>(answers: &[NodeResponse<T>]) -> Vec<&Clu
     answers.iter().filter_map(|answer| Some(answer.result.as_ref().ok()?.status())).collect()
 }
 
-/// The failure of a command to which no node answered.
-pub(super) fn nobody() -> Failure {
-    let next = "check that the nodes run, and that --addr names them";
-    Failure::new(Exit::Unavailable, "no node responded", next)
+/// The failure of a command that got the status of no node. A refusal says more than an unreachable address.
+pub(super) fn nobody(responses: Vec<NodeResponse>) -> Failure {
+    let mut errors = responses.into_iter().filter_map(|response| response.result.err());
+    match errors.find(|error| error.status().is_some()).map(Failure::from) {
+        Some(Failure::Message(refusal)) => Failure::new(
+            Exit::Unavailable,
+            format!("no node sent its status: {}", refusal.text),
+            refusal.next,
+        ),
+        _ => Failure::new(Exit::Unavailable, "no node responded", CHECK_NODES),
+    }
 }
 
 /// The reason why a node did not answer. Its address is left out, because the same line has it.

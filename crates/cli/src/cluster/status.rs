@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, iter};
 
-use capstan_client::cluster::{ClusterStatus, NextVersion, NodeStatus, Role};
+use capstan_client::{
+    CallError,
+    cluster::{ClusterStatus, NextVersion, NodeStatus, Role},
+};
 use serde_json::{Value, json};
 
 use super::answers::{self, NodeResponse, statuses_of};
@@ -29,7 +32,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if answers.iter().any(|answer| answer.result.is_ok()) {
         return Ok(());
     }
-    Err(answers::nobody())
+    Err(answers::nobody(answers))
 }
 
 fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
@@ -179,7 +182,7 @@ fn node_table(answers: &[NodeResponse], leader: Option<&ClusterStatus>) -> Table
                 specs_cell(status),
                 if status.ready { Cell::text("yes") } else { Cell::text("no").shaded(Shade::Bad) },
             ],
-            Err(_) => vec![id, address, Cell::text("no response").shaded(Shade::Bad)],
+            Err(error) => vec![id, address, Cell::text(outcome(error)).shaded(Shade::Bad)],
         };
         let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
         table.row_with(cells, answer.node_id.and_then(|id| names.get(&id)).map(|name| [Cell::text(name)]));
@@ -221,10 +224,14 @@ fn remarks(answers: &[NodeResponse]) -> Vec<String> {
                 remarks.extend(errors.map(|(id, error)| format!("node {id}: does not replicate: {error}")));
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
-            Err(error) => remarks.push(format!("{who}: no response: {}", answers::reason(error))),
+            Err(error) => remarks.push(format!("{who}: {}: {}", outcome(error), answers::reason(error))),
         }
     }
     remarks.iter().map(|remark| escape::line(remark)).collect()
+}
+
+fn outcome(error: &CallError) -> &'static str {
+    if error.status().is_some() { "refused" } else { "no response" }
 }
 
 fn shade_of(role: Role) -> Shade {

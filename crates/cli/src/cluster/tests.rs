@@ -71,6 +71,18 @@ async fn a_silent_cluster_has_its_own_exit_code() {
     );
 }
 
+#[tokio::test]
+async fn nodes_that_refuse_have_responded() {
+    let body = "this node serves plain HTTP only to its own machine; use https://10.0.0.11:8641\n".to_owned();
+    let node = node(vec![Reply { call: "GET ", status: "400 Bad Request", body }]).await;
+    for command in ["status", "doctor"] {
+        let ran = run(&node, &["cluster", command]).await;
+        assert!(!ran.out.contains("no response"), "{}", ran.out);
+        assert!(ran.err.starts_with("error: no node sent its status: this node serves plain"), "{}", ran.err);
+        assert!(ran.err.contains(&format!("\nnext: capstan login https://{node}, or ")), "{}", ran.err);
+    }
+}
+
 /// The status of a leader with this version.
 fn with_version(version: u32, next: &Value) -> Reply {
     let mut status: Value = serde_json::from_str(&status(1, "leader", &json!([]))).unwrap();

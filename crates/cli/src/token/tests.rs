@@ -115,4 +115,5 @@ async fn every_call_sends_the_given_token() {
     };
     let ran = run(&node(vec![unknown]).await, &["token", "ls"]).await;
     assert!(ran.exit == Exit::Refused && ran.err.contains("next: give a token with --token"), "{}", ran.err);
+    assert!(ran.err.contains("admin-token, only on the node that bootstrapped"), "{}", ran.err);
 }
