@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_client::{BackupStream, CallError, cluster::ClusterStatus, input::search::quoted};
+use capstan_client::{BackupStream, CallError, cluster::ClusterStatus, input::search::quoted, words};
 use clap::ValueHint;
 use serde_json::json;
 
@@ -21,8 +21,6 @@ use crate::{
     failure::{Exit, Failure},
     options::{CallOptions, Output},
 };
-
-const MIB: f64 = 1_048_576.0;
 
 #[derive(Debug, clap::Args)]
 pub struct Save {
@@ -89,10 +87,10 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
     match options.output {
         Output::Json => console.json(&json!({ "file": file, "bytes": bytes }))?,
         Output::Table if matches!(target, Target::Stream(_)) => {
-            console.line(format!("wrote {:.1} MiB to {file}", bytes as f64 / MIB))?;
+            console.line(format!("wrote {} to {file}", words::size(bytes)))?;
         }
         Output::Table => {
-            console.line(format!("saved {file} ({:.1} MiB)", bytes as f64 / MIB))?;
+            console.line(format!("saved {file} ({})", words::size(bytes)))?;
             console.note(&format!("next: capstan backup verify {}", quoted(&file)))?;
         }
     }

@@ -96,7 +96,7 @@ async fn a_fifo_or_a_symlink_is_written_through_and_never_replaced() {
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let reader = thread::spawn(move || fs::read_to_string(fifo).unwrap());
     let ran = save("fifo").await;
-    assert!(ran.exit == Exit::Done && ran.out.starts_with("wrote "), "{}{}", ran.out, ran.err);
+    assert!(ran.exit == Exit::Done && ran.out.starts_with("wrote 9 B to "), "{}{}", ran.out, ran.err);
     assert!(fs::metadata(path("fifo")).unwrap().file_type().is_fifo());
     assert_eq!(reader.join().unwrap(), "all of it");
 
