@@ -229,6 +229,8 @@ impl Cell {
         let run = InstanceRun {
             definition: program.definition,
             health: program.health,
+            // Only LRPs with versions have rules.
+            version: given.stop_ms.and(Some(given.version)),
             driver: Arc::clone(&driven.driver),
             continues,
             was_healthy: continues && given.net.as_ref() == Some(&driven.net),

@@ -31,6 +31,8 @@ pub struct InstanceRun {
     pub definition: Arc<Definition>,
     /// Replaces the monitor of the definition.
     pub health: Option<Health>,
+    /// `None` for an LRP without versions, whose output stays as in Diego.
+    pub version: Option<u32>,
     pub driver: Arc<dyn Driver>,
     /// Whether an earlier incarnation of the node started the instance, and the guardian has kept it.
     pub continues: bool,
@@ -52,7 +54,9 @@ impl InstanceRun {
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the instance.
     /// Other callers have to call [`Driver::close`] then.
     pub async fn finish(self, clearance: Clearance) {
-        let scope = scope_of(&self.definition.log_source, self.continues).with_grace(self.stop_rules.within);
+        let scope = scope_of(&self.definition.log_source, self.continues)
+            .with_grace(self.stop_rules.within)
+            .with_version(self.version);
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
         }

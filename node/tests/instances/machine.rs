@@ -123,6 +123,7 @@ impl Machine {
         let run = InstanceRun {
             definition: Arc::clone(&given.definition),
             health: given.health.clone(),
+            version: None,
             driver: driver(Arc::clone(&cell), &given, ports, last_number),
             continues: last_number.is_some(),
             was_healthy: false,

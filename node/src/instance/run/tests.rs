@@ -48,6 +48,7 @@ pub(super) fn start_as(
     let run = change(InstanceRun {
         definition: Arc::new(definition),
         health: None,
+        version: None,
         driver,
         continues: false,
         was_healthy: false,
@@ -333,6 +334,22 @@ async fn an_instance_that_callers_use_gets_sigterm_later() {
         let signals = fake.signals().into_iter().map(|(_, signal, at)| (signal, (at - asked_at).as_secs()));
         let expected = [Signal::Terminate, Signal::Kill].into_iter().zip(times);
         assert_eq!(signals.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "{definition:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_exit_after_a_stop_names_the_version() {
+    for (version, end) in [(Some(7), " (version 7, stopped by Capstan)"), (None, "")] {
+        let fake = machine([("setup", exits(0)), ("app", Program::serves())]);
+        let definition = Definition { setup: Some(runs("setup")), ..unwatched("app") };
+        let mut run = start_as(&fake, definition, |run| InstanceRun { version, ..run });
+        assert_eq!(run.next().await.0, Observation::Running);
+        run.stop.cancel();
+        run.task.await.unwrap();
+        assert_eq!(
+            fake.output()[2..],
+            ["out APP Exit status 0".to_owned(), format!("out APP Exit status 143{end}")]
+        );
     }
 }
 

@@ -36,7 +36,11 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> End
         ProcessEnd::Exited { status, out_of_memory, held } => {
             scope.hold(&held);
             let suffix = if out_of_memory && status != 0 { " (out of memory)" } else { "" };
-            scope.say(driver, Stream::Stdout, &format!("Exit status {status}{suffix}\n"), "exit");
+            // After an update, this line follows the first lines of the new version.
+            let stopped = scope.version().filter(|_| cancelled);
+            let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
+            let line = format!("Exit status {status}{suffix}{}\n", stopped.unwrap_or_default());
+            scope.say(driver, Stream::Stdout, &line, "exit");
             match status {
                 _ if cancelled => Err(Failure::cancelled()),
                 0 => Ok(()),

@@ -33,6 +33,8 @@ pub struct Scope {
     /// and one for each scope around this one that can be cancelled alone.
     replays: Vec<Replay>,
     readiness: Option<Arc<Readiness>>,
+    /// The version of the LRP, for the line about a stop; `None` if it has no versions.
+    version: Option<u32>,
 }
 
 /// Set when the steps that a restarted node begins again have got all earlier results.
@@ -45,7 +47,16 @@ pub struct Held(Arc<Mutex<Vec<u8>>>);
 impl Scope {
     /// For steps that write to the output of the instance, under the name of `source`.
     pub fn new(source: Arc<str>, cancel: CancellationToken) -> Self {
-        Self { source, step: None, held: None, cancel, grace: GRACE, replays: vec![], readiness: None }
+        Self {
+            source,
+            step: None,
+            held: None,
+            cancel,
+            grace: GRACE,
+            replays: vec![],
+            readiness: None,
+            version: None,
+        }
     }
 
     /// The same for a step at this place in the tree of actions.
@@ -66,6 +77,12 @@ impl Scope {
         Self { grace, ..self }
     }
 
+    /// The same for an instance of this version of its LRP.
+    #[must_use]
+    pub fn with_version(self, version: Option<u32>) -> Self {
+        Self { version, ..self }
+    }
+
     /// The same for an instance that a restarted node continues.
     ///
     /// Its steps begin again, and get the results of all processes that have ended. A stop or a time limit
@@ -80,7 +97,7 @@ impl Scope {
     /// it.
     #[must_use]
     pub fn holding(self, held: Held) -> Self {
-        Self { held: Some(held), step: None, replays: vec![], ..self }
+        Self { held: Some(held), step: None, replays: vec![], version: None, ..self }
     }
 
     /// The same for the steps of the action itself. Their first program counts for the readiness of the
@@ -126,6 +143,10 @@ impl Scope {
     /// The place in the tree of actions. `None` if no other incarnation of the node continues the step.
     pub fn step(&self) -> Option<StepId> {
         self.step
+    }
+
+    pub(super) fn version(&self) -> Option<u32> {
+        self.version
     }
 
     /// The time from SIGTERM to SIGKILL.
