@@ -10,12 +10,10 @@ use std::{
 
 use nix::unistd::{Uid, User};
 
-use crate::config::{DataDirectoryError, FileError, Settings, data_directory, directory, home};
+use crate::config::{DataDirectoryError, FileError, Settings, UNITS_CONFIG, data_directory, directory, home};
 
 /// The work user that the package and the container image create.
 const USER: &str = "capstan-work";
-/// The configuration file of the systemd units.
-const UNITS_CONFIG: &str = "/etc/capstan/capstan.toml";
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct IsolateArgs {

@@ -1,6 +1,9 @@
 //! The arguments of `capstan server`, from the command line and the environment.
 
-use std::{fmt, path::PathBuf};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_model::time::Timestamp;
@@ -42,6 +45,15 @@ pub struct ServerArgs {
     pub supervised: bool,
     #[command(flatten)]
     pub settings: GivenSettings,
+}
+
+impl ServerArgs {
+    /// A warning if the `usual` configuration file exists, although these arguments name none.
+    pub fn unread_file(&self, usual: &Path) -> Option<String> {
+        let file = usual.display();
+        (self.config.is_none() && usual.exists())
+            .then(|| format!("warning: {file} exists, but is not read; to use it, add --config {file}"))
+    }
 }
 
 fn time(text: &str) -> Result<Timestamp, &'static str> {
@@ -94,5 +106,20 @@ impl fmt::Debug for GivenSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // There may be passwords among them.
         f.debug_struct("GivenSettings").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_not_read_gets_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (without, usual) = (ServerArgs::default(), file.path());
+        assert!(without.unread_file(usual).unwrap().ends_with(&format!("--config {}", usual.display())));
+        assert_eq!(without.unread_file(&usual.with_extension("missing")), None);
+        let with = ServerArgs { config: Some("other.toml".into()), ..ServerArgs::default() };
+        assert_eq!(with.unread_file(usual), None);
     }
 }

@@ -49,6 +49,9 @@ pub use self::{
 /// The exit code of a program whose configuration is wrong (EX_CONFIG of sysexits.h).
 pub const EXIT_CONFIG: u8 = 78;
 
+/// The configuration file of the systemd units.
+pub const UNITS_CONFIG: &str = "/etc/capstan/capstan.toml";
+
 /// The most voters of one cluster.
 pub const VOTERS_MAX: usize = capstan_model::settings::VOTERS_MAX as usize;
 

@@ -16,7 +16,8 @@ next: choose how this node begins:
   --bootstrap              bootstraps a new cluster with this node
   --join TOKEN             joins a cluster; capstan node invite prints the token
   --restore PATH           bootstraps a new cluster with the content of a backup
-  [[voter]] and node.id    bootstrap a cluster together with the other voters";
+  [[voter]] and node.id    bootstrap a cluster together with the other voters
+before the first start, --check needs one of these too: --check --bootstrap changes nothing";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {

@@ -115,6 +115,7 @@ fn every_way_to_start_can_be_checked() {
     let (code, said) = check(&[]);
     assert_eq!(code, Some(78), "{said}");
     assert!(said.contains("there is no [[voter]], and node.id is missing\nnext: choose"), "{said}");
+    assert!(said.contains("--check --bootstrap changes nothing"), "{said}");
     assert!(!data.exists(), "a check writes nothing");
 }
 
