@@ -35,8 +35,7 @@ pub(super) const ROOM: &str = "capstan cell ls shows the room of the cells";
 /// The same if no cell has the labels.
 pub(super) const LABELS: &str = "capstan node ls shows the labels of the machines";
 
-const STAYS_HEALTHY: &str =
-    "all instances are healthy; waiting until they have stayed so for update.healthy_for";
+const STAYS_HEALTHY: &str = "all instances run; they must stay healthy for update.healthy_for";
 
 /// Asking for pulls involves every cell of the LRP, so a wait does it less often than it polls the update.
 const PULLS_EVERY: Duration = Duration::from_secs(3);

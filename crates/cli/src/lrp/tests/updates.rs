@@ -121,7 +121,7 @@ next: capstan lrp logs web --index 0
 async fn the_wait_for_stable_health_is_explained() {
     let replies = vec![applied(APPLY, 8), seen(update(8, "rolling", 2)), seen(update(8, "complete", 2))];
     let ran = with_manifest(replies, &["apply", "-"]).await;
-    assert!(ran.err.ends_with("stayed so for update.healthy_for\n"), "{}", ran.err);
+    assert!(ran.err.ends_with("stay healthy for update.healthy_for\n"), "{}", ran.err);
 }
 
 #[tokio::test]
