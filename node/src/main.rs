@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_node::{
-    config::{Config, EXIT_CONFIG, ServerArgs, Start, environment},
+    config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment},
     dev,
     exec::helper,
     guardian::{self, GuardianArgs},
@@ -75,6 +75,7 @@ fn main() -> ExitCode {
         Some(helper::ARGUMENT) => return helper::main(args),
         Some(helper::LEADER_ARGUMENT) => return helper::main_leader(args),
         Some(relay::ARGUMENT) => return relay::main(),
+        Some(capstan_cli::COMPLETE_ARGUMENT) => return capstan_cli::complete(args, Cli::command()),
         Some(argument) => {
             if let Some(exit_code) =
                 jobs::run_process(argument).or_else(|| capstan_container::run_process(argument))
@@ -114,6 +115,10 @@ fn main() -> ExitCode {
 }
 
 fn run_server(args: ServerArgs) -> ExitCode {
+    if let Some(warning) = args.unread_file(UNITS_CONFIG.as_ref()) {
+        // Standard error may be closed.
+        let _ = writeln!(io::stderr(), "capstan: {warning}");
+    }
     let check_only = args.check;
     let supervision = if args.supervised { Supervision::Stdin } else { Supervision::None };
     let config = match Config::load(args) {
