@@ -28,6 +28,7 @@ pub(crate) mod specs;
 pub(crate) mod status;
 pub(crate) mod tokens;
 pub(crate) mod triggers;
+pub(crate) mod usage;
 pub(crate) mod variables;
 pub(crate) mod volumes;
 

@@ -14,5 +14,6 @@ pub(crate) mod secrets;
 pub(crate) mod specs;
 pub(crate) mod status;
 pub(crate) mod triggers;
+pub(crate) mod usage_history;
 pub(crate) mod variables;
 pub(crate) mod volumes;
