@@ -20,7 +20,9 @@ async fn laptop(home: &Path, variables: &[(&str, &str)], line: &[&str]) -> (i32,
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_trusts_only_the_named_ca_and_outlives_its_node() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
-    let home = cluster.directory.path().join("laptop");
+    // The contexts outlive the directory of the cluster. Without them, commands would call the default ports.
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path().join("laptop");
     let run = async |line: &[&str]| laptop(&home, &[], line).await;
     let nodes = cluster.addresses(&[1, 2, 3]);
     let anyone = User::of(&nodes[..1]);

@@ -33,7 +33,8 @@ pub(super) async fn run(ca: &Ca, options: &CallOptions, console: &mut Console) -
             console.out.write_all(escape::lines(&certificates).as_bytes())?;
             if ca.command.is_some() {
                 console.note(
-                    "next: give clients the new certificate or its hash (CAPSTAN_CA) before you rotate again",
+                    "next: give clients the new certificate or its hash (capstan login, CAPSTAN_CA) before you \
+                     rotate again",
                 )?;
             }
         }

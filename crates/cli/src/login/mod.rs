@@ -39,10 +39,10 @@ pub struct Login {
     url: String,
     /// Fingerprint of the cluster's CA, as capstan cluster ca prints it [default: ask, unless the certificate
     /// is public]
-    #[arg(long, value_name = "sha256:HASH", value_parser = fingerprint)]
+    #[arg(long, value_name = "sha256:HASH", value_parser = fingerprint, display_order = 0)]
     ca_fingerprint: Option<KeyHash>,
-    /// Name of the context [default: that of the last login to this address, or the host]
-    #[arg(long)]
+    /// Name of the context [default: --context, else that of a context with this address, else the host]
+    #[arg(long, display_order = 0)]
     name: Option<String>,
 }
 
@@ -61,7 +61,8 @@ pub(crate) async fn run(
     }
     let urls = urls(&login.url, login.ca_fingerprint.is_some())?;
     let stored = store.read()?;
-    let earlier = stored.contexts.iter().find(|(_, context)| context.url_of(&urls[0]).is_some());
+    let same = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
+    let earlier = same.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
     let flag = options.context.as_ref().filter(|_| options.sources.context == Some(ValueSource::CommandLine));
     let name = match login.name.as_ref().or(flag).or(earlier.map(|(name, _)| name)) {
         Some(name) => checked(name)?,

@@ -33,6 +33,19 @@ async fn the_token_comes_from_a_prompt_standard_input_or_a_flag() {
 }
 
 #[tokio::test]
+async fn of_several_contexts_with_an_address_a_login_renews_the_current_one() {
+    let caller = json!({ "name": "", "roles": [], "token": null });
+    let status = json!({ "required": false, "strict": false, "admin_roles": [], "caller": caller });
+    let ((_directory, store), node) =
+        (store(), node(vec![ok("GET /cluster/v1/auth ", status.to_string())]).await);
+    for name in ["a", "c", "b"] {
+        run_with_contexts(&store, "", Terminal::default(), &["login", &node, "--name", name]).await;
+    }
+    let ran = run_with_contexts(&store, "", Terminal::default(), &["login", &node]).await;
+    assert!(ran.out.starts_with("CONTEXT  b\n") && ran.out.contains("anonymous"), "{ran:?}");
+}
+
+#[tokio::test]
 async fn a_failed_login_stores_nothing() {
     let ((_directory, store), node) = (store(), guarded_node().await);
     let (plain, hash) = (format!("http://{node}"), "ab".repeat(32));

@@ -150,7 +150,7 @@ Change a setting, on all nodes at once.
         assert!(page.contains(expected), "{page}");
         assert!(page.contains("* `--timeout <DURATION>`: "), "{page}");
         assert_eq!(
-            page.matches("--token-file").count(),
+            page.matches("* `--token-file").count(),
             1,
             "the page has the options of all client commands once"
         );
