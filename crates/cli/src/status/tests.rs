@@ -1,5 +1,6 @@
 //! `capstan status`.
 
+use capstan_client::spin_cycle::State;
 use serde_json::{Value, json};
 
 use crate::{
@@ -49,7 +50,7 @@ fn update(guid: &str, version: u32, stage: &str) -> Value {
     json!({ "process_guid": guid, "update": update })
 }
 
-fn request(id: &str, kind: &str, state: &str) -> Value {
+fn request(id: &str, kind: &str, state: State) -> Value {
     json!({
         "id": id, "type": kind, "state": state, "user": "", "createdAt": EARLIER, "startedAt": null,
         "finishedAt": null, "totalJobs": 1, "finishedJobs": 0,
@@ -87,7 +88,10 @@ async fn status(changed: Vec<Reply>, options: &[&str]) -> Ran {
         reply(UPDATES, &json!({ "updates": [], "has_more": false })),
         reply(APPROVALS, &json!({ "approvals": [], "next": null })),
         reply(TRIGGERS, &json!({ "triggers": [] })),
-        reply(UNFINISHED, &json!([request("r1", "deploy", "RUNNING"), request("r2", "backup", "PENDING")])),
+        reply(
+            UNFINISHED,
+            &json!([request("r1", "deploy", State::Running), request("r2", "backup", State::Pending)]),
+        ),
         reply(FAILED, &json!([])),
     ];
     replies.retain(|healthy| changed.iter().all(|other| other.call != healthy.call));
@@ -120,7 +124,7 @@ async fn each_problem_is_listed_once_with_its_next_command() {
         reply(APPROVALS, &json!({ "approvals": [approval("Ship\nit?")], "next": null })),
         reply(UPDATES, &json!({ "updates": updates, "has_more": false })),
         reply(LRPS, &json!([lrp("api", 1, "index 1 crashed"), lrp("mail", 0, "index 0 crashed")])),
-        reply(FAILED, &json!(["r3", "r4", "dropped"].map(|id| request(id, "deploy", "FAIL")))),
+        reply(FAILED, &json!(["r3", "r4", "dropped"].map(|id| request(id, "deploy", State::Fail)))),
         reply("requests/r3 ", &failed("r3", &[])),
         reply("requests/r4 ", &failed("r4", &["r5"])),
         reply(TRIGGERS, &json!({ "triggers": [paused, trigger("nightly", "missed", missed), recovered] })),
