@@ -30,16 +30,15 @@ pub(in crate::pages) fn fold<'a>(
 ) -> Vec<Folded<'a>> {
     let mut lines: Vec<Folded<'a>> = Vec::new();
     for (event, sentence) in events {
-        if let Some(Part::Process { guid, index: None }) = sentence.parts.first() {
-            // The instances before a change of the process are other ones.
-            for line in &mut lines {
-                if matches!(line.gist.first(), Some(Part::Process { guid: of, index: Some(_) }) if of == guid)
-                {
+        let gist = gist(&sentence);
+        if let Some(Part::Process { guid, index: None }) = gist.first() {
+            // The events before a change of the process belong to another update.
+            for line in lines.iter_mut().filter(|line| line.gist != gist) {
+                if line.sentence.process() == Some(guid.as_str()) {
                     line.gist.clear();
                 }
             }
         }
-        let gist = gist(&sentence);
         let repeated = lines.iter().rposition(|line| {
             let is_near =
                 sentence.at.zip(line.first_at).is_some_and(|(at, next)| ms_between(at, next) <= PAUSE_MS_MAX);
@@ -127,12 +126,16 @@ mod tests {
 
     #[test]
     fn an_update_a_long_pause_and_another_user_begin_a_new_line() {
-        let begun = json!({ "process_guid": "web", "domain": "d", "version": 2, "step": "begun" });
+        let begun = |number, version: u32| {
+            let data = json!({ "process_guid": "web", "domain": "d", "version": version, "step": "begun" });
+            event(number, "lrp_update", data, None)
+        };
         let runs = |number| instance(number, 0, "RUNNING", "");
         let drained =
             |number, by| event(number, "node_drained", json!({ "id": 3, "incarnation": 1 }), Some(by));
         let cases = [
-            vec![runs(3), event(2, "lrp_update", begun, None), runs(1)],
+            vec![runs(3), begun(2, 2), runs(1)],
+            vec![begun(3, 1), begun(2, 2), begun(1, 1)],
             vec![runs(200), runs(1)],
             vec![drained(2, "ann"), drained(1, "bob")],
         ];
