@@ -100,7 +100,7 @@ async fn a_failed_request_needs_attention_until_it_is_retried() {
     for part in ["<b>stop</b> for <b>db1</b>: exit status 1", "<span>1/2</span>"] {
         assert!(listed.contains(part), "{part} in {listed}");
     }
-    let failed = format!("<div id=\"f-{id}\">");
+    let failed = format!("<div id=\"f-{id}\" data-card=\"{id}\">");
     let now = page(&node, NOW).await;
     let output = format!("/ui/requests/{id}?job={job}&amp;try=1#job");
     for part in [&*failed, "connecting\nno route to the host</pre>", &*output] {

@@ -4,13 +4,13 @@ mod one;
 #[cfg(test)]
 mod tests;
 
-use capstan_types::{receptor::TaskState, spin_cycle::UtcTime};
+use capstan_types::{receptor::TaskState, spin_cycle::UtcTime, words};
 use maud::{Markup, html};
 
 pub use self::one::{TaskDetail, task_page};
 use super::{
     processes::Filter,
-    text::{encoded, node_link, shortened},
+    text::{encoded, shortened},
 };
 use crate::{
     page::{Block, Page, Row, Section},
@@ -60,7 +60,8 @@ impl ListedTask {
     }
 
     fn cell(&self) -> Option<Markup> {
-        self.node.map(|node| node_link(node, self.node_name.as_deref()))
+        let name = |node| words::machine(format!("cell-{node}"), self.node_name.as_deref());
+        self.node.map(|node| html! { a href={ "/ui/nodes/" (node) } { (name(node)) } })
     }
 
     fn domain_link(&self) -> Markup {
