@@ -17,8 +17,8 @@ pub const MEMBERS: u32 = 2;
 /// Versions of LRPs, their updates, and instances that outlive their node's restart. From this version on,
 /// the leader confirms reads with the votes of other nodes.
 pub const UPDATES: u32 = 3;
-/// A budget for State, [added fields](crate::encoding::added), steps, secrets, locks, triggers, containers and
-/// volumes. It is not released, so it may still change.
+/// A budget for State, [added fields](crate::encoding::added), steps, secrets, locks, triggers, containers,
+/// volumes, labels and workers.
 pub const BUDGETS: u32 = 4;
 /// The newest version that this program knows.
 pub const NEWEST: u32 = BUDGETS;

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::rows::Table;
+use capstan_model::{rows::Table, versions};
 use capstan_raft_store::{
     data_files::{STATE, STATE_POINTER},
     engine::{Direction, Disk, EngineKind, RocksDisk},
@@ -28,10 +28,11 @@ use crate::harness::{
     wire::{Answer, Wire},
 };
 
-/// The cluster versions with stored data, each with the tables that only later versions have.
-const VERSIONS: [(u32, &[Table]); 3] = [
+/// The cluster versions with stored data, each with the tables that it added. The first has all others.
+const VERSIONS: [(u32, &[Table]); 4] = [
+    (1, &[]),
     (
-        1,
+        2,
         &[
             Table::Member,
             Table::Invitation,
@@ -39,28 +40,28 @@ const VERSIONS: [(u32, &[Table]); 3] = [
             Table::Authority,
             Table::TokenOrigin,
             Table::Try,
-            Table::LrpVersion,
-            Table::Rollout,
-            Table::Restart,
         ],
     ),
-    (2, &[Table::LrpVersion, Table::Rollout, Table::Restart]),
-    (3, &[]),
+    (3, &[Table::LrpVersion, Table::Rollout, Table::Restart]),
+    (
+        4,
+        &[
+            Table::Secret,
+            Table::SecretKeys,
+            Table::Triggers,
+            Table::Trigger,
+            Table::PendingTrigger,
+            Table::Child,
+            Table::Volume,
+            Table::Host,
+            Table::Worker,
+            Table::HighestWorker,
+            Table::Labels,
+        ],
+    ),
 ];
-/// The tables of the newest version, which has no stored data before its release.
-const UNRELEASED: [Table; 11] = [
-    Table::Secret,
-    Table::SecretKeys,
-    Table::Triggers,
-    Table::Trigger,
-    Table::PendingTrigger,
-    Table::Child,
-    Table::Volume,
-    Table::Host,
-    Table::Worker,
-    Table::HighestWorker,
-    Table::Labels,
-];
+/// The directory of the worker, from version 4 on.
+pub(crate) const WORKER: &str = "worker";
 /// The admin token in the data of version 1. It is valid only there.
 pub(crate) const ROOT: &str =
     "4b92734f9b21496e.25ae7f27cacdcf7c64b0145a1e9a3105e2c8763a0b00c8d79cbdeb70b236f464";
@@ -109,6 +110,11 @@ async fn a_cluster_of_version_3_opens_answers_and_continues() {
     opens_answers_and_continues(3).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_version_4_opens_answers_and_continues() {
+    opens_answers_and_continues(4).await;
+}
+
 async fn opens_answers_and_continues(version: u32) {
     let mut cluster = Cluster::place(3).await;
     let folder = cluster.directory.path().to_owned();
@@ -124,15 +130,53 @@ async fn opens_answers_and_continues(version: u32) {
     }
     println!("{} answers of version {version} are the same at each node", answers.len());
 
-    the_waiting_request_ends(&Caller::of(&folder, cluster.nodes[0].http)).await;
+    let caller = Caller::of(&folder, cluster.nodes[0].http);
+    the_waiting_request_ends(&caller).await;
+    if version >= versions::BUDGETS {
+        the_worker_returns(&mut cluster, &caller).await;
+        the_waiting_pipelines_end(&caller).await;
+    }
     cluster.end().await;
+}
+
+/// Starts the stored worker, which needs no new join token.
+async fn the_worker_returns(cluster: &mut Cluster, caller: &Caller) {
+    let stored = cluster.directory.path().join(WORKER).join("data");
+    let server = cluster.nodes[0].peer.to_string();
+    let placed = cluster.place_worker("");
+    let worker = cluster.worker(placed);
+    fs::rename(stored, &worker.data).unwrap();
+    worker.start_with(&["--peer-members", &server]);
+    let user = User::of(&[caller.http]).with_token(&caller.token);
+    until("a command on the stored worker", async || {
+        (user.run(&["run", "--everywhere", "role=gpu", "--", "true"]).await.code == 0).then_some(())
+    })
+    .await;
+}
+
+/// Approves the pipeline that was waiting, and then the one that was queued behind it. Their last steps get
+/// the stored outputs, files and secrets.
+async fn the_waiting_pipelines_end(caller: &Caller) {
+    for _ in 0..2 {
+        let log = approve(caller, "pipeline").await;
+        assert_eq!(stdout_of(&log, "ship"), "shop:7 notes CORRECT-HORSE 11\n");
+    }
 }
 
 /// Approves the job that was waiting when the data was stored. The jobs after it get the stored job data.
 async fn the_waiting_request_ends(caller: &Caller) {
-    let pending = caller.get("/cluster/v1/approvals").await;
-    let mut pending = pending["approvals"].as_array().expect("a list of approvals").iter();
-    let asked = pending.find(|approval| approval["type"] == "ask").expect("a request waits");
+    let log = approve(caller, "ask").await;
+    let stdout: Value = serde_json::from_str(stdout_of(&log, "show")).unwrap();
+    assert_eq!(stdout["jobData"], json!({ "color": "blå", "deep": { "a": true }, "list": [1, 2.5, null] }));
+}
+
+/// Approves a request of this type, waits until it is complete, and returns its log.
+async fn approve(caller: &Caller, kind: &str) -> Value {
+    let asked = until("a request that waits for an approval", async || {
+        let pending = caller.get("/cluster/v1/approvals").await;
+        pending["approvals"].as_array()?.iter().find(|approval| approval["type"] == kind).cloned()
+    })
+    .await;
     let [request, job] = ["request_id", "job_id"].map(|name| asked[name].as_str().expect("an id"));
     let path = format!("/cluster/v1/requests/{request}");
     let comment = json!({ "comment": "by a later release" });
@@ -141,11 +185,12 @@ async fn the_waiting_request_ends(caller: &Caller) {
         (caller.get(&path).await["state"] == "COMPLETE").then_some(())
     })
     .await;
-    let log = caller.get(&format!("/api/v1/requests/{request}/log")).await;
-    let entries = log.as_array().expect("a list of tries");
-    let shown = entries.iter().find(|entry| entry["name"] == "show").expect("the job has run");
-    let stdout: Value = serde_json::from_str(shown["stdout"].as_str().expect("a text")).unwrap();
-    assert_eq!(stdout["jobData"], json!({ "color": "blå", "deep": { "a": true }, "list": [1, 2.5, null] }));
+    caller.get(&format!("/api/v1/requests/{request}/log")).await
+}
+
+fn stdout_of<'a>(log: &'a Value, job: &str) -> &'a str {
+    let entry = log.as_array().expect("a list of tries").iter().find(|entry| entry["name"] == job);
+    entry.expect("the job has run")["stdout"].as_str().expect("a string")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,6 +201,11 @@ async fn a_restored_cluster_of_version_2_opens_and_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_of_version_3_opens_and_is_released() {
     a_restored_cluster_is_released(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_of_version_4_opens_and_is_released() {
+    a_restored_cluster_is_released(4).await;
 }
 
 /// The stored node was restored from the stored backup, and stopped before its release.
@@ -177,6 +227,10 @@ async fn a_restored_cluster_is_released(version: u32) {
         answers(version).into_iter().filter(|recorded| recorded.path.starts_with("/cluster/v1/variables"));
     for recorded in answers {
         recorded.is_given_to(&caller).await;
+    }
+    if version >= versions::BUDGETS {
+        // A rotation decrypts every secret.
+        user.done(&["secret", "rotate"]).await;
     }
     let backup = folder.join("restored/cluster.backup");
     user.done(&["backup", "verify", backup.to_str().expect("a temporary path is a text")]).await;
@@ -339,12 +393,15 @@ fn compare(was: &Value, now: &Value, at: &str, may_grow: bool, found: &mut Vec<S
 
 #[test]
 fn the_stored_directories_have_rows_in_every_table() {
-    for (version, newer) in VERSIONS {
+    for (version, _) in VERSIONS {
+        let later = VERSIONS.iter().filter(|(other, _)| *other > version);
+        let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).collect();
         let folder = tempfile::tempdir().unwrap();
         unpack(version, folder.path());
         let mut filled = BTreeSet::new();
-        for entry in fs::read_dir(folder.path()).unwrap() {
-            let disk = RocksDisk::open(&entry.unwrap().path().join("data")).unwrap();
+        let directories = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        for server in directories.filter(|path| !path.ends_with(WORKER)) {
+            let disk = RocksDisk::open(&server.join("data")).unwrap();
             for name in disk.list(STATE).unwrap().iter().filter(|name| *name != STATE_POINTER) {
                 let state = disk.open_engine(&format!("{STATE}/{name}"), EngineKind::State).unwrap();
                 let has_rows = |table: &u8| {
@@ -353,10 +410,9 @@ fn the_stored_directories_have_rows_in_every_table() {
                 filled.extend((0..=u8::MAX).filter(has_rows));
             }
         }
-        let tables =
-            (0..=u8::MAX).filter_map(|first| Table::of(&[first])).filter(|table| !UNRELEASED.contains(table));
+        let tables = (0..=u8::MAX).filter_map(|first| Table::of(&[first]));
         let empty: Vec<_> =
-            tables.filter(|table| !filled.contains(&(*table as u8)) && !newer.contains(table)).collect();
+            tables.filter(|table| !filled.contains(&(*table as u8)) && !newer.contains(&table)).collect();
         assert!(
             empty.is_empty(),
             "no stored directory of version {version} has rows of {empty:?}: a table of a later version \

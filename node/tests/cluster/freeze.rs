@@ -8,6 +8,8 @@
 //! ```
 
 mod content;
+mod machines;
+mod pipelines;
 mod updates;
 
 use std::{
@@ -28,11 +30,17 @@ use crate::{
 
 const STATUS: &str = "/cluster/v1/status";
 const SETTINGS: &str = "/cluster/v1/settings";
+const MACHINES: &str = "/cluster/v1/machines";
+const TRIGGERS: &str = "/cluster/v1/triggers";
 /// Reads of the whole cluster. Those of cells, instances and tasks are missing, because their answers change
 /// when the nodes start again.
-const READS: [&str; 19] = [
+const READS: [&str; 23] = [
     STATUS,
     SETTINGS,
+    MACHINES,
+    TRIGGERS,
+    "/cluster/v1/secrets",
+    "/cluster/v1/volumes",
     "/cluster/v1/auth",
     "/cluster/v1/auth/tokens",
     "/cluster/v1/audit?limit=50",
@@ -52,10 +60,14 @@ const READS: [&str; 19] = [
     "/v1/domains",
 ];
 /// Members of answers that depend on the time, on the node or on the instances that run now.
-const PASSING: [&str; 7] = ["jrURL", "node", "deadline", "running", "updated", "replacing", "waits_for"];
+const PASSING: [&str; 8] =
+    ["jrURL", "node", "node_name", "deadline", "running", "updated", "replacing", "waits_for"];
 /// The only members of the status that depend on none of these.
 const LASTING_IN_STATUS: [&str; 9] =
     ["cluster_id", "version", "voters", "nodes", "members", "id", "draining", "role", "votes"];
+/// The same for the list of machines. The last two are keys of labels.
+const LASTING_IN_MACHINES: [&str; 8] =
+    ["machines", "id", "name", "kind", "reserved", "labels", "role", "rack"];
 
 /// Files in data directories that only running processes need.
 const OF_PROCESSES: [&str; 5] = ["jobs", "cell", "LOCK", "guardian.lock", "guardian.sock"];
@@ -67,7 +79,10 @@ async fn the_newest_version_is_frozen() {
     assert!(!target.exists(), "{} exists: delete it only if no release had this version", target.display());
     let mut cluster = found().await;
     let folder = cluster.directory.path().to_owned();
-    a_member_joins_and_leaves(&mut cluster).await;
+    let left = a_member_joins_and_leaves(&mut cluster).await;
+    let worker = cluster.place_worker("");
+    cluster.nodes.retain(|node| node.id != left);
+    machines::worker_joins(&mut cluster, worker).await;
 
     let admin = Caller::of(&folder, cluster.node(1).http);
     let at_node_2 = Caller { http: cluster.node(2).http, ..admin.clone() };
@@ -82,9 +97,12 @@ async fn the_newest_version_is_frozen() {
     node_3_restarts(&mut cluster, &admin).await;
     let waiting = content::waiting_requests(&ann, &failed_there).await;
 
-    // Only the data of node 2 keeps rows that later commands remove: a session of a browser, a code, and the
-    // reply to its own last command. Later programs apply these commands from the log.
+    // Only the data of node 2 keeps rows that later commands remove: a pending start, the host of a
+    // workspace, a session of a browser, a code, and the reply to its own last command. Later binaries apply
+    // these commands from the log.
     user.done(&["node", "lead", "1"]).await;
+    let [complete, shared] = pipelines::begin(&admin).await;
+    machines::processes(&admin).await;
     let signed_in = content::sign_in(&admin).await;
     at_node_2.done("PUT", "/cluster/v1/variables/changed", "by node 2").await;
     cluster.node(2).kill();
@@ -92,10 +110,13 @@ async fn the_newest_version_is_frozen() {
     content::variables(&ann, "late").await;
     content::ended_requests(&ann).await;
     updates::finish(&admin).await;
+    pipelines::finish(&admin, &shared).await;
     content::revert_specs(&admin).await;
+    let pipelines = pipelines::waiting(&admin, &user).await;
     content::members(&admin).await;
+    machines::worker_stops(&mut cluster, worker).await;
 
-    let requests: Vec<String> = [approved, failed, bound].into_iter().chain(waiting).collect();
+    let requests = [&[approved, failed, bound, complete, shared][..], &waiting, &pipelines].concat();
     let answers = answers(&admin, &outputs, &requests).await;
     let backup = folder.join("restored/cluster.backup");
     fs::create_dir(folder.join("restored")).unwrap();
@@ -145,14 +166,15 @@ fn under_another_host_name(folder: &Path) -> PathBuf {
     path
 }
 
-async fn a_member_joins_and_leaves(cluster: &mut Cluster) {
+/// Returns its id.
+async fn a_member_joins_and_leaves(cluster: &mut Cluster) -> u64 {
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
     let learner = InvitationCreate { learner: true, ..InvitationCreate::default() };
     let joined = cluster.join(&learner).await;
     user.done(&["node", "remove", &joined.to_string(), "--wait", "--yes"]).await;
     let status = cluster.node(joined).exit().await;
     assert!(status.success(), "node {joined} was removed, and ended with {status}");
-    cluster.nodes.retain(|node| node.id != joined);
+    joined
 }
 
 /// Restarts node 3, whose guardian service keeps the instances. Waits until the node has taken them over.
@@ -201,7 +223,8 @@ async fn answers(admin: &Caller, outputs: &str, requests: &[String]) -> Vec<Reco
     let mut paths: Vec<String> = READS.map(str::to_owned).into();
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50"));
     paths.push(format!("/cluster/v1/events?before={newest}&limit=50&kind=lrp_update"));
-    paths.extend(updates::GUIDS.map(|guid| format!("/cluster/v1/lrps/{guid}/versions")));
+    let guids = updates::GUIDS.iter().chain(&machines::GUIDS);
+    paths.extend(guids.map(|guid| format!("/cluster/v1/lrps/{guid}/versions")));
     paths.push(format!("/api/v1/requests/{outputs}/log/{binary}"));
     paths.push(format!("/cluster/v1/requests/{outputs}/jobs/{binary}/output"));
     for request in requests {
@@ -222,11 +245,12 @@ async fn answer(admin: &Caller, path: String) -> Recorded {
     let is_json = answer.header("content-type").is_some_and(|kind| kind.starts_with("application/json"));
     let body = is_json.then(|| {
         let mut body = serde_json::from_slice(&answer.body).unwrap();
-        if path == STATUS {
-            retain(&mut body, &|name| LASTING_IN_STATUS.contains(&name));
-        } else {
-            retain(&mut body, &|name| !PASSING.contains(&name));
-        }
+        retain(&mut body, &|name| match path.as_str() {
+            STATUS => LASTING_IN_STATUS.contains(&name),
+            MACHINES => LASTING_IN_MACHINES.contains(&name),
+            TRIGGERS => !["next", "missed"].contains(&name),
+            _ => !PASSING.contains(&name),
+        });
         body
     });
     Recorded {
@@ -253,7 +277,7 @@ fn retain(value: &mut Value, is_kept: &dyn Fn(&str) -> bool) {
 }
 
 fn write(target: &Path, folder: &Path, answers: &[Recorded]) {
-    const STORED: [&str; 4] = ["node-1", "node-2", "node-3", "restored"];
+    const STORED: [&str; 5] = ["node-1", "node-2", "node-3", compat::WORKER, "restored"];
     let without_processes = |option: &str| OF_PROCESSES.map(|name| format!("--{option}={name}"));
 
     let mut grep = Command::new("grep");

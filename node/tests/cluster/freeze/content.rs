@@ -38,7 +38,8 @@ pub(super) async fn rules(admin: &Caller) -> Caller {
     for (name, value) in SETTINGS {
         admin.done("PUT", &format!("/cluster/v1/settings/{name}"), value).await;
     }
-    let policy = json!({ "required": true, "admin_roles": ["admin", "platform"] });
+    let policy =
+        json!({ "required": true, "admin_roles": ["admin", "platform"], "confine_monitoring": true });
     admin.done("PATCH", "/cluster/v1/auth", policy).await;
     let (_, token) = token(admin, "ann", &["operator", "oncall"]).await;
     Caller { token, ..admin.clone() }
@@ -102,18 +103,21 @@ pub(super) async fn ended_requests(caller: &Caller) -> [String; 3] {
 /// Starts requests that only node 2 can run, through that node. Returns one that has failed, and one that
 /// waits for a decision.
 pub(super) async fn requests_for_node_2(caller: &Caller) -> [String; 2] {
-    let specs = caller.get("/cluster/v1/specs/current").await;
-    let mut files = specs["files"].clone();
-    files.as_array_mut().expect("specs have files").push(json!({ "path": "bound.yaml", "text": BOUND }));
-    let current = format!("\"{}\"", text(&specs["version"]));
-    let push = json!({ "files": files });
-    caller.done_with("PUT", "/cluster/v1/specs", &[("If-Match", &current)], push).await;
-
+    push(caller, &[("bound.yaml", BOUND)]).await;
     let failed = start(caller, "only-there", json!({})).await;
     in_state(caller, &failed, "FAIL").await;
     let bound = start(caller, "bound", json!({})).await;
     in_state(caller, &bound, "RUNNING").await;
     [failed, bound]
+}
+
+/// Adds files to the current specs.
+pub(super) async fn push(caller: &Caller, added: &[(&str, &str)]) {
+    let specs = caller.get("/cluster/v1/specs/current").await;
+    let mut files = specs["files"].as_array().expect("specs have files").clone();
+    files.extend(added.iter().map(|(path, text)| json!({ "path": path, "text": text })));
+    let current = format!("\"{}\"", text(&specs["version"]));
+    caller.done_with("PUT", "/cluster/v1/specs", &[("If-Match", &current)], json!({ "files": files })).await;
 }
 
 /// Returns to the first specs.
@@ -227,7 +231,7 @@ pub(super) async fn members(admin: &Caller) {
     admin.done("POST", "/cluster/v1/ca/rotate", "").await;
 }
 
-async fn start(caller: &Caller, kind: &str, args: Value) -> String {
+pub(super) async fn start(caller: &Caller, kind: &str, args: Value) -> String {
     let created = caller.done("POST", "/api/v1/requests", json!({ "type": kind, "args": args })).await;
     text(&created["id"])
 }
@@ -237,7 +241,7 @@ async fn retry(caller: &Caller, request: &str, args: Value) -> String {
     text(&caller.done("POST", &path, json!({ "args": args })).await["id"])
 }
 
-async fn in_state(caller: &Caller, request: &str, state: &str) {
+pub(super) async fn in_state(caller: &Caller, request: &str, state: &str) {
     let path = format!("/cluster/v1/requests/{request}");
     until(&format!("request {request} to be {state}"), async || {
         (caller.get(&path).await["state"] == state).then_some(())
@@ -246,7 +250,7 @@ async fn in_state(caller: &Caller, request: &str, state: &str) {
 }
 
 /// Waits until a job with this name asks for a decision, and makes it.
-async fn decide(caller: &Caller, request: &str, job: &str, (verdict, comment): (&str, &str)) {
+pub(super) async fn decide(caller: &Caller, request: &str, job: &str, (verdict, comment): (&str, &str)) {
     let path = format!("/cluster/v1/requests/{request}");
     let id = until("a job to wait for a decision", async || {
         let detail = caller.get(&path).await;

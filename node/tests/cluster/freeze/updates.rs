@@ -79,7 +79,7 @@ async fn apply(admin: &Caller, guid: &str, command: &str, mut manifest: Value) {
 }
 
 /// Waits until the last update of an LRP leads to this version, and has reached this stage.
-async fn reaches(admin: &Caller, guid: &str, stage: &str, version: u32) {
+pub(super) async fn reaches(admin: &Caller, guid: &str, stage: &str, version: u32) {
     until(&format!("version {version} of {guid} to be {stage}"), async || {
         let update = last_update(admin, guid).await;
         (update["stage"] == stage && update["version"] == version).then_some(())
