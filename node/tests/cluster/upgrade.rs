@@ -1,8 +1,12 @@
-//! Nodes of the first release and of this program in one cluster, under load.
+//! Nodes of a release and of this binary in one cluster, under load.
 //!
-//! `CAPSTAN_OLD_PROGRAM` names the program of the first release. `script/old-program` builds it.
+//! `CAPSTAN_OLD_PROGRAM` names the binary of the first release, and `CAPSTAN_PREVIOUS_PROGRAM` that of the
+//! previous one. `script/old-program` builds them.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitStatus,
+};
 
 use capstan_model::versions;
 
@@ -11,7 +15,13 @@ use crate::{
         snapshot::{ENTRIES_KEPT, snapshot_past},
         writers::Writers,
     },
-    harness::{Cluster, Plan, beats::Beats, cli::User, program},
+    harness::{
+        Cluster, Plan,
+        beats::Beats,
+        cli::User,
+        lrps::{desire, pids, running, serving},
+        program,
+    },
 };
 
 /// Large values make the leader take a snapshot every few hundred writes.
@@ -21,13 +31,12 @@ const JOBS: usize = 6;
 /// The first release needs these periods of its nodes, and later ones have longer defaults.
 const TIMING: &str = "snapshot_bytes = \"256KiB\"\nlease = \"5s\"\nowner_lost_after = \"8s\"";
 
-/// The program of the first release, if there is one.
-fn old_program() -> Option<PathBuf> {
-    let given = std::env::var_os("CAPSTAN_OLD_PROGRAM").filter(|given| !given.is_empty())?;
-    let program = PathBuf::from(given);
+/// The binary that this variable names, if it is set.
+fn old_program(variable: &str) -> Option<PathBuf> {
+    let program = PathBuf::from(std::env::var_os(variable).filter(|given| !given.is_empty())?);
     assert!(
         program.is_file(),
-        "CAPSTAN_OLD_PROGRAM = {}: there is no such program; script/old-program builds it",
+        "{variable} = {}: no such file; script/old-program builds it",
         program.display()
     );
     Some(program)
@@ -35,8 +44,8 @@ fn old_program() -> Option<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_final() {
-    let Some(old) = old_program() else {
-        return capstan_testing::skip("CAPSTAN_OLD_PROGRAM does not name the program of the first release");
+    let Some(old) = old_program("CAPSTAN_OLD_PROGRAM") else {
+        return capstan_testing::skip("CAPSTAN_OLD_PROGRAM does not name the binary of the first release");
     };
     let plan = Plan { timing: TIMING, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
@@ -61,37 +70,88 @@ async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_fina
     beats.finish();
     assert_eq!(beats.complete(&mut cluster).await, 0, "a stopping node hands over its jobs");
 
+    finalize(&mut cluster, versions::FIRST).await;
+    is_refused(&mut cluster, first, &old, &writers).await;
+    println!("upgraded, back, and upgraded for good: {}", writers.stop_and_verify().await);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_while_instances_run() {
+    let Some(old) = old_program("CAPSTAN_PREVIOUS_PROGRAM") else {
+        return capstan_testing::skip(
+            "CAPSTAN_PREVIOUS_PROGRAM does not name the binary of the previous release",
+        );
+    };
+    let plan = Plan { guardians: true, program: Some(old.clone()), ..Plan::default() };
+    let mut cluster = Cluster::start_as(plan).await;
+    cluster.every_status("its version", |status| status.version == Some(versions::UPDATES)).await;
+    let writers = Writers::start(&cluster, WRITERS);
+    let beats = Beats::start(&mut cluster, "1", JOBS).await;
+    desire(&mut cluster, &serving(3)).await;
+    let processes = pids(&running(&mut cluster, 3, |_| true).await).await;
+
+    let new = program();
+    for binary in [&new, &old, &new] {
+        for id in [1, 2, 3] {
+            beats.all_running(&cluster).await;
+            let node = cluster.node(id);
+            node.install(binary);
+            node.restart().await;
+            let restarted = node.status().await.unwrap().applied;
+            writers.progress(50).await;
+            assert_eq!(pids(&running(&mut cluster, 3, |_| true).await).await, processes, "node {id}");
+            if id == 1 {
+                cluster.states_agree(restarted, async || writers.progress(50).await).await;
+            }
+        }
+    }
+    finalize(&mut cluster, versions::UPDATES).await;
+    beats.finish();
+    assert_eq!(beats.complete(&mut cluster).await, 0, "a restarting node hands over its jobs");
+    assert_eq!(pids(&running(&mut cluster, 3, |_| true).await).await, processes);
+    let user = User::of(&cluster.addresses(&[1]));
+    user.done(&["run", "--everywhere", "kind=server", "--", "true"]).await;
+
+    assert_eq!(is_refused(&mut cluster, 1, &old, &writers).await.code(), Some(78));
+    println!("upgraded, back, and upgraded for good: {}", writers.stop_and_verify().await);
+    cluster.end().await;
+}
+
+/// Raises the cluster from the version that it must still have to the newest one.
+async fn finalize(cluster: &mut Cluster, from: u32) {
     cluster
         .every_status("the offer of the newest version on every node", |status| {
             let next = status.next_version.as_ref();
-            status.version == Some(1)
+            status.version == Some(from)
                 && next.is_some_and(|next| next.to == versions::NEWEST && next.missing.is_empty())
         })
         .await;
     let addresses = cluster.addresses(&[1, 2, 3]);
     User::of(&addresses).done(&["cluster", "finalize"]).await;
     cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
+}
 
-    // From now on the old program cannot read the data.
-    let node = cluster.node(first);
+/// Checks that an old binary exits on the data of a final upgrade, and starts the new one again.
+async fn is_refused(cluster: &mut Cluster, id: u64, old: &Path, writers: &Writers) -> ExitStatus {
+    let node = cluster.node(id);
     node.stop().await;
-    node.program.clone_from(&old);
+    node.install(old);
     node.start();
     let status = node.exit().await;
-    assert!(!status.success(), "the old program opened data of a newer version");
+    assert!(!status.success(), "the old binary opened data of a newer version");
     writers.progress(200).await;
-    cluster.node(first).program = new;
-    cluster.node(first).start();
+    cluster.node(id).install(&program());
+    cluster.node(id).start();
     cluster.all_ready().await;
-    println!("upgraded, back, and upgraded for good: {}", writers.stop_and_verify().await);
-    cluster.end().await;
+    status
 }
 
 /// Stops a node in order, and starts it with this program.
 async fn replace(cluster: &mut Cluster, id: u64, program: &Path) {
     let node = cluster.node(id);
     node.stop().await;
-    node.program = program.to_owned();
+    node.install(program);
     node.start();
     cluster.all_ready().await;
 }
@@ -107,7 +167,7 @@ async fn replace_by_snapshot(cluster: &mut Cluster, id: u64, program: &Path) {
     let newest = snapshot_past(left_at + 2 * ENTRIES_KEPT, cluster).await;
     snapshot_past(newest, cluster).await;
     let node = cluster.node(id);
-    node.program = program.to_owned();
+    node.install(program);
     node.start();
     cluster.all_ready().await;
     let now = cluster.node(id).logged("installing a snapshot");

@@ -105,7 +105,7 @@ impl Cluster {
         node::configure(cluster.directory.path(), &mut cluster.nodes, &plan, &cluster.cables);
         for node in &mut cluster.nodes {
             if let Some(program) = &plan.program {
-                node.program.clone_from(program);
+                node.install(program);
             }
             if plan.isolated {
                 node.isolate();
