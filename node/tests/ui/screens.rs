@@ -27,10 +27,11 @@ use crate::{
 type Named = (&'static str, String);
 
 /// The pages that differ in a cluster without data.
-const EMPTY: [(&str, &str); 10] = [
+const EMPTY: [(&str, &str); 11] = [
     ("now", ""),
     ("requests", "requests"),
     ("processes", "processes"),
+    ("tasks", "tasks"),
     ("cluster", "cluster"),
     ("events", "events"),
     ("triggers", "triggers"),
@@ -41,7 +42,7 @@ const EMPTY: [(&str, &str); 10] = [
 ];
 
 /// Pages with data that need no id.
-const PAGES: [(&str, &str); 34] = [
+const PAGES: [(&str, &str); 35] = [
     ("now", ""),
     ("requests", "requests"),
     ("requests-of-a-type", "requests?find=type%3Aupgrade-fleet"),
@@ -56,6 +57,7 @@ const PAGES: [(&str, &str); 34] = [
     ("processes", "processes"),
     ("processes-with-problems", "processes?problem=true"),
     ("process-running", "processes/clock"),
+    ("process-with-a-search", "processes/worker?index=0&grep=e"),
     ("process-crashing", "processes/worker"),
     ("process-without-a-cell", "processes/api"),
     ("process-with-a-canary", "processes/site"),
