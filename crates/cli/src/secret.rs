@@ -148,7 +148,10 @@ fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
                 "! instances of {} that still have an older revision of {}: {}",
                 old.process_guid, secret.name, old.instances
             ))?;
-            console.note(&format!("next: capstan lrp restart {}", old.process_guid))?;
+            console.note(&format!(
+                "next: if the new value works, capstan lrp restart {}; otherwise put the old value back",
+                old.process_guid
+            ))?;
         }
     }
     Ok(())
