@@ -48,6 +48,7 @@ pub enum RequestCommand {
     /// Show a request and its steps
     Show(show::Show),
     /// Show the output of the jobs of a request
+    #[command(alias = "logs")]
     Log(log::Log),
     /// Wait until a request ends; the exit code is 0 only if it is complete
     #[command(after_help = crate::EXIT_CODES)]

@@ -255,6 +255,9 @@ nap (cccc, sleep) try 1: FAIL, exit 1, 300 ms
 ";
     assert_eq!((ran.out.as_str(), ran.err.as_str()), (expected, "1 noop not shown; use --all to show all\n"));
 
+    let alias = run_on(Terminal { out: true, ..Terminal::default() }, &node, &["request", "logs", ID]).await;
+    assert_eq!(alias.out, expected);
+
     let all = run(&node, &["request", "log", ID, "--all"]).await;
     assert!(all.out.starts_with("begin (aaaa, noop) try 1: COMPLETE"), "{}", all.out);
     assert!(all.out.contains("\u{1b}[31mred"), "a file gets the output unchanged");
