@@ -316,11 +316,12 @@ fn element_name(item: &OutlineItem, number: usize) -> String {
     }
 }
 
-/// The exit status of a failed try, and the first line of its error.
+/// The first line of the error of a failed try, or else its exit status. A try also has a status if no process
+/// exited, such as after the loss of its node.
 fn failure(failed: &JobTry) -> String {
     match failed.error.lines().next() {
-        Some(error) => format!("exit {}: {error}", failed.exit),
-        None => format!("exit {}", failed.exit),
+        Some(error) if !error.is_empty() => error.to_owned(),
+        _ => format!("exit status {}", failed.exit),
     }
 }
 

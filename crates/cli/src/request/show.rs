@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use capstan_client::{
     ReadOptions,
     cluster::RequestDetail,
-    spin_cycle::{ArgKind, Job, JobStatus, Request, RequestArg, UtcTime},
+    spin_cycle::{ArgKind, Job, JobStatus, Request, RequestArg, State, UtcTime},
     words::plain,
 };
 
@@ -74,6 +74,9 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     if hidden > 0 {
         let note = format!("{hidden} jobs not shown; use --all to show all");
         console.note(&console.painted_for_error(Shade::Dim, &note))?;
+    }
+    if request.state == State::Fail {
+        console.note(&format!("next: capstan request log {}", escape::line(&request.id)))?;
     }
     Ok(())
 }

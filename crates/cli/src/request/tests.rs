@@ -227,7 +227,7 @@ async fn show_opens_the_steps_with_problems() {
         [
             "- db-13 host FAIL - - 1 of 3 complete, 1 failed",
             "aaaa stop sleep COMPLETE - -",
-            "cccc start sleep FAIL 2 of 3 - exit 7: no such unit",
+            "cccc start sleep FAIL 2 of 3 - no such unit",
             "bbbb check sleep PENDING - - waits for start",
             "- 2 more - - - 6 of 6 complete",
             "- cleanup tidy PENDING - - 0 of 3 complete",
@@ -235,7 +235,8 @@ async fn show_opens_the_steps_with_problems() {
         .map(str::to_owned),
     );
     assert_eq!(lines[head + 1..], expected);
-    assert_eq!((ran.err.as_str(), ran.exit), ("42 jobs not shown; use --all to show all\n", Exit::Done));
+    let notes = format!("42 jobs not shown; use --all to show all\nnext: capstan request log {ID}\n");
+    assert_eq!((ran.err, ran.exit), (notes, Exit::Done));
 
     let all = run(&node, &["request", "show", ID, "--all"]).await;
     assert!(all.out.contains("jobs      1 of 3 complete\n"), "{}", all.out);
