@@ -26,11 +26,13 @@ mod tests_control;
 mod wait;
 
 use capstan_client::{CallError, Client, ReadOptions, cluster::RequestDetail, spin_cycle::State};
+use capstan_model::ids::RequestId;
 
 use crate::{
     console::Console,
     failure::{Exit, Failure},
     options::{CallOptions, Output},
+    text::quoted,
 };
 
 #[derive(Debug, clap::Subcommand)]
@@ -141,8 +143,13 @@ pub(crate) async fn started(
     Ok(console.note(&format!("next: capstan request wait {}", request.id))?)
 }
 
+/// Adds a next step if the request does not exist. A name that is not an id may be a request type.
 fn about_request(error: CallError) -> Failure {
-    let missing = error.is_not_found();
-    let failure = Failure::from(error);
-    if missing { failure.suggesting("capstan request ls lists the newest requests") } else { failure }
+    let CallError::Refused { status: 404, message, .. } = &error else { return error.into() };
+    let name = message.strip_prefix("request ").and_then(|rest| rest.strip_suffix(" not found"));
+    let next = match name.filter(|name| name.parse::<RequestId>().is_err()) {
+        Some(name) => format!("capstan request ls --type {} lists the ids of that request type", quoted(name)),
+        None => "capstan request ls lists the newest requests".to_owned(),
+    };
+    Failure::from(error).suggesting(next)
 }

@@ -361,6 +361,19 @@ async fn an_unknown_request_is_not_found() {
 }
 
 #[tokio::test]
+async fn a_type_instead_of_an_id_points_to_its_requests() {
+    let missing = Reply {
+        call: "GET /api/v1/requests/deploy-shop/log ",
+        status: "404 Not Found",
+        body: r#"{"message":"request deploy-shop not found","requestId":"","httpStatus":404}"#.to_owned(),
+    };
+    let ran = run(&node(vec![missing]).await, &["request", "log", "deploy-shop"]).await;
+    assert_eq!(ran.exit, Exit::NotFound);
+    let next = "next: capstan request ls --type deploy-shop lists the ids of that request type\n";
+    assert!(ran.err.ends_with(next), "{}", ran.err);
+}
+
+#[tokio::test]
 async fn running_shows_jobs_with_their_status() {
     let node = node(vec![ok(RUNNING, running(1))]).await;
     let ran = run(&node, &["request", "running", ID]).await;
