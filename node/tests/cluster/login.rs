@@ -73,6 +73,12 @@ async fn a_login_trusts_only_the_named_ca_and_outlives_its_node() {
         assert!(code == 1 && said.contains("HTTP 401"), "{variables:?}: {said}");
     }
     assert_eq!(laptop(&home, &[in_job, ("CAPSTAN_CONTEXT", "prod")], &["token", "ls"]).await.0, 0);
+    // A flag wins over the credentials of another cluster in variables.
+    let other_ca = format!("sha256:{}", "ab".repeat(32));
+    let foreign = [("CAPSTAN_TOKEN", "not-a-token"), ("CAPSTAN_CA", &*other_ca)];
+    assert_eq!(laptop(&home, &foreign, &["token", "ls", "--context", "prod"]).await.0, 0);
+    let (_, said) = laptop(&home, &foreign, &["context", "use", "prod"]).await;
+    assert!(said.contains("next: unset CAPSTAN_TOKEN CAPSTAN_CA"), "{said}");
 
     cluster.node(1).kill();
     let (code, said) = run(&["auth", "show"]).await;

@@ -146,9 +146,11 @@ fn remove(name: &str, store: &Store, is_json: bool, console: &mut Console) -> Re
 pub(crate) fn note_overrides(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     if is_work() {
         console.note("! jobs, tasks and instances ignore the current context: add --context to commands")?;
-    } else if let Some(variable) = options.sources.overriding_variable() {
-        console.note(&format!("! {variable} is set, and wins over the current context"))?;
-        console.note(&format!("next: unset {variable}"))?;
+    } else if let variables @ [_, ..] = &options.sources.overriding_variables()[..] {
+        for variable in variables {
+            console.note(&format!("! {variable} is set, and wins over the current context"))?;
+        }
+        console.note(&format!("next: unset {}", variables.join(" ")))?;
     }
     Ok(())
 }

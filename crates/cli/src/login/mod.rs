@@ -66,6 +66,10 @@ pub(crate) async fn run(
     let flag = options.context.as_ref().filter(|_| options.sources.context == Some(ValueSource::CommandLine));
     let name = match login.name.as_ref().or(flag).or(earlier.map(|(name, _)| name)) {
         Some(name) => checked(name)?,
+        None if stored.contexts.contains_key(&name_of(&urls[0])) => {
+            let message = format!("the context {} has other addresses", quoted(&name_of(&urls[0])));
+            return Err(Failure::new(Exit::Usage, message, "choose a name with --name"));
+        }
         None => name_of(&urls[0]),
     };
     let ca = match login.ca_fingerprint {

@@ -46,6 +46,16 @@ async fn of_several_contexts_with_an_address_a_login_renews_the_current_one() {
 }
 
 #[tokio::test]
+async fn a_login_does_not_replace_the_context_of_another_cluster_by_its_default_name() {
+    let ((_directory, store), [one, other]) = (store(), [guarded_node().await, guarded_node().await]);
+    let name = name_of(&other);
+    run_with_contexts(&store, "a.b", Terminal::default(), &["login", &one, "--name", &name]).await;
+    let ran = run_with_contexts(&store, "a.b", Terminal::default(), &["login", &other]).await;
+    assert!(ran.exit == Exit::Usage && ran.err.contains("has other addresses"), "{ran:?}");
+    assert_eq!(store.read().unwrap().contexts[&name].addresses, [format!("http://{one}")]);
+}
+
+#[tokio::test]
 async fn a_failed_login_stores_nothing() {
     let ((_directory, store), node) = (store(), guarded_node().await);
     let (plain, hash) = (format!("http://{node}"), "ab".repeat(32));

@@ -39,7 +39,8 @@ pub(super) async fn establish(
     if known == presented || matches!(known, Some(Ca::Pem(_))) && verifies(known.clone()).await {
         return Ok(known);
     }
-    if verifies(None).await {
+    // A public certificate in place of the known CA may be that of a proxy that inspects TLS.
+    if known.is_none() && verifies(None).await {
         return Ok(None);
     }
     // A wrong name or date is reported before the question.

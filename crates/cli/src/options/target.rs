@@ -24,22 +24,34 @@ pub(super) enum Target {
 pub(crate) struct Sources {
     pub(crate) addresses: Option<ValueSource>,
     pub(crate) context: Option<ValueSource>,
+    token: Option<ValueSource>,
+    token_file: Option<ValueSource>,
+    ca: Option<ValueSource>,
 }
 
 impl Sources {
-    /// The variable that chooses the cluster instead of the current context.
-    pub(crate) fn overriding_variable(self) -> Option<&'static str> {
-        let variables = [(self.addresses, "CAPSTAN_ADDR"), (self.context, "CAPSTAN_CONTEXT")];
-        variables
-            .into_iter()
-            .find(|(source, _)| *source == Some(ValueSource::EnvVariable))
-            .map(|(_, name)| name)
+    /// The variables that win over the current context.
+    pub(crate) fn overriding_variables(self) -> Vec<&'static str> {
+        let variables = [
+            (self.addresses, "CAPSTAN_ADDR"),
+            (self.context, "CAPSTAN_CONTEXT"),
+            (self.token, "CAPSTAN_TOKEN"),
+            (self.token_file, "CAPSTAN_TOKEN_FILE"),
+            (self.ca, "CAPSTAN_CA"),
+        ];
+        variables.into_iter().filter(|(source, _)| is_variable(*source)).map(|(_, name)| name).collect()
     }
+}
+
+fn is_variable(source: Option<ValueSource>) -> bool {
+    source == Some(ValueSource::EnvVariable)
 }
 
 impl clap::FromArgMatches for Sources {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self { addresses: matches.value_source("addresses"), context: matches.value_source("context") })
+        let [addresses, context, token, token_file, ca] =
+            ["addresses", "context", "token", "token_file", "ca"].map(|id| matches.value_source(id));
+        Ok(Self { addresses, context, token, token_file, ca })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -66,6 +78,12 @@ impl CallOptions {
             Err(Failure::Message(message)) => Target::Unusable(Message { exit: Exit::Usage, ..message }),
             Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("reading contexts fails with a message"),
         };
+        // The credentials in variables belong to the usual cluster of this shell, not to the one in the flag.
+        if self.sources.context == Some(ValueSource::CommandLine) && self.selected().is_some() {
+            self.token.take_if(|_| is_variable(self.sources.token));
+            self.token_file.take_if(|_| is_variable(self.sources.token_file));
+            self.ca.take_if(|_| is_variable(self.sources.ca));
+        }
     }
 
     fn target_in(&self, store: &Store) -> Result<Target, Failure> {
