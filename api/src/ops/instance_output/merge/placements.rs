@@ -35,24 +35,31 @@ pub(super) async fn find(
     now: Timestamp,
 ) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
     let state = view.state();
-    let (events, linger) = (state.history.first().max(first_event)..state.history.next(), linger(state, &query.guid));
+    let (events, linger) =
+        (state.history.first().max(first_event)..state.history.next(), linger(state, &query.guid));
     let mut seen = Vec::new();
     if !events.is_empty() {
         let query = query.clone();
         seen = archive::read(view.clone(), move |view| in_events(view, &query, events)).await?;
     }
-    for (key, group) in state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index)) {
+    for (key, group) in
+        state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index))
+    {
         for (_, actual) in group.records() {
             let Some(instance) = actual.instance() else { continue };
             seen.extend([actual.since, now].map(|at| ((key.index, instance.cell.node), at)));
         }
     }
     let mut found = BTreeMap::new();
-    for (id, at) in seen {
+    // The output on a removed machine is gone.
+    for (id, at) in seen.into_iter().filter(|((_, node), _)| state.is_known(*node)) {
         let until = at.after(linger);
         let placement = found.entry(id).or_insert(Placement { from: at, until });
         *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
     }
+    found.retain(|_, placement| {
+        query.since.is_none_or(|since| since <= placement.until || placement.until >= now)
+    });
     Ok(found)
 }
 
@@ -65,7 +72,9 @@ pub(super) fn linger(state: &State, guid: &ProcessGuid) -> Duration {
 
 /// Adds all servers for each index that has crashed so long ago that no event names its cell.
 pub(super) fn guess(state: &State, query: &MergeQuery, found: &mut BTreeMap<SourceId, Placement>) {
-    for (key, group) in state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index)) {
+    for (key, group) in
+        state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index))
+    {
         let has_crashed = group.records().any(|(_, actual)| actual.crash_count > 0);
         if has_crashed && found.keys().all(|(index, _)| *index != key.index) {
             let servers = state.nodes.iter().filter(|(_, record)| !record.lost);
@@ -74,7 +83,11 @@ pub(super) fn guess(state: &State, query: &MergeQuery, found: &mut BTreeMap<Sour
     }
 }
 
-fn in_events(view: &View, query: &MergeQuery, events: Range<u64>) -> Result<Vec<(SourceId, Timestamp)>, LoadError> {
+fn in_events(
+    view: &View,
+    query: &MergeQuery,
+    events: Range<u64>,
+) -> Result<Vec<(SourceId, Timestamp)>, LoadError> {
     let (mut seen, mut place) = (Vec::new(), EventPlace::Newest);
     for _ in 0..SEARCHES_MAX {
         let is_wanted = |event: &PublicEvent| !sources(event, query).is_empty();

@@ -29,6 +29,8 @@ pub(super) struct Source {
     status: SourceStatus,
     /// The time of the last read, if it failed.
     failed_at: Option<Timestamp>,
+    /// Whether a failure has cost lines of the `tail`, which the next notice must say.
+    has_lost_tail: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +45,16 @@ enum SourceStatus {
 impl Source {
     pub(super) fn new(from: OutputFrom, until: Timestamp) -> Self {
         let status = SourceStatus::Behind;
-        Self { until, next: from, lines: Vec::new(), first: from, end: None, status, failed_at: None }
+        Self {
+            until,
+            next: from,
+            lines: Vec::new(),
+            first: from,
+            end: None,
+            status,
+            failed_at: None,
+            has_lost_tail: false,
+        }
     }
 
     /// Where a read finds exactly the lines that were not released.
@@ -86,7 +97,8 @@ impl Source {
             Ok(read) => read,
             Err(error) => {
                 // Later, the last lines would be others, and those written meanwhile would be missing.
-                if let OutputFrom::Lines { since, tail: Some(_) } = self.next {
+                if let OutputFrom::Lines { since, tail: Some(tail) } = self.next {
+                    self.has_lost_tail = tail > 0;
                     self.next = OutputFrom::Lines { since: since.max(Some(now)), tail: None };
                 }
                 self.status = SourceStatus::Failed;
@@ -102,7 +114,13 @@ impl Source {
             place => place,
         };
         self.next = OutputFrom::Place(page.next);
-        self.failed_at.take().map(|_| LrpOutputRecord::Readable { index, node: node.0 })
+        self.failed_at.take()?;
+        Some(if std::mem::take(&mut self.has_lost_tail) {
+            let message = format!("node {node} responds again, but its earlier lines are left out");
+            LrpOutputRecord::Unreadable { index, node: node.0, message }
+        } else {
+            LrpOutputRecord::Readable { index, node: node.0 }
+        })
     }
 
     /// The time before which no unread line belongs; `None` if any time is possible.

@@ -41,8 +41,13 @@ impl InstanceOutput for Cells {
         };
         let end = lines.len().min(start + 3);
         let (next, is_last) = (OutputPlace { file: 1, offset: end as u64 }, end == lines.len());
-        std::future::ready(Ok(OutputPage { lines: lines[start..end].to_vec(), next, is_last, is_known: true }))
-            .boxed()
+        std::future::ready(Ok(OutputPage {
+            lines: lines[start..end].to_vec(),
+            next,
+            is_last,
+            is_known: true,
+        }))
+        .boxed()
     }
 }
 
@@ -102,7 +107,9 @@ const MERGED: &str = "a0 b0 b1 a1 a2 a3 a4 b2 b3 c0 a5 c1 c2 a6";
 #[tokio::test]
 async fn lines_are_merged_by_time_and_the_tail_is_that_of_each_index() {
     let cells = busy_cells();
-    for (tail, expected) in [(None, MERGED), (Some(4), "a3 a4 b3 c0 a5 c1 c2 a6"), (Some(1), "c2 a6"), (Some(0), "")] {
+    for (tail, expected) in
+        [(None, MERGED), (Some(4), "a3 a4 b3 c0 a5 c1 c2 a6"), (Some(1), "c2 a6"), (Some(0), "")]
+    {
         assert_eq!(rest(&mut open(&cells, query(tail, false)).await).await.join(" "), expected, "{tail:?}");
     }
 }
@@ -156,14 +163,17 @@ async fn a_follower_reads_the_old_cell_until_it_is_quiet_and_no_earlier_run_on_t
 
 #[tokio::test]
 async fn an_unreachable_cell_is_reported_once_and_its_lines_follow_when_it_returns() {
-    let cells = Arc::new(Cells::default());
-    cells.write('a', 0, 1, &[1]);
-    cells.write('b', 1, 2, &[2]);
-    *cells.down.lock().unwrap() = Some(NodeId(2));
-    let mut merge = open(&cells, query(Some(1), true)).await;
-    assert_eq!(rest(&mut merge).await, ["-1@2", "a0"]);
-    cells.write('b', 1, 2, &[101, 102]);
-    assert_eq!(poll(&mut merge, 300, &[]).await, "");
-    *cells.down.lock().unwrap() = None;
-    assert_eq!(poll(&mut merge, 310, &[]).await, "+1@2 b1 b2");
+    // With a tail, the lines from before the failure stay missing.
+    for (tail, afterwards) in [(None, "+1@2 b0 b1 b2"), (Some(1), "-1@2 b1 b2")] {
+        let cells = Arc::new(Cells::default());
+        cells.write('a', 0, 1, &[1]);
+        cells.write('b', 1, 2, &[2]);
+        *cells.down.lock().unwrap() = Some(NodeId(2));
+        let mut merge = open(&cells, query(tail, true)).await;
+        assert_eq!(rest(&mut merge).await, ["-1@2", "a0"]);
+        cells.write('b', 1, 2, &[101, 102]);
+        assert_eq!(poll(&mut merge, 300, &[]).await, "");
+        *cells.down.lock().unwrap() = None;
+        assert_eq!(poll(&mut merge, 310, &[]).await, afterwards);
+    }
 }
