@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use crate::{
     cluster::backups::restored,
     harness::{
-        Cluster,
+        Cluster, Plan,
         cli::User,
         lrps::{GUID, call, completed, desire, running, script, serving},
         until,
@@ -94,10 +94,8 @@ struct Old {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_work() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
-    cluster.every_status("the offer of version 2", |status| status.next_version.is_some()).await;
-    user.done(&["cluster", "finalize"]).await;
     let old = fill(&mut cluster, &user).await;
     let mut answers = Vec::new();
     for path in calls(&old.objects) {

@@ -6,7 +6,7 @@ use capstan_model::versions;
 
 use crate::{
     cluster::{backups::restored, lost_majority::recover},
-    harness::{Cluster, Node, between, cli::User, until},
+    harness::{Cluster, Node, Plan, between, cli::User, until},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,11 +51,8 @@ async fn backups_restore_secrets_unless_they_are_taken_without_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovered_node_keeps_the_keys_of_secrets() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
     let user = User::of(&cluster.addresses(&[1]));
-    cluster.every_status("the offer of a version", |status| status.next_version.is_some()).await;
-    user.done(&["cluster", "finalize"]).await;
-    cluster.every_status("version 4", |status| status.version >= Some(versions::BUDGETS)).await;
     let value = cluster.directory.path().join("value").display().to_string();
     fs::write(&value, "correct-horse").unwrap();
     user.done(&["secret", "put", "shop/db", "--file", &value]).await;

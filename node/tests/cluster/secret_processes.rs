@@ -2,11 +2,10 @@
 
 use std::{fs, process::Command};
 
-use capstan_model::versions;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster,
+    Cluster, Plan,
     cli::User,
     lrps::{GUID, call, completed, desire, running, script},
     until,
@@ -19,11 +18,8 @@ const PRINTED: &str = "*** 21 *** 21";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_and_tasks_get_secrets_that_no_file_or_response_has() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_newest(Plan::default()).await;
     let user = User::of(&cluster.addresses(&[1]));
-    cluster.every_status("the offer of a version", |status| status.next_version.is_some()).await;
-    user.done(&["cluster", "finalize"]).await;
-    cluster.every_status("version 4", |status| status.version >= Some(versions::BUDGETS)).await;
     let mut lrp = json!({
         "domain": "tests", "rootfs": "preloaded:host",
         "secrets": { "DB": "shop/db" }, "secret_files": { "db.txt": "shop/db" },

@@ -30,10 +30,8 @@ jobs = { token = \"0123456789abcdef.planted-job-token\" }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_support_bundle_has_none_of_twelve_secrets() {
-    let cluster = Cluster::start_as(Plan { tables: TABLES, ..Plan::default() }).await;
+    let cluster = Cluster::start_newest(Plan { tables: TABLES, ..Plan::default() }).await;
     let user = User::of(&cluster.addresses(&[1, 2, 3])).with_credentials("diego", "planted-password");
-    cluster.every_status("the offer of version 2", |status| status.next_version.is_some()).await;
-    user.done(&["cluster", "finalize"]).await;
     let token = user.json(&["token", "create", "--name", "ann", "--role", "reader"]).await;
     let (_id, of_token) = token["token"].as_str().unwrap().split_once('.').unwrap();
     // 16 digits of the id, and 32 of the secret.
