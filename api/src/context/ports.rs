@@ -91,7 +91,11 @@ pub trait InstanceUsage: Send + Sync + 'static {
 
     /// The last hour of the instance with this guid on `node`, or of that machine. Takes about a second at most.
     /// The error is the reason that the node gave no reply.
-    fn history(&self, _node: NodeId, _instance: Option<u128>) -> BoxFuture<'static, Result<UsageHistory, String>> {
+    fn history(
+        &self,
+        _node: NodeId,
+        _instance: Option<u128>,
+    ) -> BoxFuture<'static, Result<UsageHistory, String>> {
         Box::pin(std::future::ready(Ok(UsageHistory::default())))
     }
 }

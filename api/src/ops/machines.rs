@@ -147,9 +147,10 @@ fn machine_state(state: &State, node: NodeId) -> MachineState {
 pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Option<String> {
     match machine_state(state, node) {
         _ if node == api.parts.cluster.node_id() => None,
-        down @ (MachineState::Joining | MachineState::Restarting | MachineState::Unreachable | MachineState::Lost) => {
-            Some(format!("node {node} is {}", down.name()))
-        }
+        down @ (MachineState::Joining
+        | MachineState::Restarting
+        | MachineState::Unreachable
+        | MachineState::Lost) => Some(format!("node {node} is {}", down.name())),
         _ if !state.allows(BUDGETS) => Some(format!(
             "until the upgrade to cluster version {BUDGETS} is final, only node {node} itself can show it"
         )),

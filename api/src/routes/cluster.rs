@@ -11,12 +11,12 @@ use capstan_types::{
     cluster::{
         ApprovalList, AuditPage, AuthChange, AuthStatus, CellDetail, CellStatus, ClusterRelease,
         ClusterStatus, Decide, ErrorBody, EventPage, ExportedRequest, InvitationCreate, InvitationCreated,
-        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpOutputRecord, LrpSummary, LrpUpdateEvent, Machine,
-        MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval, NodeView, OpenUpdateList,
-        RequestDetail, RequestEvent, RequestOutline, RequestPlan, RetryRequest, SecretEvent, SessionCode,
-        SessionCreate, SessionCreated, SettingEntry, SettingList, SpecsContent, SpecsList, SpecsPush,
-        SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList, TriggerEvent,
-        UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
+        JobEvent, JobOutputLine, JobTry, LabelsChange, LrpExplanation, LrpOutputRecord, LrpSummary,
+        LrpUpdateEvent, Machine, MachineList, NodeBundle, NodeDrain, NodeEvent, NodeLead, NodeRemoval,
+        NodeView, OpenUpdateList, RequestDetail, RequestEvent, RequestOutline, RequestPlan, RetryRequest,
+        SecretEvent, SessionCode, SessionCreate, SessionCreated, SettingEntry, SettingList, SpecsContent,
+        SpecsList, SpecsPush, SpecsPushed, SpecsRefused, TaskEvent, TokenCreate, TokenCreated, TokenList,
+        TriggerEvent, UsageHistory, VariableEvent, VariableList, VariablePut, VersionChange, VersionChanged,
     },
     spin_cycle::CreateRequest,
 };
@@ -28,7 +28,8 @@ use super::{
     parameters::{
         AFTER, AFTER_RECORD, CALLER, DRY_RUN, ETAG, IF_ABSENT, IF_MEMBERS, IF_REVISION, IF_SPECS, LIMIT,
         LOCATION, LOSE_VOLUMES, LOST, NEXT, NOW, OF_CELLS, OF_EVENTS, OF_EXPLANATIONS, OF_EXPORTS,
-        OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX, STALE, WITHOUT_KEYS,
+        OF_JOB_OUTPUT, OF_LRP_OUTPUT, OF_MACHINES, OF_SUMMARIES, OF_USAGE, OPERATION, PREFIX, STALE,
+        WITHOUT_KEYS,
     },
     patch, post, put, receptor,
 };

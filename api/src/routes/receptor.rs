@@ -12,7 +12,8 @@ use super::{
     Content::{Empty, Events, Lines},
     Route, delete, get, json,
     parameters::{
-        ETAG, FILTERED, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT, OF_TASK_OUTPUT,
+        ETAG, FILTERED, IF_TAG, LAST_EVENT_ID, NEXT, OF_DOMAIN, OF_FRESHNESS, OF_LRPS, OF_OUTPUT,
+        OF_TASK_OUTPUT,
     },
     post, put,
 };

@@ -161,7 +161,8 @@ fn sample_usage(calls: &CellCalls, cluster: ClusterHandle) {
     let assigned = move || {
         let view = cluster.view();
         let records = view.state().lrps.on_cell(cluster.incarnation());
-        let instances = records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
+        let instances =
+            records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
         instances.map(|instance| instance.instance_guid).collect()
     };
     tokio::spawn(calls.sampler.clone().run(calls.guardian.clone(), assigned));

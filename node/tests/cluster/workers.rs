@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use capstan_client::{ReadOptions, cluster::{MachineState, UsageHistory}};
+use capstan_client::{
+    ReadOptions,
+    cluster::{MachineState, UsageHistory},
+};
 use hickory_proto::{
     op::{Message, Query},
     rr::{Name, RData, RecordType},
@@ -96,7 +99,8 @@ async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
     // Its usage and that of the worker, which only the worker has.
     for path in [format!("lrps/{GUID}/usage"), "machines/w4/usage".to_owned()] {
         until(&path, async || {
-            let history: UsageHistory = serde_json::from_str(&get(&format!("/cluster/v1/{path}")).await).unwrap();
+            let history: UsageHistory =
+                serde_json::from_str(&get(&format!("/cluster/v1/{path}")).await).unwrap();
             history.samples.into_iter().flatten().find(|sample| sample.memory_bytes >= 1 << 20)
         })
         .await;

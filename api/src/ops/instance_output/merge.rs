@@ -218,9 +218,9 @@ impl Merge {
             if let Some(from) = source.wanted() {
                 let end = source.end(self.query.follow);
                 ids.push(*id);
-                reads.push(self.call(*id, from, move |output, node, query| {
-                    source::page(output, node, query, end)
-                }));
+                reads.push(
+                    self.call(*id, from, move |output, node, query| source::page(output, node, query, end)),
+                );
             }
         }
         let mut records = std::mem::take(&mut self.notices);
@@ -259,7 +259,8 @@ impl Merge {
             return std::future::ready(Err(OutputError::Unreachable { node, reason })).boxed();
         }
         let MergeQuery { guid, stream, grep, .. } = &self.query;
-        let query = ReadOutput { key: ActualKey::new(guid, index), from, stream: *stream, grep: grep.clone() };
+        let query =
+            ReadOutput { key: ActualKey::new(guid, index), from, stream: *stream, grep: grep.clone() };
         read(Arc::clone(&self.output), node, query).boxed()
     }
 }

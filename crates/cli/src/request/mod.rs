@@ -148,7 +148,9 @@ fn about_request(error: CallError) -> Failure {
     let CallError::Refused { status: 404, message, .. } = &error else { return error.into() };
     let name = message.strip_prefix("request ").and_then(|rest| rest.strip_suffix(" not found"));
     let next = match name.filter(|name| name.parse::<RequestId>().is_err()) {
-        Some(name) => format!("capstan request ls --type {} lists the ids of that request type", quoted(name)),
+        Some(name) => {
+            format!("capstan request ls --type {} lists the ids of that request type", quoted(name))
+        }
         None => "capstan request ls lists the newest requests".to_owned(),
     };
     Failure::from(error).suggesting(next)

@@ -3,8 +3,8 @@
 use bytes::BytesMut;
 use capstan_node::{
     peer_calls::{
-        CALL_WORKER, HOST_NAME, USAGE_HISTORY, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
-        WORKER_HEARTBEATS,
+        CALL_WORKER, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
+        USAGE_HISTORY, WORKER_HEARTBEATS,
     },
     peer_net::{
         frame::{self, Frames, ReadError},
