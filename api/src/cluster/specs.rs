@@ -1,6 +1,6 @@
 //! `/cluster/v1/specs`: the versions of the cluster's request specs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
@@ -18,6 +18,7 @@ use capstan_raft_store::{
 };
 use capstan_types::cluster::{SpecText, SpecsContent, SpecsPush, SpecsPushed, SpecsRefused};
 use http::{HeaderValue, StatusCode, header::ETAG};
+use tokio::time::timeout;
 
 use super::refused;
 use crate::{
@@ -36,6 +37,8 @@ use crate::{
 
 /// The most findings that a refusal lists.
 const FINDINGS_MAX: usize = 1_000;
+/// The longest time for which the response to a push waits for its triggers.
+const TRIGGERS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let view = view_of_list(api, head).await?;
@@ -84,7 +87,7 @@ pub(crate) async fn push(api: &Context, head: &Head<'_>, body: Bytes) -> Result<
     };
     check_needs(api, &specs).await?;
     let command = Command::PushSpecs(Arc::new(PushSpecs { files, expected, by: head.caller().name }));
-    propose(api, command, options).await
+    propose(api, command, trigger_count(&specs) > 0, options).await
 }
 
 pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Result<Response, ApiError> {
@@ -96,14 +99,18 @@ pub(crate) async fn revert(api: &Context, head: &Head<'_>, version: &str) -> Res
         Err(error) => return Ok(refused(error, view.index())),
     };
     // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
-    if let Ok(specs) = SpecsInUse::default().version(view.state(), Some(to)).await {
-        check_needs(api, &specs).await?;
-    }
+    let specs = SpecsInUse::default().version(view.state(), Some(to)).await.unwrap_or_default();
+    check_needs(api, &specs).await?;
     let command = Command::RevertSpecs(RevertSpecs { to, expected, by: head.caller().name });
-    propose(api, command, options).await
+    propose(api, command, trigger_count(&specs) > 0, options).await
 }
 
-async fn propose(api: &Context, command: Command, options: ProposeOptions) -> Result<Response, ApiError> {
+async fn propose(
+    api: &Context,
+    command: Command,
+    has_triggers: bool,
+    options: ProposeOptions,
+) -> Result<Response, ApiError> {
     let Committed { reply, index } = api.parts.cluster.propose(command, options).await?;
     let reply = match reply {
         Ok(reply) => reply,
@@ -112,6 +119,13 @@ async fn propose(api: &Context, command: Command, options: ProposeOptions) -> Re
     let CommandOutput::SpecsPushed { version, changed } = reply else {
         unreachable!("a push is answered as one")
     };
+    // The leader declares triggers in a later entry, and a caller may send a webhook right after this response.
+    // The push is committed, so a late declaration does not fail it.
+    let declared = read::until(&api.parts.cluster, |state| {
+        let is_current = state.triggers.specs() == state.specs.current_id();
+        state.index() >= index && (is_current || (!has_triggers && state.triggers.is_empty()))
+    });
+    let _ = timeout(TRIGGERS_WAIT_MAX, declared).await;
     let pushed = SpecsPushed { version: version.to_string(), changed };
     let mut response = response::json(StatusCode::OK, &pushed);
     response.headers_mut().insert(ETAG, etag(version));
@@ -141,10 +155,14 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
             InputError::from(Refusal::NeedsVersion { what: format!("the spec of {}", new.name) }).into()
         );
     }
-    if specs.sequences().map(|sequence| sequence.options.triggers.len()).sum::<usize>() > TRIGGERS_MAX {
+    if trigger_count(specs) > TRIGGERS_MAX {
         return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 }.into());
     }
     secrets::require(api, specs.sequences()).await
+}
+
+fn trigger_count(specs: &Specs) -> usize {
+    specs.sequences().map(|sequence| sequence.options.triggers.len()).sum()
 }
 
 pub(super) fn invalid_specs(findings: &[Finding]) -> SpecsRefused {

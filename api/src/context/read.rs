@@ -1,6 +1,6 @@
 //! The freshness of reads.
 
-use capstan_model::settings::ReadConsistency;
+use capstan_model::{settings::ReadConsistency, state::State};
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 
 use crate::http::{
@@ -44,6 +44,16 @@ pub(crate) async fn view(cluster: &ClusterHandle, head: &Head<'_>) -> Result<Vie
     match wanted.at_least {
         Some(index) if index > view.index() => Ok(cluster.read(Consistency::AtLeast(index)).await?),
         _ => Ok(view),
+    }
+}
+
+/// Returns once the state of this node meets the condition, or the node stops.
+pub(crate) async fn until(cluster: &ClusterHandle, is_met: impl Fn(&State) -> bool) {
+    let mut applied = cluster.watch();
+    while !is_met(cluster.view().state()) {
+        if applied.changed().await.is_err() {
+            return;
+        }
     }
 }
 

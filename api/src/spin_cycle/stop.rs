@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use capstan_model::{
-    auth::Operation, command::Command, ids::RequestId, rejection::Rejection, reply::CommandOutput,
+    auth::Operation, command::Command, rejection::Rejection, reply::CommandOutput,
     workflow::command::StopRequest,
 };
-use capstan_raft_store::handle::{ClusterHandle, Committed, Consistency};
+use capstan_raft_store::handle::{Committed, Consistency};
 use http::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
 use super::archive;
 use crate::{
-    context::{Context, auth},
+    context::{Context, auth, read},
     http::{
         error::ApiError,
         headers,
@@ -39,7 +39,8 @@ pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Res
         Ok(CommandOutput::RequestStopping { ended: true }) => {}
         Ok(_) => {
             // The stop is committed, so a late end changes nothing for the caller.
-            let _ = timeout_at(respond_by, ended(cluster, request)).await;
+            let ended = read::until(cluster, |state| state.requests.get(&request).is_none());
+            let _ = timeout_at(respond_by, ended).await;
         }
         Err(Rejection::NotLive { .. }) => {
             let view = cluster.read(Consistency::AtLeast(index)).await?;
@@ -48,14 +49,4 @@ pub(crate) async fn stop(api: &Context, head: &Head<'_>, id: &str) -> Result<Res
         Err(refusal) => return Err(refusal.into()),
     }
     Ok(response::empty(StatusCode::OK))
-}
-
-/// Returns once the request is no longer live, or the node stops.
-async fn ended(cluster: &ClusterHandle, request: RequestId) {
-    let mut applied = cluster.watch();
-    while cluster.view().state().requests.get(&request).is_some() {
-        if applied.changed().await.is_err() {
-            return;
-        }
-    }
 }

@@ -166,9 +166,7 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
     });
     world.write("notify.yaml", &notify.to_string());
     world.push().await;
-    // The leader declares the triggers a moment after the push.
-    let shown = async || world.user.run(&["trigger", "show", "build/push"]).await.code == 0;
-    until("the trigger", async || shown().await.then_some(())).await;
+    assert_eq!(world.user.run(&["trigger", "show", "build/push"]).await.code, 0);
     let address = world.cluster.node(2).http;
     let deliver = async |proof: &str, tag: &str| {
         let (headers, body) =
