@@ -82,8 +82,8 @@ pub(crate) async fn last_matches(
             let run = archive::read(view.clone(), move |view| of_version::find(view, &key, version)).await?;
             let Some(run) = run else { return Ok((api.parts.cluster.node_id(), Vec::new())) };
             selection.from = run.limit(from);
-            if let Some(until) = run.until {
-                let lines = of_version::read(output, run.node, until, selection).await?;
+            if let Some(end) = run.end {
+                let lines = of_version::read(output, run.node, end, selection).await?;
                 return Ok((run.node, lines.iter().map(shown).collect()));
             }
             (run.node, output.read(run.node, selection.clone()).await?)

@@ -72,8 +72,8 @@ async fn of_instance(
             let run = archive::read(view.clone(), move |view| of_version::find(view, &key, version)).await?;
             let run = run.ok_or(Refusal::NothingOfVersion { guid, index, version })?;
             selection.from = run.limit(selection.from);
-            if let Some(until) = run.until {
-                let lines = of_version::read(&*output, run.node, until, selection).await?;
+            if let Some(end) = run.end {
+                let lines = of_version::read(&*output, run.node, end, selection).await?;
                 return Ok(at_index(
                     response::with_body(StatusCode::OK, response::LINES, encode(&lines)),
                     at,

@@ -12,6 +12,9 @@ use serde_json::Value;
 
 use crate::spin_cycle::UtcTime;
 
+/// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
+pub const EXIT_LINE: &str = "Exit status ";
+
 /// A node or a cell with the name of its machine: `cell-41 (db-7)`.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {
     name.map_or_else(|| id.to_string(), |name| format!("{id} ({name})"))

@@ -4,7 +4,7 @@
 //! which cell and at what time the version ran. If two versions ran there side by side, the response has the
 //! lines of both.
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use capstan_model::{
     history::{self, EventPlace, PublicEvent},
@@ -15,6 +15,7 @@ use capstan_model::{
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
+use capstan_types::words::EXIT_LINE;
 
 use super::SEARCHES_MAX;
 use crate::{
@@ -35,7 +36,14 @@ pub(crate) struct Run {
     /// `None` if the events about its start were deleted.
     from: Option<Timestamp>,
     /// `None` while an instance runs.
-    pub(crate) until: Option<Timestamp>,
+    pub(crate) end: Option<RunEnd>,
+}
+
+/// The times between which the last instance of a run wrote its last line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RunEnd {
+    earliest: Timestamp,
+    latest: Timestamp,
 }
 
 /// The node that runs or starts an instance of this version.
@@ -53,15 +61,18 @@ pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<
     if let Some((_, created)) = created.filter(|_| version > version::FIRST) {
         range.start = history::first_since(view, &range, created.at)?;
     }
-    let mut run = holder(state, key, version).map(|node| Run { node, from: None, until: None });
+    let mut run = holder(state, key, version).map(|node| Run { node, from: None, end: None });
     let mut place = EventPlace::Newest;
     for _ in 0..SEARCHES_MAX {
         let is_wanted = |event: &PublicEvent| host(event, key, version).is_some();
         let found = history::find_events(view, range.clone(), place, EVENTS_MAX, is_wanted)?;
         for recorded in &found.events {
             let Some(node) = host(&recorded.event, key, version) else { continue };
-            let end = recorded.at.after(lasts(state, key, &recorded.event));
-            let newest = run.get_or_insert(Run { node, from: None, until: Some(end) });
+            let end = RunEnd {
+                earliest: recorded.at.before(CLOCKS_DIFFER),
+                latest: recorded.at.after(lasts(state, key, &recorded.event)),
+            };
+            let newest = run.get_or_insert(Run { node, from: None, end: Some(end) });
             if newest.node != node {
                 return Ok(run);
             }
@@ -116,7 +127,7 @@ pub(crate) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFr
 pub(crate) async fn read(
     output: &dyn InstanceOutput,
     node: NodeId,
-    until: Timestamp,
+    end: RunEnd,
     mut selection: ReadOutput,
 ) -> Result<Vec<OutputLine>, OutputError> {
     let mut lines_max = usize::MAX;
@@ -125,17 +136,22 @@ pub(crate) async fn read(
         selection.from = OutputFrom::Lines { since, tail: None };
         lines_max = usize::try_from(tail).unwrap_or(usize::MAX);
     }
-    let mut lines = VecDeque::new();
+    let mut lines = Vec::new();
     loop {
         let page = output.read(node, selection.clone()).await?;
-        let is_over = page.is_last || page.lines.last().is_some_and(|line| line.at > until);
-        lines.extend(page.lines.into_iter().filter(|line| line.at <= until));
-        lines.drain(..lines.len().saturating_sub(lines_max));
+        let is_over = page.is_last || page.lines.last().is_some_and(|line| line.at > end.latest);
+        lines.extend(page.lines.into_iter().filter(|line| line.at <= end.latest));
         if is_over {
-            return Ok(lines.into());
+            break;
         }
         selection.from = OutputFrom::Place(page.next);
     }
+    // After a revert, the next version starts within the tolerance for clocks.
+    let is_exit = |line: &OutputLine| line.at >= end.earliest && line.text.starts_with(EXIT_LINE);
+    if let Some(exit) = lines.iter().rposition(is_exit) {
+        lines.truncate(exit + 1);
+    }
+    Ok(lines.split_off(lines.len().saturating_sub(lines_max)))
 }
 
 #[cfg(test)]
@@ -199,11 +215,16 @@ mod tests {
     }
 
     /// Has a line each second, two on a page.
-    struct Cell(Mutex<Vec<OutputFrom>>);
+    #[derive(Default)]
+    struct Cell {
+        reads: Mutex<Vec<OutputFrom>>,
+        /// The second at which an instance exits.
+        exit: Option<u64>,
+    }
 
     impl InstanceOutput for Cell {
         fn read(&self, _: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
-            self.0.lock().unwrap().push(query.from);
+            self.reads.lock().unwrap().push(query.from);
             let first = match query.from {
                 OutputFrom::Lines { since, .. } => since.map_or(0, Timestamp::as_secs),
                 OutputFrom::Place(place) => place.offset,
@@ -212,7 +233,7 @@ mod tests {
                 at: Timestamp(second * 1_000_000_000),
                 stream: OutputStream::Stdout,
                 source: "APP".to_owned(),
-                text: second.to_string(),
+                text: if self.exit == Some(second) { format!("{EXIT_LINE}1") } else { second.to_string() },
             };
             let next = OutputPlace { file: 1, offset: first + 2 };
             let lines = vec![line(first), line(first + 1)];
@@ -220,10 +241,22 @@ mod tests {
         }
     }
 
+    fn second(second: u64) -> Timestamp {
+        Timestamp(second * 1_000_000_000)
+    }
+
+    /// The lines of a run whose events are at the seconds 6 and 9.
+    fn texts(cell: &Cell, since: Option<u64>, tail: Option<u64>) -> Vec<String> {
+        let end = RunEnd { earliest: second(8), latest: second(10) };
+        let run = Run { node: NodeId(2), from: Some(second(6)), end: Some(end) };
+        let from = run.limit(OutputFrom::Lines { since: since.map(second), tail });
+        let selection = ReadOutput { key: key(), from, stream: None, grep: None };
+        let read = read(cell, run.node, end, selection).now_or_never().unwrap().unwrap();
+        read.into_iter().map(|line| line.text).collect()
+    }
+
     #[test]
     fn lines_of_a_former_instance_end_with_it() {
-        let second = |second: u64| Timestamp(second * 1_000_000_000);
-        let run = Run { node: NodeId(2), from: Some(second(6)), until: Some(second(10)) };
         let cases: [(Option<u64>, Option<u64>, &[&str]); 4] = [
             (None, None, &["5", "6", "7", "8", "9", "10"]),
             (None, Some(2), &["9", "10"]),
@@ -231,13 +264,16 @@ mod tests {
             (Some(9), None, &["9", "10"]),
         ];
         for (since, tail, expected) in cases {
-            let cell = Cell(Mutex::default());
-            let from = run.limit(OutputFrom::Lines { since: since.map(second), tail });
-            let selection = ReadOutput { key: key(), from, stream: None, grep: None };
-            let read = read(&cell, run.node, second(10), selection).now_or_never().unwrap().unwrap();
-            let texts: Vec<&str> = read.iter().map(|line| &*line.text).collect();
-            assert_eq!(texts, expected, "{since:?} {tail:?}");
-            assert!(cell.0.lock().unwrap().len() < 6, "it reads no further than needed");
+            let cell = Cell::default();
+            assert_eq!(texts(&cell, since, tail), expected, "{since:?} {tail:?}");
+            assert!(cell.reads.lock().unwrap().len() < 6, "it reads no further than needed");
         }
+    }
+
+    #[test]
+    fn lines_after_the_last_exit_belong_to_the_next_version() {
+        let last_two = |exit| texts(&Cell { exit: Some(exit), ..Cell::default() }, None, Some(2));
+        assert_eq!(last_two(8), ["7", "Exit status 1"]);
+        assert_eq!(last_two(7), ["9", "10"], "an instance of the same version ran after that exit");
     }
 }

@@ -2,7 +2,7 @@
 
 use capstan_types::{
     cluster::{Course, FailedVersion},
-    words::copied::CopiedFrom,
+    words::{EXIT_LINE, copied::CopiedFrom},
 };
 use maud::{Markup, html};
 
@@ -16,15 +16,13 @@ const LINES_MAX: usize = 5;
 const LINE_CHARS_MAX: usize = 300;
 /// The lines that a cell adds before each instance, as those of Diego do.
 const STARTS: [&str; 2] = ["Creating container", "Successfully created container"];
-/// The prefix of the line that it adds afterwards.
-const EXIT: &str = "Exit status ";
 
 /// The end of what the last exited instance wrote, without direct repeats. The next instance may already have
 /// written more. If none has exited, the lines are those of the running one.
 pub fn last_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
     let is_own = |line: &&str| !STARTS.iter().any(|start| line.starts_with(start));
     let lines: Vec<&str> = lines.into_iter().filter(is_own).collect();
-    let mut runs = lines.rsplit(|line| line.starts_with(EXIT));
+    let mut runs = lines.rsplit(|line| line.starts_with(EXIT_LINE));
     let running = runs.next().unwrap_or_default();
     let mut run = runs.find(|run| !run.is_empty()).unwrap_or(running).to_vec();
     run.dedup();
