@@ -174,7 +174,13 @@ impl Merge {
             let mut ids: Vec<_> = self.sources.iter().map(|(id, source)| (source.until, *id)).collect();
             ids.sort_unstable();
             for (_, id) in &ids[..ids.len() - SOURCES_MAX] {
-                self.sources.remove(id);
+                if self.sources.remove(id).is_some_and(|source| !source.is_caught_up()) {
+                    let (index, node) = *id;
+                    let message = format!(
+                        "its lines on node {node} are left out, because the instances have moved too often"
+                    );
+                    self.notices.push(LrpOutputRecord::Unreadable { index, node: node.0, message });
+                }
             }
         }
     }

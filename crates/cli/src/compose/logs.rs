@@ -12,7 +12,7 @@ use super::deployed;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    lrp::logs::all::{incomplete, show_labelled, show_notice},
+    lrp::logs::all::{show_labelled, show_notice},
     options::{CallOptions, Output},
     text::escape,
 };
@@ -77,8 +77,10 @@ pub(super) async fn run(
                             show(writer, fields, index, width, options.output, console)?;
                         }
                         Received::Notice(notice) => {
-                            if !show_notice(&notice, &writer.guid, console)? && !logs.follow {
-                                outcome = Err(incomplete());
+                            if let Some(missing) = show_notice(&notice, &writer.guid, console)?
+                                && !logs.follow
+                            {
+                                outcome = Err(missing);
                             }
                         }
                     }

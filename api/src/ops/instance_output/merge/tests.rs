@@ -105,6 +105,14 @@ fn busy_cells() -> Arc<Cells> {
 const MERGED: &str = "a0 b0 b1 a1 a2 a3 a4 b2 b3 c0 a5 c1 c2 a6";
 
 #[tokio::test]
+async fn a_source_beyond_the_bound_is_reported() {
+    let cells = Arc::new(Cells::default());
+    (0..=SOURCES_MAX as u64).for_each(|node| cells.write('a', 0, node, &[1]));
+    let records = rest(&mut open(&cells, query(None, false)).await).await;
+    assert_eq!((&*records[0], records.len()), ("-0@0", 1 + SOURCES_MAX));
+}
+
+#[tokio::test]
 async fn lines_are_merged_by_time_and_the_tail_is_that_of_each_index() {
     let cells = busy_cells();
     for (tail, expected) in

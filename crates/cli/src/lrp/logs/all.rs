@@ -23,7 +23,7 @@ pub(super) async fn run(
         Some("no_such_lrp") => about_lrp(error),
         _ => error.into(),
     })?;
-    let (mut width, mut is_complete) = (0, true);
+    let (mut width, mut missing) = (0, None);
     while let Some(record) = records.next().await? {
         match record {
             // One object on each line, because the output may not end.
@@ -33,7 +33,7 @@ pub(super) async fn run(
                 width = width.max(label.len());
                 show_labelled(&label, width, &line.line.text, console)?;
             }
-            notice => is_complete &= show_notice(&notice, guid, console)?,
+            notice => missing = show_notice(&notice, guid, console)?.or(missing),
         }
         if follow {
             console.flush()?;
@@ -42,7 +42,7 @@ pub(super) async fn run(
     if follow {
         return Ok(console.note(&format!("{} was removed", escape::line(guid)))?);
     }
-    if is_complete { Ok(()) } else { Err(incomplete()) }
+    missing.map_or(Ok(()), Err)
 }
 
 /// Prints a line behind the name of its instance.
@@ -57,29 +57,33 @@ pub(crate) fn show_labelled(
     Ok(console.line(format!("{label} {text}"))?)
 }
 
-/// Prints a record that is not a line to standard error. Returns false if it says that a cell failed.
+/// Prints a record that is not a line to standard error. If it says that lines are missing, returns the failure
+/// of a command that does not follow the output.
 pub(crate) fn show_notice(
     record: &LrpOutputRecord,
     guid: &str,
     console: &mut Console,
-) -> Result<bool, Failure> {
-    let note = match record {
-        LrpOutputRecord::Unreadable { index, message, .. } => format!("{guid}/{index}: {message}"),
-        LrpOutputRecord::Readable { index, node } => format!("{guid}/{index}: node {node} responds again"),
-        LrpOutputRecord::Truncated { next_index } => format!(
-            "{guid} has too many instances to merge; those from index {next_index} on are left out\n\
-             next: capstan lrp logs {} --all --index {next_index}",
-            quoted(guid)
-        ),
+) -> Result<Option<Failure>, Failure> {
+    let missing =
+        |exit, next: &str| Some(Failure::new(exit, "the lines of some instances are missing", next));
+    let (note, failure) = match record {
+        LrpOutputRecord::Unreadable { index, message, .. } => {
+            (format!("{guid}/{index}: {message}"), missing(Exit::Unavailable, "capstan cluster doctor"))
+        }
+        LrpOutputRecord::Readable { index, node } => {
+            (format!("{guid}/{index}: node {node} responds again"), None)
+        }
+        LrpOutputRecord::Truncated { next_index } => {
+            let next = format!("capstan lrp logs {} --all --index {next_index}", quoted(guid));
+            let note = format!(
+                "{guid} has too many instances to merge; those from index {next_index} on are left out"
+            );
+            (format!("{note}\nnext: {next}"), missing(Exit::Refused, &next))
+        }
         LrpOutputRecord::Line(_) | LrpOutputRecord::Cursor { .. } | LrpOutputRecord::Unknown => {
-            return Ok(true);
+            return Ok(None);
         }
     };
     console.note(&escape::lines(&note))?;
-    Ok(!matches!(record, LrpOutputRecord::Unreadable { .. }))
-}
-
-/// The end of a command that could not read all cells.
-pub(crate) fn incomplete() -> Failure {
-    Failure::new(Exit::Unavailable, "the lines of some instances are missing", "capstan cluster doctor")
+    Ok(failure)
 }

@@ -63,7 +63,8 @@ async fn merged_lines_resume_at_their_cursor_and_missing_ones_are_reported() {
     let node = node(vec![
         ok("/output?follow=true ", body(&[line(0, "a"), cursor("7"), line(1, "b")])),
         ok("/output?follow=true&cursor=7 ", body(&[line(1, "b"), json!({"type": "new"}), cursor("8")])),
-        ok("/output?first_index=0 ", body(&[truncated, unreadable, line(0, "a")])),
+        ok("/output?first_index=0 ", body(&[truncated.clone(), unreadable, line(0, "a")])),
+        ok("/output?first_index=1 ", body(&[truncated, line(1, "b")])),
     ])
     .await;
     let ran = run(&node, &["lrp", "logs", "web", "--all", "--follow"]).await;
@@ -77,6 +78,9 @@ error: the lines of some instances are missing
 next: capstan cluster doctor
 ";
     assert_eq!((&*ran.out, &*ran.err, ran.exit), ("web/0 | a\n", expected, Exit::Unavailable));
+    let ran = run(&node, &["lrp", "logs", "web", "--all", "--index", "1"]).await;
+    assert_eq!((&*ran.out, ran.exit), ("web/1 | b\n", Exit::Refused));
+    assert!(ran.err.ends_with("are missing\nnext: capstan lrp logs web --all --index 100\n"), "{}", ran.err);
 }
 
 #[tokio::test]
