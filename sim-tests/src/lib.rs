@@ -25,6 +25,7 @@ pub mod counted;
 pub mod coverage;
 pub mod determinism;
 pub mod disk;
+mod endpoint_lists;
 pub mod events;
 pub mod faults;
 mod guardian;

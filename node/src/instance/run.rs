@@ -82,7 +82,7 @@ impl InstanceRun {
         scope.say(&*self.driver, Stream::Stdout, "Successfully created container\n", "created");
         let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
         let after = || {
-            let has_callers = !self.definition.ports.is_empty() || self.definition.sandbox.network.is_some();
+            let has_callers = self.definition.has_endpoints() || self.definition.sandbox.network.is_some();
             if readiness.is_reached() && has_callers { self.stop_rules.after } else { Duration::ZERO }
         };
         tokio::select! {

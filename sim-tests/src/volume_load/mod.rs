@@ -2,7 +2,7 @@
 //! and create, move and remove the volumes.
 //!
 //! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs` and `jobs_find_images.rs`,
-//! and in `model` `pinned_stay.rs`.
+//! and in `model` `pinned_stay.rs`. `endpoint_lists.rs` checks that fixed ports are listed.
 
 pub mod directories;
 mod manifests;
@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use self::{directories::DirectoryChange, manifests::Kind};
 use crate::{
     calls::{Answer, Call, Calls},
+    endpoint_lists,
     net::Place,
     world::World,
 };
@@ -116,6 +117,7 @@ impl VolumeClient {
                 self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
             }
             31..35 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
+            35..39 if kind == Kind::FixedPort => self.look_at_endpoints(guid).await,
             _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
         }
     }
@@ -124,6 +126,15 @@ impl VolumeClient {
         let cell = cell_id(self.any_node());
         let manifest = manifests::lrp(&mut self.rng, guid, kind, volume, &cell);
         self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
+    }
+
+    async fn look_at_endpoints(&mut self, guid: &str) {
+        let call = Call::new(Method::GET, format!("/cluster/v1/endpoints/{guid}"));
+        if let Answer::Response(response) = self.calls.read(&mut self.rng, &call).await
+            && response.status() != StatusCode::NOT_FOUND
+        {
+            endpoint_lists::check(&self.calls, guid, &response);
+        }
     }
 
     async fn remove(&mut self, guid: &str) {

@@ -99,7 +99,7 @@ fn desire(state: &State, desired: &Desired) -> ExplainedDesire {
 
 /// The names that DNS cannot express. An LRP without ports has no endpoints.
 fn only_http(desired: &Desired) -> Vec<String> {
-    if desired.definition.ports.is_empty() {
+    if !desired.definition.has_endpoints() {
         return Vec::new();
     }
     let names = endpoints::names_of(desired).into_iter().filter(|name| !endpoints::is_label(name));

@@ -68,7 +68,7 @@ pub(crate) async fn run(
     } else if wanted.one {
         let endpoint = any(first_ports(list.endpoints, wanted.port)).ok_or_else(|| {
             let next = "capstan lrp ls shows the state of all LRPs";
-            Failure::new(Exit::NotFound, format!("{} has no healthy instance", wanted.name), next)
+            Failure::new(Exit::NotFound, format!("{} has no healthy instance with a port", wanted.name), next)
         })?;
         match options.output {
             Output::Json => console.json(&endpoint)?,
@@ -100,7 +100,7 @@ fn show(
     match output {
         Output::Json => console.json(&list)?,
         Output::Table if list.endpoints.is_empty() => {
-            console.note(&console.painted_for_error(Shade::Dim, "no healthy instances"))?;
+            console.note(&console.painted_for_error(Shade::Dim, "no healthy instances with a port"))?;
         }
         Output::Table => {
             let mut table = Table::new(&["ENDPOINT", "PORT", "LRP", "INSTANCE", "ZONE"]);

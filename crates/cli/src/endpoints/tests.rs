@@ -42,7 +42,7 @@ async fn people_see_all_endpoints_and_scripts_get_one() {
 async fn without_a_healthy_instance_scripts_get_an_exit_code() {
     let node = node(vec![list(5, &[])]).await;
     let all = run(&node, &["endpoints", "web"]).await;
-    assert_eq!((&*all.out, &*all.err, all.exit), ("", "no healthy instances\n", Exit::Done));
+    assert_eq!((&*all.out, &*all.err, all.exit), ("", "no healthy instances with a port\n", Exit::Done));
     let one = run(&node, &["endpoints", "web", "--one"]).await;
     assert_eq!((&*one.out, one.exit), ("", Exit::NotFound));
 }

@@ -108,6 +108,11 @@ impl Definition {
         Bindings::of(&self.sandbox, &self.publish)
     }
 
+    /// Whether the [endpoints](super::endpoints) list its healthy instances.
+    pub fn has_endpoints(&self) -> bool {
+        !self.ports.is_empty() || self.publish.iter().any(Publish::is_endpoint)
+    }
+
     /// The labels that the cells of its instances must have.
     pub fn selector(&self) -> &Selector {
         self.everywhere.as_ref().unwrap_or(&self.sandbox.selector)

@@ -117,12 +117,16 @@ fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
 /// does not have to stop.
 fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
     let (_, actual) = lrps.group(key).filter(|_| lrps.is_desired(key))?.resolved(None)?;
-    match &actual.phase {
-        Phase::Running { instance, net, stopping: None } if !net.ports.is_empty() => {
-            Some(Instance { net: net.clone(), node: instance.cell.node })
+    let Phase::Running { instance, net, stopping: None } = &actual.phase else { return None };
+    let mut net = net.clone();
+    for fixed in actual.bindings.iter().flat_map(|bindings| &bindings.ports) {
+        // A proxy would give an instance with two ways to one port twice its share.
+        if fixed.is_endpoint() && net.ports.iter().all(|port| port.container_port != fixed.port) {
+            let port = PortMapping { container_port: fixed.port, host_port: fixed.host_port };
+            Arc::make_mut(&mut net).ports.push(port);
         }
-        _ => None,
     }
+    (!net.is_idle && !net.ports.is_empty()).then_some(Instance { net, node: instance.cell.node })
 }
 
 impl Endpoints {

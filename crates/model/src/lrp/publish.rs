@@ -33,6 +33,11 @@ impl Publish {
         overlap && (self.host_port, self.is_udp) == (other.host_port, other.is_udp)
     }
 
+    /// Whether the [endpoints](super::endpoints) list it. They are TCP ports at the address of the cell.
+    pub fn is_endpoint(&self) -> bool {
+        !self.is_udp && self.address.is_none_or(|address| address.is_unspecified())
+    }
+
     /// The port of the cell in messages, such as `8080` or `53/udp`.
     pub fn host_side(&self) -> String {
         format!("{}{}", self.host_port, self.protocol_suffix())

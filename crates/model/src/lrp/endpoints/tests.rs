@@ -7,6 +7,7 @@ use crate::{
     ids::Incarnation,
     lrp::{
         actual::{Actual, InstanceKey, Needs, StopCause},
+        bindings::Bindings,
         cell::{Capacity, Cell, RootfsProviders},
         definition::Changeable,
         isolation::Isolation,
@@ -250,6 +251,29 @@ fn the_zone_is_that_of_the_last_cell_of_the_node() {
     state.lrps.cells.insert(NodeId(1), cell("z2"));
     assert!(!endpoints.follow(&state));
     assert_eq!(zone(&endpoints), "z2");
+}
+
+#[test]
+fn fixed_tcp_ports_are_listed_if_the_address_of_the_cell_has_them() {
+    let cases: [(Kind, &[&str], &[u16]); 5] = [
+        (Kind::WithoutPorts, &["80:8080", "0.0.0.0:443:8443"], &[80, 443]),
+        (Kind::WithoutPorts, &["53:53/udp", "127.0.0.1:80:8080"], &[]),
+        (Kind::Healthy { port: 61_000 }, &["80:8080", "443:8443"], &[61_000, 443]),
+        (Kind::Starting, &["80:8080"], &[]),
+        (Kind::Stopping, &["80:80"], &[]),
+    ];
+    for (kind, fixed, expected) in cases {
+        let (mut state, mut endpoints) = (State::default(), Endpoints::default());
+        change(&mut state.lrps, &Op::Desire { lrp: 0, routes: 0, instances: 1 });
+        let ports = fixed.iter().map(|port| port.parse().unwrap()).collect();
+        let bindings = Some(Arc::new(Bindings { ports, ..Bindings::default() }));
+        let actual = Arc::new(Actual { bindings, ..Actual::clone(&record(kind)) });
+        state.lrps.actual.entry(ActualKey::new(&guid(0), 0)).or_default().instance = Some(actual);
+        state.index = 1;
+        endpoints.follow(&state);
+        let listed: Vec<u16> = shown(endpoints.table())["a"].1.iter().map(|(_, _, port)| *port).collect();
+        assert_eq!(listed, expected, "{kind:?} {fixed:?}");
+    }
 }
 
 #[test]

@@ -1,0 +1,123 @@
+//! Compares a list of endpoints with the state at its index.
+
+use bytes::Bytes;
+use capstan_client::cluster::{Endpoint, EndpointList};
+use capstan_model::{
+    lrp::{
+        actual::{Actual, ActualKey, Phase},
+        guid::ProcessGuid,
+    },
+    sometimes,
+    state::State,
+};
+use http::Response;
+
+use crate::calls::Calls;
+
+/// Checks the list of an LRP in a successful response, and returns its index.
+pub(crate) fn check(calls: &Calls, guid: &str, response: &Response<Bytes>) -> Option<u64> {
+    let Ok(list) = serde_json::from_slice::<EndpointList>(response.body()) else {
+        calls.misunderstood("a read of endpoints", response);
+        return None;
+    };
+    sometimes!("a list of endpoints is not empty", !list.endpoints.is_empty());
+    let state = calls.oracle().state_at(list.index);
+    if let Some(found) = state.and_then(|state| wrong_endpoint(&state, guid, &list.endpoints)) {
+        let found = format!("{guid} at index {}: {found}", list.index);
+        calls
+            .oracle()
+            .violated("lists of endpoints have all healthy instances, and none that has to stop", found);
+    }
+    Some(list.index)
+}
+
+/// The first difference between a list and the instances that it should have.
+fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<String> {
+    let guid: ProcessGuid = guid.parse().ok()?;
+    let is_right = |endpoint: &Endpoint| {
+        let key = ActualKey::new(&guid, endpoint.instance);
+        let group = state.lrps.group(&key).filter(|_| state.lrps.is_desired(&key));
+        group.is_some_and(|group| group.records().any(|(_, actual)| serves(actual, endpoint)))
+    };
+    if let Some(wrong) = shown.iter().find(|endpoint| !is_right(endpoint)) {
+        return Some(format!("{wrong:?} is there"));
+    }
+    // If an index has two copies, the list may have either.
+    let alone = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
+    let has_ports = state.lrps.desired(guid.as_str()).is_some_and(|it| !it.definition.ports.is_empty());
+    let due = alone.filter(|(key, group)| {
+        let is_due = |actual: &Actual| {
+            actual.is_running()
+                && actual.stopping().is_none()
+                && (has_ports || !fixed_ports(actual).is_empty())
+        };
+        state.lrps.is_desired(key) && group.instance.as_ref().is_some_and(|actual| is_due(actual))
+    });
+    let mut missing = due.filter(|(key, _)| shown.iter().all(|endpoint| endpoint.instance != key.index));
+    missing.next().map(|(key, _)| format!("{key} is missing"))
+}
+
+/// Whether a healthy copy that need not stop has this endpoint.
+fn serves(actual: &Actual, endpoint: &Endpoint) -> bool {
+    let Phase::Running { net, stopping: None, .. } = &actual.phase else { return false };
+    let mut ports =
+        net.ports.iter().map(|port| (port.host_port, port.container_port)).chain(fixed_ports(actual));
+    *net.address == *endpoint.address && ports.any(|port| port == (endpoint.port, endpoint.container_port))
+}
+
+/// The fixed TCP ports that lead from the address of its cell to a live process: the host's, and its own.
+fn fixed_ports(actual: &Actual) -> Vec<(u16, u16)> {
+    let is_live = matches!(&actual.phase, Phase::Running { net, .. } if !net.is_idle);
+    let all = actual.bindings.iter().flat_map(|bindings| &bindings.ports);
+    let open = all.filter(|fixed| is_live && !fixed.is_udp && fixed.address.is_none());
+    open.map(|fixed| (fixed.host_port, fixed.port)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use capstan_model::{
+        ids::{Incarnation, NodeId},
+        lrp::{
+            actual::{InstanceKey, Needs, NetInfo, PortMapping, StopCause},
+            tag::ModificationTag,
+        },
+        time::Timestamp,
+    };
+
+    use super::*;
+
+    #[test]
+    fn an_endpoint_belongs_to_a_healthy_copy_that_need_not_stop() {
+        let cell = Incarnation { node: NodeId(1), boot: 1, nonce: 1 };
+        let ports = vec![PortMapping { container_port: 8_080, host_port: 61_000 }];
+        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() });
+        let record = |stopping| Actual {
+            domain: "apps".into(),
+            needs: Needs::default(),
+            phase: Phase::Running {
+                instance: InstanceKey { instance_guid: 1, cell },
+                net: Arc::clone(&net),
+                stopping,
+            },
+            crash_count: 0,
+            crash_reason: "".into(),
+            since: Timestamp::ZERO,
+            tag: ModificationTag { epoch: 1, index: 0 },
+            version: 1,
+            bindings: None,
+        };
+        let shown = |port| Endpoint {
+            process_guid: "web".to_owned(),
+            instance: 0,
+            address: "10.0.0.1".to_owned(),
+            port,
+            container_port: 8_080,
+            zone: "z1".to_owned(),
+        };
+        assert!(serves(&record(None), &shown(61_000)));
+        assert!(!serves(&record(Some(StopCause::Renewed)), &shown(61_000)));
+        assert!(!serves(&record(None), &shown(61_001)));
+    }
+}
