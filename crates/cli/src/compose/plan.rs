@@ -84,8 +84,8 @@ pub(super) async fn run(
         console.line(format!("{volume}: a new volume on {cell}"))?;
     }
     for secret in secrets {
-        let effect = "a new value restarts its services, and runs their tasks again";
-        console.line(format!("{secret}: the secret would be set; {effect}"))?;
+        let effect = "if it differs, up sets it, restarts its services, and runs their tasks again";
+        console.line(format!("{secret}: a plan does not compare the value of a secret; {effect}"))?;
     }
     let mut restarting = BTreeSet::new();
     for service in &project.services {

@@ -28,8 +28,8 @@ struct ServiceStatus {
     shade: Shade,
     cells: BTreeSet<String>,
     rootfs: String,
-    /// Each is `ADDRESS:HOST_PORT->PORT`.
-    ports: BTreeSet<String>,
+    /// Each is `ADDRESS:HOST_PORT->PORT`. They are in the order of the cells.
+    ports: Vec<String>,
 }
 
 pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
@@ -47,8 +47,7 @@ pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Cons
     if services.is_empty() {
         return Ok(console.note(&format!("{project} has no services"))?);
     }
-    let listed =
-        |all: BTreeSet<String>| Cell::maybe((!all.is_empty()).then(|| Vec::from_iter(all).join(", ")));
+    let listed = |all: Vec<String>| Cell::maybe((!all.is_empty()).then(|| all.join(", ")));
     let cells: Vec<&str> = services.iter().flat_map(|service| &service.cells).map(String::as_str).collect();
     let names = CellNames::read(&client, cells).await;
     let header = ["SERVICE", "STATE", "CELLS", "IMAGE", "PORTS"];
@@ -56,7 +55,13 @@ pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Cons
     for ServiceStatus { service, state, shade, cells, rootfs, ports, .. } in services {
         let state = Cell::text(state).shaded(shade);
         let machines = cells.iter().filter_map(|cell| names.get(cell)).map(str::to_owned).collect();
-        let row = [Cell::text(service), state, listed(cells), Cell::maybe(image(&rootfs)), listed(ports)];
+        let row = [
+            Cell::text(service),
+            state,
+            listed(Vec::from_iter(cells)),
+            Cell::maybe(image(&rootfs)),
+            listed(ports),
+        ];
         table.row_with(row, (!names.is_empty()).then(|| [listed(machines)]));
     }
     Ok(console.line(table.draw(console))?)
@@ -68,8 +73,9 @@ async fn of_lrp(
     client: &Client,
 ) -> Result<ServiceStatus, Failure> {
     let DeployedLrp { marker, lrp } = deployed;
-    let instances: Vec<_> =
+    let mut instances: Vec<_> =
         actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
+    instances.sort_by(|one, other| one.cell_id.cmp(&other.cell_id));
     let rollout = Rollout::of_lrp(&lrp, &instances);
     let records = client.explain_lrp(&lrp.process_guid).await?.records;
     let (state, shade) = match rollout {
@@ -86,7 +92,7 @@ async fn of_lrp(
         Some(waiting) => format!("{state} ({})", waiting.placement_error),
         None => state,
     };
-    let mut ports = BTreeSet::new();
+    let mut ports = Vec::new();
     for instance in instances.iter().filter(|instance| instance.state == ActualLrpState::Running) {
         let shown = |address: Option<IpAddr>, host_port: u16, port: u16, protocol: &str| {
             let address = address.filter(|address| !address.is_unspecified());
@@ -95,7 +101,7 @@ async fn of_lrp(
             format!("{address}:{host_port}->{port}{protocol}")
         };
         for fixed in lrp.publish.iter().filter_map(|port| port.parse::<Publish>().ok()) {
-            ports.insert(shown(
+            ports.push(shown(
                 fixed.address,
                 fixed.host_port,
                 fixed.port,
@@ -126,5 +132,5 @@ fn of_task((service, task): (String, Task)) -> ServiceStatus {
     };
     let cells = [task.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
     let (guid, rootfs) = (task.manifest.task_guid, task.manifest.rootfs);
-    ServiceStatus { service, guid, state, shade, cells, rootfs, ports: BTreeSet::new() }
+    ServiceStatus { service, guid, state, shade, cells, rootfs, ports: Vec::new() }
 }

@@ -74,14 +74,14 @@ pub(super) async fn run(
     let secrets = plan::stored_secrets(&plan.project, &client).await?;
     plan.find_due_tasks(&secrets);
     let ProjectPlan { project, placement, orphans, .. } = &plan;
-    let cells: BTreeSet<_> =
-        project.services.iter().filter_map(|service| placement.cell_of(service)).cloned().collect();
-    if !cells.is_empty() {
-        console.note(&format!(
-            "{}: volumes and fixed ports are on {}",
-            project.name,
-            Vec::from_iter(cells).join(", ")
-        ))?;
+    let mut pinned = BTreeMap::<_, Vec<&str>>::new();
+    for service in &project.services {
+        if let Some(cell) = placement.cell_of(service) {
+            pinned.entry(cell).or_default().push(&service.name);
+        }
+    }
+    for (cell, services) in pinned {
+        console.note(&format!("{}: pinned to {cell}: {}", project.name, services.join(", ")))?;
     }
     if up.wishes.remove_orphans {
         down::remove(&client, &project.name, orphans.clone(), up.wait_max, console).await?;
