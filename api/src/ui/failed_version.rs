@@ -36,7 +36,7 @@ struct LastLines {
 /// Empty without a failure, and if the lines cannot be read.
 pub(super) async fn last_lines(reading: &Reading, desired: &Desired, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
-    let Some(index) = crash::failed_index(desired.guid.as_str(), failed) else { return String::new() };
+    let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
     let (now, failed_at) = (timestamp(reading.now), timestamp(failed.at));
     let (remembered, failure) = (&reading.ui.failed_versions.0, (desired.tag.epoch, failed_at));
     if let Some(known) = remembered.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {

@@ -91,7 +91,7 @@ impl GivenLrp {
             }
             (_, Some("no_such_image")) => "correct the image, or give the cells a login for its registry",
             (_, Some("no_such_volume")) => {
-                "create the volume, or correct its name; capstan volume ls lists the volumes"
+                "capstan volume create NAME --cell CELL, or correct its name; capstan volume ls lists the volumes"
             }
             _ => return about_update(error, self.guid()),
         };

@@ -113,10 +113,15 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
             .json(&json!({ "desired": desired, "actual": actual, "update": update, "health": health }))?);
     }
     let now = (console.now)();
+    let next = update.and_then(|update| update.failed.as_ref()).and_then(|failed| {
+        let (guid, index) = (escape::line(&show.guid), failed.index(&show.guid)?);
+        Some(("next", format!("capstan lrp logs {guid} --index {index} --version {}", failed.version)))
+    });
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
     let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
-    console.line(facts(described.into_iter().chain(attachments(&desired.manifest, pinned_to))))?;
+    console
+        .line(facts(described.into_iter().chain(attachments(&desired.manifest, pinned_to)).chain(next)))?;
     if !actual.is_empty() {
         console.line(format!("\n{}", instances::table(&actual, &version, &name, now).draw(console)))?;
     }

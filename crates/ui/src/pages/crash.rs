@@ -1,9 +1,6 @@
 //! The evidence of a crash: the last lines of an instance, and the link to its output.
 
-use capstan_types::{
-    cluster::{Course, FailedVersion},
-    words::{EXIT_LINE, copied::CopiedFrom},
-};
+use capstan_types::words::{EXIT_LINE, copied::CopiedFrom};
 use maud::{Markup, html};
 
 use super::text::{encoded, shortened};
@@ -28,11 +25,6 @@ pub fn last_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
     run.dedup();
     let last = run[run.len().saturating_sub(LINES_MAX)..].iter();
     last.map(|line| shortened(line, LINE_CHARS_MAX)).collect::<Vec<_>>().join("\n")
-}
-
-/// The index whose instance made a version fail; `None` if the version failed without an instance.
-pub fn failed_index(guid: &str, failed: &FailedVersion) -> Option<u32> {
-    Course::index_in(&failed.reason, guid).filter(|_| !failed.reason.starts_with("no cell "))
 }
 
 /// A link to the output of the last instance at an index, or of the last one with a version.
@@ -100,7 +92,7 @@ mod tests {
             ("no cell has enough memory for web/5", None),
         ];
         for (reason, index) in cases {
-            assert_eq!(failed_index("web", &reverted(reason).failed.unwrap()), index, "{reason}");
+            assert_eq!(reverted(reason).failed.unwrap().index("web"), index, "{reason}");
         }
         let unplaced = ["the end of `capstan lrp logs web --index 5 --version 8`:", "cannot read it"];
         assert!(FailedDeploy::find(unplaced).unwrap().link().0.is_empty());

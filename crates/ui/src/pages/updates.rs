@@ -72,7 +72,7 @@ pub(super) fn evidence(update: &LrpUpdate, last_lines: &str) -> Option<String> {
 pub(super) fn output_link(guid: &str, update: &LrpUpdate) -> Markup {
     html! {
         @if let Some(failed) = failure(update) {
-            @if let Some(index) = crash::failed_index(guid, failed) {
+            @if let Some(index) = failed.index(guid) {
                 (crash::output_link(guid, index, Some(failed.version)))
             }
         }

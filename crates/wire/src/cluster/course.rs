@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{LrpUpdate, UpdateStage};
+use super::{FailedVersion, LrpUpdate, UpdateStage};
 
 /// The course of an update to one version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +49,13 @@ impl Course<'_> {
         let (_, rest) = named?;
         let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
         rest[..digits].parse().ok()
+    }
+}
+
+impl FailedVersion {
+    /// The index whose instance made the version fail; `None` if it failed without an instance.
+    pub fn index(&self, guid: &str) -> Option<u32> {
+        Course::index_in(&self.reason, guid).filter(|_| !self.reason.starts_with("no cell "))
     }
 }
 

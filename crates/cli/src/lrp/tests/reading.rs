@@ -84,6 +84,16 @@ INDEX  STATE      CELL    ADDRESS   PORTS       CRASHES  SINCE      WHY
 }
 
 #[tokio::test]
+async fn a_failed_version_points_to_its_output() {
+    let mut explanation = explained(&[]);
+    explanation["update"]["failed"] =
+        json!({"version": 9, "reason": "web/1 crashed three times", "at": "2026-11-20T14:16:00Z"});
+    let explanation = ok("GET /cluster/v1/lrps/web/explain ", explanation.to_string());
+    let ran = run(&node(vec![wanted(2), instances(&[]), explanation]).await, &["lrp", "show", "web"]).await;
+    assert!(ran.out.ends_with("\nnext        capstan lrp logs web --index 1 --version 9\n"), "{}", ran.out);
+}
+
+#[tokio::test]
 async fn the_versions_of_instances_are_shown_during_an_update() {
     let explanation =
         explained(&[record(0, "RUNNING", Some("cell-1")), record(1, "RUNNING", Some("cell-2"))]);
