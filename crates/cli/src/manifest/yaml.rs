@@ -14,6 +14,11 @@ image: postgres:16
 instances: 0
 container:
   args: [\"-c\", fsync=on]
+  entrypoint:
+    - sh
+    - |
+      migrate
+      exec serve
 env:
   Z: \"1.10\"
   A: \"no\"

@@ -66,13 +66,12 @@ fn field(name: &str, value: &Value, indent: &str) -> String {
     let inner = format!("{indent}  ");
     let value = match value {
         Value::Object(fields) if !fields.is_empty() => format!("\n{}", mapping(fields, &inner)),
-        Value::Array(items) if items.iter().any(Value::is_object) => {
+        Value::Array(items)
+            if items.iter().any(|item| item.is_object() || item.as_str().is_some_and(is_block)) =>
+        {
             format!("\n{}", items.iter().map(|value| item(value, &inner)).collect::<String>())
         }
-        Value::String(text) if is_block(text) => {
-            let line = |line: &str| if line == "\n" { line.to_owned() } else { format!("{inner}{line}") };
-            format!(" |\n{}", text.split_inclusive('\n').map(line).collect::<String>())
-        }
+        Value::String(text) if is_block(text) => format!(" {}", block(text, &inner)),
         value => format!(" {}\n", flow(value)),
     };
     format!("{indent}{}:{value}", string(name))
@@ -89,8 +88,14 @@ fn item(value: &Value, indent: &str) -> String {
         Value::Object(fields) if !fields.is_empty() => {
             format!("{indent}- {}", mapping(fields, &format!("{indent}  ")).trim_start())
         }
+        Value::String(text) if is_block(text) => format!("{indent}- {}", block(text, &format!("{indent}  "))),
         value => format!("{indent}- {}\n", flow(value)),
     }
+}
+
+fn block(text: &str, indent: &str) -> String {
+    let line = |line: &str| if line == "\n" { line.to_owned() } else { format!("{indent}{line}") };
+    format!("|\n{}", text.split_inclusive('\n').map(line).collect::<String>())
 }
 
 fn flow(value: &Value) -> String {
