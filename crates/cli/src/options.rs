@@ -299,7 +299,11 @@ pub(crate) fn is_work() -> bool {
 
 pub(crate) fn with_token(client: Client, token: &str) -> Result<Client, Failure> {
     client.with_token(token).map_err(|error| {
-        Failure::new(Exit::Usage, error.to_string(), "give the token as capstan token create printed it")
+        Failure::new(
+            Exit::Usage,
+            error.to_string(),
+            "give only the token that capstan token create printed, without its other lines",
+        )
     })
 }
 
