@@ -10,7 +10,7 @@ use_cargo_deny() {
     return 0
   fi
   if [[ ! -x $folder/bin/cargo-deny ]]; then
-    say "compiling cargo-deny $CARGO_DENY_VERSION: a minute or two on two cores, once"
+    say "compiling cargo-deny $CARGO_DENY_VERSION: about 3 minutes on two cores, once"
     install_tool "$folder" cargo-deny "$CARGO_DENY_VERSION"
   fi
   PATH=$folder/bin:$PATH
