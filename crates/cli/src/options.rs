@@ -299,11 +299,7 @@ pub(crate) fn is_work() -> bool {
 
 pub(crate) fn with_token(client: Client, token: &str) -> Result<Client, Failure> {
     client.with_token(token).map_err(|error| {
-        Failure::new(
-            Exit::Usage,
-            error.to_string(),
-            "give only the token that capstan token create printed, without its other lines",
-        )
+        Failure::new(Exit::Usage, error.to_string(), "give the token as capstan token create printed it")
     })
 }
 
@@ -312,8 +308,10 @@ pub(crate) fn ca_of(stored: &str) -> Ca {
     if stored.starts_with("sha256:") { Ca::Hash(stored.to_owned()) } else { Ca::Pem(stored.into()) }
 }
 
-/// A token without the name and the quotes that it has in an environment file: `CAPSTAN_TOKEN="ID.SECRET"`.
+/// A token without what surrounds it in the output of `capstan token create`, or in an environment file:
+/// `CAPSTAN_TOKEN="ID.SECRET"`.
 pub(crate) fn bare_token(text: &str) -> &str {
+    let text = text.lines().find_map(|line| line.strip_prefix("TOKEN ")).unwrap_or(text);
     let value = text.rsplit_once('=').map_or(text, |(_, value)| value).trim().trim_matches(['"', '\'']);
     value.strip_prefix("Bearer ").unwrap_or(value)
 }

@@ -35,6 +35,11 @@ fn a_token_may_have_the_quotes_and_the_name_of_an_environment_file() {
 }
 
 #[test]
+fn a_token_may_be_the_whole_output_of_its_creation() {
+    assert_eq!(bare_token("ID       a\nTOKEN    a.b\nEXPIRES  never\n"), "a.b");
+}
+
+#[test]
 fn an_authority_is_a_hash_or_a_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), AUTHORITY).unwrap();
