@@ -9,6 +9,7 @@ use capstan_client::{
     Client,
     cluster::{LrpUpdate, SecretEntry, UpdateStage},
     receptor::ActualLrpState,
+    words,
 };
 
 use super::{
@@ -26,6 +27,7 @@ use crate::{
         progress::{Done, Progress},
         settle::{check_system_cells, is_settled, look, pulls},
     },
+    machines::CellNames,
     options::CallOptions,
     task::create::until_ended,
     text::escape,
@@ -74,13 +76,16 @@ pub(super) async fn run(
     let secrets = plan::stored_secrets(&plan.project, &client).await?;
     plan.find_due_tasks(&secrets);
     let ProjectPlan { project, placement, orphans, .. } = &plan;
-    let mut pinned = BTreeMap::<_, Vec<&str>>::new();
+    let mut pinned = BTreeMap::<&str, Vec<&str>>::new();
     for service in &project.services {
         if let Some(cell) = placement.cell_of(service) {
-            pinned.entry(cell).or_default().push(&service.name);
+            pinned.entry(cell.as_str()).or_default().push(&service.name);
         }
     }
+    let cells: Vec<&str> = pinned.keys().copied().collect();
+    let names = CellNames::read(&client, cells).await;
     for (cell, services) in pinned {
+        let cell = escape::line(&words::machine(cell, names.get(cell)));
         console.note(&format!("{}: pinned to {cell}: {}", project.name, services.join(", ")))?;
     }
     if up.wishes.remove_orphans {

@@ -35,8 +35,9 @@ const LOOK_AGAIN_MAX: Duration = Duration::from_secs(1);
 /// The status of a job that waits for a person.
 const WAITS_FOR_PERSON: [&str; 2] = ["(paused)", "(waiting for approval)"];
 
-/// The most lines of a failed job's output. The last ones are shown.
-const OUTPUT_LINES_MAX: usize = 10;
+/// The most lines of a failed job's output. The last ones are shown. They must have room for the whole error of a
+/// failed deploy, which quotes ten lines of its instance.
+const OUTPUT_LINES_MAX: usize = 20;
 
 pub(super) async fn run(wait: Wait, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     until_ended(&options.client()?, &wait.id, options, console).await
