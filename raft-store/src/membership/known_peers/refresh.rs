@@ -29,7 +29,8 @@ pub(crate) async fn run(shared: Arc<Shared>, transport: Arc<dyn Transport>, seed
                 && !mutant!("moved-members-not-sought")
         };
         if !shared.is_led() || lacks_member() {
-            ask(&shared, &transport, &seeds, round.is_multiple_of(ROUNDS_PER_LOG_LINE)).await;
+            // The first round may come before this node can make calls.
+            ask(&shared, &transport, &seeds, round % ROUNDS_PER_LOG_LINE == 1).await;
         }
         if let Some(list) = shared.peers.take_unsaved() {
             let disk = Arc::clone(&shared.peers.disk);
