@@ -18,9 +18,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for an answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Deletes all faulty LRPs and those with a crashed index, and promotes waiting updates, for as long as the
-/// world exists. A crashed index may wait for a quarter of an hour. An update with a good version returns to
-/// that by itself.
+/// Deletes all faulty LRPs, those with a crashed index and those that name a removed cell, and promotes waiting
+/// updates, for as long as the world exists. A crashed index may wait for a quarter of an hour. An update with a
+/// good version returns to that by itself.
 pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
@@ -52,5 +52,6 @@ fn is_restless(state: &State, desired: &Desired) -> bool {
     let crashes = records.any(|(_, actual)| actual.phase == Phase::Crashed);
     let rollout = state.lrps.rollout(desired.guid.as_str());
     let returns = rollout.is_some_and(|rollout| rollout.is_active() && rollout.good.is_some());
-    (*desired.definition.log_guid == *FAULTY || crashes) && !returns
+    let has_no_cell = desired.definition.sandbox.cell.is_some_and(|node| state.is_gone(node));
+    (*desired.definition.log_guid == *FAULTY || crashes || has_no_cell) && !returns
 }
