@@ -28,8 +28,10 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let stranded = facts.stranded_lrps.as_ref().map(|stranded| {
         let problem =
             format!("{} pinned to a cell that takes no work", number(stranded, "LRP is", "LRPs are"));
-        let next =
-            format!("start or undrain its node; for details: capstan lrp explain {}", stranded.example);
+        let next = format!(
+            "start or undrain its node, or pin it to another cell; for details: capstan lrp explain {}",
+            stranded.example
+        );
         Finding::new(Problem::StrandedLrp, problem, reason(stranded), next)
     });
     let imageless = facts.imageless_instances.as_ref().map(|waiting| {
