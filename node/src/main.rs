@@ -109,7 +109,10 @@ fn main() -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => report(&error, 1),
         },
-        Command::Client(command) => run_client(*command),
+        Command::Client(command) => {
+            report_misspelt_variables();
+            capstan_cli::run(*command, &NodeTools)
+        }
         Command::Reference(command) => capstan_cli::describe(&command, Cli::command()),
     }
 }
@@ -154,14 +157,6 @@ fn run_server(args: ServerArgs) -> ExitCode {
             Err(error) => report(&error, 1),
         },
         Err(error) => report(&error, error.exit_code()),
-    }
-}
-
-fn run_client(command: capstan_cli::Command) -> ExitCode {
-    report_misspelt_variables();
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(capstan_cli::run(command, &NodeTools)),
-        Err(error) => report(&error, 1),
     }
 }
 

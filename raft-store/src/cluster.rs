@@ -11,6 +11,7 @@ use capstan_model::{
     members::KeyHash,
     versions,
 };
+use futures::future::BoxFuture;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -162,7 +163,13 @@ pub(crate) struct Shared {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn start(options: Options, parts: Parts) -> Result<Started, StartError> {
+// Each crate that calls an `async fn` compiles it again, and with this one all of Raft.
+#[inline(never)]
+pub fn start(options: Options, parts: Parts) -> BoxFuture<'static, Result<Started, StartError>> {
+    Box::pin(open_and_start(options, parts))
+}
+
+async fn open_and_start(options: Options, parts: Parts) -> Result<Started, StartError> {
     options.timing.check()?;
     let Opened { log, mut machine, store, .. } = heal::open(&options, &parts).await?;
     let peers = KnownPeers::open(store.disk(), options.node, &options.peers)

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use http::{HeaderValue, Method, StatusCode, Version, header::CONNECTION};
 use http_body_util::Either;
 use hyper::{
@@ -72,7 +73,17 @@ impl Default for Options {
 /// ones, ends streams, and gives running calls [`Options::drain_max`].
 ///
 /// Listeners may share an [`Api`] if they share `stop` too, because the first that stops ends all streams.
-pub async fn serve(listener: TcpListener, api: Api, options: Options, mut stop: watch::Receiver<bool>) {
+#[inline(never)]
+pub fn serve(
+    listener: TcpListener,
+    api: Api,
+    options: Options,
+    stop: watch::Receiver<bool>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept_all(listener, api, options, stop))
+}
+
+async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop: watch::Receiver<bool>) {
     let places = Arc::new(Semaphore::new(options.connections_max));
     loop {
         let accepted = tokio::select! {

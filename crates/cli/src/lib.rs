@@ -229,18 +229,26 @@ pub struct CalledAlone<C: clap::Args> {
 }
 
 /// Runs one client command on the process's own standard streams.
-pub async fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
+///
+/// Not `async`, because the caller's crate would then compile all commands again.
+pub fn run(command: Command, tools: &dyn SpecTools) -> ExitCode {
     let mut console = Console::of_process();
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return failure::conclude(Err(error.into()), &mut console).into(),
+    };
     let (is_stream, store) = (command.is_stream(), Store::of_process());
     let reader_left = async {
         // A command that fails at its start has time to say so, even if its reader has left already.
         tokio::time::sleep(Duration::from_secs(1)).await;
         console::closed(std::io::stdout()).await;
     };
-    let result = tokio::select! {
-        result = execute(command, tools, &store, &mut console) => result,
-        () = reader_left, if is_stream => Ok(()),
-    };
+    let result = runtime.block_on(async {
+        tokio::select! {
+            result = execute(command, tools, &store, &mut console) => result,
+            () = reader_left, if is_stream => Ok(()),
+        }
+    });
     failure::conclude(result, &mut console).into()
 }
 

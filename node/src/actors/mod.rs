@@ -37,7 +37,7 @@ mod tools;
 use std::sync::Arc;
 
 use actix::Actor;
-use futures::future::{FutureExt, join, join4, pending};
+use futures::future::{FutureExt, LocalBoxFuture, join, join4, pending};
 
 pub use self::{
     alarm::Alarm,
@@ -48,7 +48,12 @@ use crate::link::ServerLink;
 
 /// Runs the actors of a server until it stops, or until one of them panics: the others would wait for it. Call
 /// it inside the node's `LocalSet`, after the executor has begun the incarnation.
-pub async fn run(tools: Tools) {
+#[inline(never)]
+pub fn run(tools: Tools) -> LocalBoxFuture<'static, ()> {
+    Box::pin(run_all(tools))
+}
+
+async fn run_all(tools: Tools) {
     let alarm = tools.alarm.clone();
     let changes = StateChanges::of(&tools.cluster);
     let leading = leadership::run(tools.clone(), changes);
