@@ -6,7 +6,9 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, ExitStatus},
     sync::{
@@ -41,6 +43,8 @@ use super::{
 };
 use crate::images::Images;
 
+/// The name of a workspace in its scratch folder.
+const WORKSPACE: &str = "workspace";
 /// A receiver that is further behind gets an error, and reads the register instead.
 const EVENTS_MAX: usize = 1_024;
 
@@ -83,7 +87,7 @@ struct Known {
     ended: BTreeMap<ProcessKey, Arc<Outcome>>,
     /// The ended tries whose scratch folders are gone.
     removed: BTreeSet<ProcessKey>,
-    /// A workspace is the scratch folder of a call that has ended.
+    /// A workspace is in the scratch folder of a call that has ended.
     workspaces: BTreeMap<RequestId, Arc<OnceCell<ProcessKey>>>,
 }
 
@@ -263,20 +267,25 @@ impl Executor for HostExecutor {
         async move {
             // Only a process can make a directory that belongs to the user of the work.
             let make = async || {
-                let call = Arc::clone(&shared).call(
-                    StartSpec::new(ProcessKey::Call(0), "true"),
-                    Duration::from_secs(10),
-                    true,
-                );
+                let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
+                let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
+                let call = Arc::clone(&shared).call(spec, Duration::from_secs(10), true);
                 let (key, outcome) = call.await.map_err(|refused| refused.to_string())?;
-                if outcome.end == TryEnd::Complete {
-                    return Ok(key);
-                }
-                shared.discard(key);
-                Err(format!("cannot make the workspace: {}", outcome.error))
+                // The folder of an ended call belongs to the node again, and work has to pass through it.
+                let folder = scratch::folder(shared.jobs_in(), &key);
+                let opened = match outcome.end {
+                    TryEnd::Complete => {
+                        tokio::fs::set_permissions(folder, Permissions::from_mode(0o711)).await
+                    }
+                    _ => Err(io::Error::other(outcome.error.to_string())),
+                };
+                opened.map(|()| key).map_err(|error| {
+                    shared.discard(key);
+                    format!("cannot make the workspace: {error}")
+                })
             };
             let folder = scratch::folder(shared.jobs_in(), cell.get_or_try_init(make).await?);
-            std::path::absolute(folder)
+            std::path::absolute(folder.join(WORKSPACE))
                 .map(|path| path.display().to_string())
                 .map_err(|error| error.to_string())
         }
