@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "clippy takes the helpers of a test file for production code")]
 
 mod failover;
+mod new_types;
 mod receptor_shapes;
 mod receptor_streams;
 mod spin_cycle_shapes;
