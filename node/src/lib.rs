@@ -59,6 +59,7 @@ mod peer_spans;
 pub mod peers_answered;
 pub mod recover;
 pub mod server;
+mod spawn;
 pub mod spec_tools;
 pub mod specs_dir;
 pub mod specs_seed;

@@ -58,7 +58,9 @@ pub fn main_leader(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         process::setsid()?;
         if io::stdin().is_terminal() { process::ioctl_tiocsctty(io::stdin()) } else { Ok(()) }
     };
-    let error = lead().map_or_else(io::Error::from, |()| Command::new(&program).args(args).exec());
+    let mut command = Command::new(&program);
+    let error = lead()
+        .map_or_else(io::Error::from, |()| crate::spawn::corrected(command.args(args).exec(), &command));
     let code = if error.kind() == io::ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
     fail(&format!("cannot run {}: {error}", program.display()), code)
 }

@@ -110,6 +110,7 @@ fn run(mut args: impl Iterator<Item = OsString>) -> io::Result<()> {
     prctl::set_child_subreaper(true)?;
     let child = command
         .spawn()
+        .map_err(|error| crate::spawn::corrected(error, &command))
         .map_err(|error| io::Error::other(format!("cannot run {}: {error}", program.display())));
     let followed = child.and_then(|child| follow(child, &masks));
     // It has only links, and goes with the instance at the latest.

@@ -170,8 +170,8 @@ fn execute(
 ) -> io::Result<(ExitStatus, Vec<u8>)> {
     let pipe = |is_read| if is_read { Stdio::piped() } else { Stdio::inherit() };
     command.stdin(if stdin.is_empty() { Stdio::null() } else { Stdio::piped() });
-    let mut child =
-        command.stdout(pipe(keeps_stdout || !masks.is_empty())).stderr(pipe(!masks.is_empty())).spawn()?;
+    command.stdout(pipe(keeps_stdout || !masks.is_empty())).stderr(pipe(!masks.is_empty()));
+    let mut child = command.spawn().map_err(|error| crate::spawn::corrected(error, &command))?;
     // A stop signals the whole process group. The output of the process must still be read to its end.
     SigSet::from(Signal::SIGTERM).thread_block()?;
     if let Some(mut pipe) = child.stdin.take() {
