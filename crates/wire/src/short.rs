@@ -74,6 +74,8 @@ struct LongForm<'a> {
     container: &'a mut Option<Container>,
     action: &'a mut Option<Action>,
     other_actions: Vec<&'a mut Action>,
+    /// Whether something happens in the container before or after the command, which then cannot be process 1.
+    needs_action: bool,
 }
 
 impl ShortForms {
@@ -84,6 +86,7 @@ impl ShortForms {
     pub fn expand_lrp(self, lrp: &mut DesiredLrpCreate) -> Result<(), InvalidShortForm> {
         let DesiredLrpCreate { process_guid, domain, rootfs, env, container, action, setup, monitor, .. } =
             lrp;
+        let needs_action = setup.is_some();
         let (guid_field, other_actions) = ("process_guid", setup.iter_mut().chain(monitor).collect());
         self.expand(LongForm {
             guid_field,
@@ -94,6 +97,7 @@ impl ShortForms {
             container,
             action,
             other_actions,
+            needs_action,
         })
     }
 
@@ -102,9 +106,20 @@ impl ShortForms {
     /// # Errors
     /// As [`Self::expand_lrp`].
     pub fn expand_task(self, task: &mut TaskCreate) -> Result<(), InvalidShortForm> {
+        let needs_action = !task.result_file.is_empty();
         let TaskCreate { task_guid: guid, domain, rootfs, env, container, action, .. } = task;
         let (guid_field, other_actions) = ("task_guid", Vec::new());
-        self.expand(LongForm { guid_field, guid, domain, rootfs, env, container, action, other_actions })
+        self.expand(LongForm {
+            guid_field,
+            guid,
+            domain,
+            rootfs,
+            env,
+            container,
+            action,
+            other_actions,
+            needs_action,
+        })
     }
 
     fn expand(self, long: LongForm<'_>) -> Result<(), InvalidShortForm> {
@@ -135,13 +150,14 @@ impl ShortForms {
         if user.as_deref() == Some("") {
             return Err(invalid("user", "user is empty; name a user, or remove the field".to_owned()));
         }
-        let command = run.map(CommandLine::into_program).transpose()?;
-        if Image::from_rootfs(long.rootfs).is_some() {
-            return expand_container(long.container, command, user);
-        }
-        if let Some((path, args)) = command {
+        let mut command = run.map(CommandLine::into_program).transpose()?;
+        let has_image = Image::from_rootfs(long.rootfs).is_some();
+        if let Some((path, args)) = command.take_if(|_| long.needs_action || !has_image) {
             *long.action =
                 Some(Action { run: Some(Run { path, args, ..Run::default() }), ..Action::default() });
+        }
+        if has_image {
+            return expand_container(long.container, command, user);
         }
         for action in long.action.iter_mut().chain(long.other_actions) {
             set_default_user(action, user.as_deref().unwrap_or(DEFAULT_USER));

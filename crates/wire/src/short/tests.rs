@@ -42,6 +42,15 @@ fn with_an_image_the_command_is_process_1() {
 }
 
 #[test]
+fn after_a_setup_the_command_of_an_image_is_an_action() {
+    let setup = json!({"run": {"path": "migrate"}});
+    let lrp =
+        expanded(&json!({"name": "web", "image": "shop", "setup": setup, "run": ["serve"], "user": "app"}));
+    assert_eq!(lrp["action"]["run"]["path"], "serve");
+    assert_eq!(lrp["container"], json!({"user": "app"}));
+}
+
+#[test]
 fn only_actions_without_a_user_get_the_default() {
     let actions = json!([{"try": {"action": {"download": {}}}}, {"run": {"user": "root"}}, null]);
     let monitor = json!({"timeout": {"action": {"run": {}}}});
