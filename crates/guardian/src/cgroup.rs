@@ -296,7 +296,13 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
     make_group(&base).map_err(about("making", &base))?;
     for folder in [&group, &base] {
         let controllers = folder.join("cgroup.subtree_control");
-        fs::write(&controllers, "+memory +cpu").map_err(about("writing", &controllers))?;
+        fs::write(&controllers, "+memory +cpu").map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => io::Error::other(format!(
+                "the cgroup {} lacks the controller memory or cpu",
+                folder.display()
+            )),
+            _ => about("writing", &controllers)(error),
+        })?;
     }
     Ok(base)
 }

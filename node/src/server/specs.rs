@@ -41,7 +41,8 @@ impl OwnSpecs {
         for warning in specs.warnings() {
             tracing::warn!("request specs: {warning}");
         }
-        if specs.sequences().next().is_none() {
+        // The directory of the package is empty.
+        if specs.sequences().next().is_none() && !(files.is_empty() && passed_over.is_empty()) {
             tracing::warn!("the directory of request specs defines no sequences");
         }
         let file = |(path, text): (String, String)| SpecFile { path: path.into(), text: text.into() };
