@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Paths, messages, and cargo for each workspace. Source this file; do not run it.
+# Paths, messages, and calls of cargo. Source this file; do not run it.
 
 # The checkout. Scripts keep the caller's working directory, because their arguments may have relative paths.
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -10,6 +10,15 @@ CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/capstan"
 
 # rustup changes PATH in login shells only.
 command -v cargo >/dev/null 2>&1 || PATH=$PATH:$HOME/.cargo/bin
+# Debian gives these only to root, but other users can run `mkfs.ext4` or `ip` too.
+[[ :$PATH: == *:/usr/sbin:* ]] || PATH=$PATH:/usr/sbin:/sbin
+# The variable replaces the flags of .cargo/config.toml.
+[[ ${RUSTFLAGS-tokio_unstable} == *tokio_unstable* ]] || RUSTFLAGS+=" --cfg tokio_unstable"
+
+# Options of cargo that select the features of the tests for all dependencies, but not the hooks of the simulator. So
+# script/dev and the tests compile each dependency once. `--examples` builds nothing, and adds the features of
+# dev-dependencies.
+AS_IN_TESTS=(--workspace --examples --no-default-features)
 
 # Prints a message to standard error. Standard output belongs to the program that a script starts.
 say() {
@@ -19,6 +28,11 @@ say() {
 die() {
   printf 'error: %s\n' "$*" >&2
   exit 1
+}
+
+# Prints the comment at the top of the script, and ends it.
+print_help() {
+  exec sed -n '1d; /^#/!q; s/^# \?//p' "$0"
 }
 
 # Returns whether all these programs are in PATH.
@@ -34,15 +48,8 @@ cargo_here() (
   cd "$ROOT" && cargo "$@"
 )
 
-# Runs cargo in the simulator's workspace. Cargo reads the flags in its .cargo/config.toml only from there,
-# and ignores them if RUSTFLAGS is set. Other flags mean other artefacts, so it has its own target folder.
-cargo_sim() {
-  local target=${CARGO_TARGET_DIR:+$(target_dir)/sim-tests}
-  (cd "$ROOT/sim-tests" && env --unset=RUSTFLAGS ${target:+CARGO_TARGET_DIR="$target"} cargo "$@")
-}
-
-# Runs cargo in the fuzzer's workspace, for the same reasons. Because a target is named, cargo does not use
-# the flags for build scripts and macros.
+# Runs cargo in the fuzzer's workspace, which has its own flags and target folder. Because a target is named, cargo
+# does not use the flags for build scripts and macros.
 cargo_fuzzer() {
   local target=${CARGO_TARGET_DIR:+$(target_dir)/fuzzer} host
   host=$(cd "$ROOT" && rustc -vV | sed -n 's/^host: //p')
@@ -53,14 +60,8 @@ cargo_fuzzer() {
 # Builds `capstan` with profile $1. Further arguments go to cargo.
 build_capstan() {
   local packages=(--package capstan-node)
-  # Tests need more features of some dependencies. These options select the same features, so that a debug
-  # build and the tests compile each crate once.
-  [[ $1 == dev ]] && packages=(--workspace --examples)
-  if [[ $* == release && $(target_dir) == "$ROOT/target" ]]; then
-    build_with_kept
-  else
-    cargo_here build --profile "$1" "${packages[@]}" --bin capstan "${@:2}"
-  fi
+  [[ $1 != dev ]] || packages=("${AS_IN_TESTS[@]}")
+  cargo_here build --profile "$1" "${packages[@]}" --bin capstan "${@:2}"
 }
 
 # Prints the path of `capstan` as profile $1 builds it.
@@ -68,14 +69,15 @@ capstan_program() {
   printf '%s/%s/capstan\n' "$(target_dir)" "$(profile_folder "$1")"
 }
 
-# Builds the simulator with profile $1, with the features that its tests need.
-build_sim() {
-  cargo_sim build --quiet --profile "$1" --examples --bin sim
+# Prints the path of the binary $1 as the tests build it, with the hooks of the simulator.
+build_for_tests() {
+  cargo_here build --quiet --workspace --examples --bin "$1" >&2 && printf '%s/debug/%s
+' "$(target_dir)" "$1"
 }
 
-# Prints the path of the simulator as profile $1 builds it.
-sim_program() {
-  printf '%s/%s/sim\n' "$(cargo_sim metadata --no-deps --format-version 1 | target_directory)" "$(profile_folder "$1")"
+# Returns whether this is root, and may create namespaces. Docker forbids that by default.
+has_namespaces() {
+  ((EUID == 0)) && unshare --mount --net --pid --fork true 2>/dev/null
 }
 
 # Prints the folder that cargo builds into. The environment or a configuration file may have moved it.

@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-# Keeps the newest release build outside the checkout, for other clones. A clone of the same commit gets its
-# binary. Others reuse the compiled dependencies. Source this file after common.sh.
+# Keeps the newest build of each profile outside the checkout, for other clones. A clone of the same commit gets
+# its binary. Others reuse the compiled dependencies. Source this file after common.sh.
 #
 # Clones cannot share one build directory: cargo compares only the times of our files, not their content.
 
-# Prints the directory of the kept build for the dependencies of this checkout.
+# Prints the directory of the kept build of profile $1, for the dependencies of this checkout.
 kept_build() {
-  local inputs=(Cargo.lock Cargo.toml rust-toolchain.toml)
-  printf '%s/builds/%s\n' "$CACHE" "$(cd "$ROOT" && cat "${inputs[@]}" | sha256sum | cut -c1-16)"
+  local inputs=(Cargo.lock Cargo.toml rust-toolchain.toml .cargo/config.toml)
+  printf '%s/builds/%s/%s\n' "$CACHE" "$1" "$(cd "$ROOT" && cat "${inputs[@]}" | sha256sum | cut -c1-16)"
 }
 
 # Prints the hash of all files of this checkout, or nothing if they differ from the commit.
@@ -15,27 +15,44 @@ committed_tree() {
   [[ -n $(git -C "$ROOT" status --porcelain 2>&1) ]] || git -C "$ROOT" rev-parse 'HEAD^{tree}'
 }
 
-# Builds target/release/capstan, with as much of the kept build as fits.
+# Gives a clone that has built nothing with profile $1 the kept dependencies.
+restore_kept() {
+  local kept built
+  kept=$(kept_build "$1")
+  built=$ROOT/target/$(profile_folder "$1")
+  if [[ ! -d $built/.fingerprint && -f $kept/dependencies.tar && $(target_dir) == "$ROOT/target" ]]; then
+    mkdir -p "$built"
+    tar --extract --file "$kept/dependencies.tar" --directory "$built"
+  fi
+}
+
+# Builds `capstan` with profile $1, with as much of the kept build as fits.
 build_with_kept() {
-  local kept tree release=$ROOT/target/release
-  kept=$(kept_build)
+  if [[ $(target_dir) != "$ROOT/target" ]]; then
+    build_capstan "$1"
+    return
+  fi
+  local kept tree binary
+  kept=$(kept_build "$1")
   tree=$(committed_tree)
-  if [[ ! -e $release && -d $kept/release ]]; then
-    copy_into_place "$kept/release" "$release"
-    cargo_here clean --quiet --release --workspace
+  binary=$(capstan_program "$1")
+  if [[ -n $tree && -f $kept/capstan-$tree ]]; then
+    copy_into_place "$kept/capstan-$tree" "$binary"
+    return
   fi
-  if [[ -n $tree && -f $kept/$tree ]]; then
-    cmp --silent "$kept/$tree" "$release/capstan" || copy_into_place "$kept/$tree" "$release/capstan"
-    return 0
-  fi
-  cargo_here build --release --package capstan-node --bin capstan
-  if [[ ! -d $kept/release ]]; then
-    rm -rf "$CACHE/builds"
-    copy_into_place "$release" "$kept/release"
+  restore_kept "$1"
+  build_capstan "$1"
+  if [[ ! -f $kept/dependencies.tar ]]; then
+    rm -rf "${kept%/*}"
+    mkdir -p "$kept"
+    # The fingerprints come last, so that cargo trusts nothing of an interrupted restore. It compares exact times.
+    tar --create --format=posix --file "$kept/new.$$" --directory "${binary%/*}" \
+      --exclude={'*capstan*','suite-*','sim-*','bench-*','*base2histogram*'} build deps .fingerprint
+    mv "$kept/new.$$" "$kept/dependencies.tar"
   fi
   if [[ -n $tree && $tree == "$(committed_tree)" ]]; then
-    find "$kept" -maxdepth 1 -type f -delete
-    copy_into_place "$release/capstan" "$kept/$tree"
+    rm -f "$kept"/capstan-*
+    copy_into_place "$binary" "$kept/capstan-$tree"
   fi
 }
 

@@ -12,6 +12,12 @@ ROCKSDB_GROUP=48
 # The optimisation level of the compiler. Level 1 takes two thirds of the time of level 2, which packages
 # have.
 ROCKSDB_OPTIMISED=${ROCKSDB_OPTIMISED:-1}
+# The flags that the build script of this version of librocksdb-sys uses on Linux, without its warnings. That script
+# would first compile bindgen, lz4 and zstd, which the workspace compiles again.
+ROCKSDB_FLAGS_OF=0.19.0+11.8.1
+ROCKSDB_FLAGS=(-std=c++20 -w -fPIC -ffunction-sections -fdata-sections -include cstdint
+  -D{LZ4,ZSTD,NDEBUG,HAVE_ALIGNED_NEW,HAVE_UINT128_EXTENSION,OS_LINUX}
+  -DROCKSDB_{PLATFORM_POSIX,LIB_IO_POSIX} -DROCKSDB_{SCHED_GETCPU,AUXV_GETAUXVAL,FALLOCATE,RANGESYNC}_PRESENT)
 
 # Exports ROCKSDB_STATIC and ROCKSDB_LIB_DIR. Builds the library if the cache does not have it. Keeps a
 # ROCKSDB_LIB_DIR that is already set.
@@ -34,7 +40,8 @@ rocksdb_key() {
   features=$(rocksdb_dependency | grep -oE '"(lz4|zstd|snappy|zlib|bzip2)"' | tr -d '"' | paste -sd-)
   target=$(cd "$ROOT" && rustc -vV | sed -n 's/^host: //p')
   compiler=$(compiler_name)
-  [[ -n $version && -n $features && -n $target ]] || die "Cargo.lock or Cargo.toml does not name a version and features of RocksDB"
+  [[ $version-$features == "$ROCKSDB_FLAGS_OF-lz4-zstd" ]] ||
+    die "RocksDB has another version or other features: update the flags in script/lib/rocksdb.sh"
   printf '%s-%s-%s-%s-O%s\n' "$version" "$features" "$target" "$compiler" "$ROCKSDB_OPTIMISED"
 }
 
@@ -67,54 +74,27 @@ build_rocksdb() (
   scratch=$(mktemp -d "$CACHE/rocksdb/build.XXXXXX")
   # shellcheck disable=SC2064 # the folder as it is now
   trap "rm -rf '$scratch'" EXIT
-  write_rocksdb_crate "$scratch"
 
-  # The caller's flags must not get into a library that other builds use. The target folder is that of the
-  # checkout, so that cargo compiles the dependencies of RocksDB's crate once.
-  local started=$SECONDS target built
-  target=$(target_dir)
+  local started=$SECONDS crate flags
+  cargo_here metadata --quiet --format-version 1 --filter-platform host-tuple >"$scratch/crates"
   cd "$scratch" || exit
-  unset RUSTFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET ROCKSDB_STATIC
-  group_rocksdb_sources
-  built=$(CARGO_TARGET_DIR=$target cargo build --release --quiet --message-format=json |
-    sed -n 's/.*"out_dir":"\([^"]*\/librocksdb-sys-[^"]*\)".*/\1/p')
-  [[ -n $built ]] || die "RocksDB did not build: see the message above"
-  [[ -f $built/librocksdb.a ]] || die "the build of RocksDB left no librocksdb.a in $built; check for a change in librocksdb-sys"
+  crate=$(crate_folder librocksdb-sys)
+  flags=("${ROCKSDB_FLAGS[@]}" "-O$ROCKSDB_OPTIMISED" "-I$crate/rocksdb"{/include,,/third-party/gtest-1.8.1/fused-src}
+    "-I$(crate_folder lz4-sys)/liblz4/lib" "-I$(crate_folder zstd-sys)/zstd/lib")
+  # The crate has its own build_version.cc.
+  sed '/build_version/d; s/.*/#include "&"/' "$crate/rocksdb_lib_sources.txt" |
+    split --lines="$ROCKSDB_GROUP" --numeric-suffixes --additional-suffix=.cc - group-
+  printf '%s\0' group-*.cc "$crate/build_version.cc" |
+    xargs --null --max-args=1 --max-procs="$(compilers_max)" "${CXX:-c++}" "${flags[@]}" -c >&2 ||
+    die "RocksDB did not build: see the message above"
+  ar crs librocksdb.a ./*.o
   mkdir -p "$folder"
-  mv "$built/librocksdb.a" "$folder/librocksdb.a.new"
-  mv "$folder/librocksdb.a.new" "$folder/librocksdb.a"
+  mv librocksdb.a "$folder/"
   say "RocksDB built in $(((SECONDS - started) / 60)) min $(((SECONDS - started) % 60)) s"
 )
 
-# Writes an empty crate into folder $1 that depends on RocksDB. It has the lock file and the release profile
-# of this workspace.
-write_rocksdb_crate() {
-  mkdir -p "$1/src"
-  : >"$1/src/lib.rs"
-  cp "$ROOT/Cargo.lock" "$ROOT/rust-toolchain.toml" "$1/"
-  {
-    printf '[package]\nname = "rocksdb-cache"\nversion = "0.0.0"\nedition = "2024"\n\n[dependencies]\n'
-    rocksdb_dependency
-    printf '\n[workspace]\n\n'
-    sed -n '/^\[profile.release\]/,/^$/p' "$ROOT/Cargo.toml"
-    printf '[profile.release.package.librocksdb-sys]\nopt-level = %s\ndebug = false\n' "$ROCKSDB_OPTIMISED"
-  } >"$1/Cargo.toml"
-}
-
-# Makes the crate in the working directory use a copy of librocksdb-sys. Only the list of sources differs:
-# each file in it includes a group of RocksDB's sources. build_version.cc is in no group, because the build
-# script of the crate writes it anew.
-group_rocksdb_sources() {
-  local manifest sources
-  manifest=$(cargo metadata --format-version 1 | grep -o '"manifest_path":"[^"]*/librocksdb-sys-[^"]*"' | head -n 1 | cut -d'"' -f4)
-  [[ -f $manifest ]] || die "cargo metadata does not name the folder of librocksdb-sys"
-  cp -r "$(dirname "$manifest")" librocksdb-sys
-  sources=librocksdb-sys/rocksdb_lib_sources.txt
-
-  mkdir librocksdb-sys/rocksdb/group
-  grep -v '^util/build_version.cc$' "$sources" |
-    split --lines="$ROCKSDB_GROUP" --numeric-suffixes --additional-suffix=.cc - librocksdb-sys/rocksdb/group/
-  sed --in-place 's/.*/#include "&"/' librocksdb-sys/rocksdb/group/*.cc
-  (cd librocksdb-sys/rocksdb && printf '%s\n' group/*.cc) >"$sources"
-  printf '\n[patch.crates-io]\nlibrocksdb-sys = { path = "librocksdb-sys" }\n' >>Cargo.toml
+# Prints the folder of the crate $1, from the output of `cargo metadata` in the file `crates`.
+crate_folder() {
+  grep -oP '"manifest_path":"\K[^"]*/'"$1"'(-[0-9][^"/]*)?(?=/Cargo.toml")' crates ||
+    die "cargo metadata does not name the folder of $1"
 }
