@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
+    path::Path,
     sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -19,7 +21,7 @@ use crate::{
     run::{Options, run_as},
 };
 
-/// A run that takes longer than this in real time hangs.
+/// A run that takes longer than this in real time hangs. Its waits for a CPU do not count.
 const HANGS_AFTER: Duration = Duration::from_secs(120);
 
 /// The limits of a hunt.
@@ -135,18 +137,30 @@ fn hunt_one(hunt: &Hunt, mutant: Mutant, innocent: &Innocent, tell: impl Fn(u64)
 /// hangs.
 pub fn violated(mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let (sender, done) = mpsc::channel();
+    let (announce, announced) = mpsc::channel();
     thread::spawn(move || {
+        drop(announce.send(fs::canonicalize("/proc/thread-self/schedstat").unwrap_or_default()));
         plant(mutant);
         let options = Options { ends_at_violation: true, ..Options::default() };
         let first = run_as(&Plan::from_seed(seed), &options).violations.into_iter().next();
         // The receiver may have given up.
         drop(sender.send(first.map(|violation| violation.invariant)));
     });
-    match done.recv_timeout(HANGS_AFTER) {
-        Ok(first) => first,
-        Err(mpsc::RecvTimeoutError::Timeout) => Some("a run ends".to_owned()),
-        Err(mpsc::RecvTimeoutError::Disconnected) => Some("nothing panics".to_owned()),
+    let (begun, schedstat) = (Instant::now(), announced.recv().unwrap_or_default());
+    while begun.elapsed() < HANGS_AFTER + waited_for_cpu(&schedstat).unwrap_or_default() {
+        match done.recv_timeout(Duration::from_secs(1)) {
+            Ok(first) => return first,
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            Err(mpsc::RecvTimeoutError::Disconnected) => return Some("nothing panics".to_owned()),
+        }
     }
+    // The statistics end with their thread.
+    done.try_recv().unwrap_or_else(|_| Some("a run ends".to_owned()))
+}
+
+/// The time that a thread has spent on a run queue: the second field of its `schedstat`.
+fn waited_for_cpu(schedstat: &Path) -> Option<Duration> {
+    fs::read_to_string(schedstat).ok()?.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Whether a seed passes without any bug. Other seeds do not count.
