@@ -4,7 +4,7 @@
 args:
   version: {pattern: '\d+\.\d+\.\d+', description: The version to ship}
   chat: {default: "", description: The URL of a chat's webhook}
-  api: {default: "http://127.0.0.1:8641", description: The address of a node}
+  api: {default: "", description: "The URL of a node, to find an instance for a smoke test"}
 limit: 1                               # a second release waits
 steps:
   build: echo "building $version"
@@ -18,10 +18,14 @@ steps:
       env: {VERSION: "${{ args.version }}"}
       ports: [8080]
       health: {http: /}
-  find: {http: "${{ args.api }}/cluster/v1/endpoints/shop"}
-  smoke:
-    http: http://${{ steps.find.json.endpoints[0].address }}:${{ steps.find.json.endpoints[0].port }}/
-    retry: {times: 5, wait: 2s}
+  test:
+    if: args.api != ''
+    steps:
+      # To send a token, add `secrets: {TOKEN: NAME}` here, and the header "Authorization: Bearer ${{ secrets.TOKEN }}".
+      find: {http: "${{ args.api }}/cluster/v1/endpoints/shop"}
+      smoke:
+        http: http://${{ steps.find.json.endpoints[0].address }}:${{ steps.find.json.endpoints[0].port }}/
+        retry: {times: 5, wait: 2s}
 finally:
   notify:
     if: args.chat != ''
