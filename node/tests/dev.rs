@@ -8,6 +8,7 @@ use std::{
 };
 
 use capstan_client::{Precondition, ReadOptions};
+use capstan_testing::shared_tempdir;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -42,7 +43,7 @@ async fn get(node: &ReadyNode, name: &str) -> bytes::Bytes {
 
 #[tokio::test]
 async fn workers_join_and_come_back_with_their_cluster() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let mut ids = Vec::new();
     // The second start has other ports, and finds the number of workers by itself.
     for more in [&["--workers", "2"][..], &[]] {
@@ -64,7 +65,7 @@ async fn workers_join_and_come_back_with_their_cluster() {
 
 #[tokio::test]
 async fn a_cluster_starts_heals_and_ends_with_its_supervisor() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let mut dev = Dev::start(directory.path(), 3, &[]);
     let first = dev.ready(|_| true).await;
     assert_eq!(first.nodes.iter().map(|node| node.id).collect::<Vec<_>>(), [1, 2, 3]);
@@ -89,7 +90,7 @@ async fn a_cluster_starts_heals_and_ends_with_its_supervisor() {
 
 #[tokio::test]
 async fn without_restarts_a_killed_node_stays_down_and_a_signal_stops_the_rest() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let mut dev = Dev::start(directory.path(), 3, &["--no-restart"]);
     let ready = dev.ready(|_| true).await;
     let dead = ready.nodes[2].pid;
@@ -106,7 +107,7 @@ async fn without_restarts_a_killed_node_stays_down_and_a_signal_stops_the_rest()
 
 #[tokio::test]
 async fn data_survives_a_restart_of_the_cluster() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     for run in ["first", "second"] {
         let mut dev = Dev::start(directory.path(), 1, &[]);
         let node = dev.ready(|_| true).await.nodes.remove(0);
@@ -123,7 +124,7 @@ async fn data_survives_a_restart_of_the_cluster() {
 
 #[tokio::test]
 async fn a_removed_node_is_not_started_again() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let mut dev = Dev::start(directory.path(), 3, &[]);
     let removed = dev.ready(|_| true).await.nodes.remove(2);
     let begun = Instant::now();
@@ -148,7 +149,7 @@ async fn a_removed_node_is_not_started_again() {
 fn a_taken_port_is_named_before_anything_is_written() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let output = Command::new(env!("CARGO_BIN_EXE_capstan"))
         .args(["dev", "--nodes", "1", "--base-port", &port.to_string(), "--data"])
         .arg(directory.path())
@@ -162,7 +163,7 @@ fn a_taken_port_is_named_before_anything_is_written() {
 
 #[tokio::test]
 async fn all_nodes_require_the_same_credentials() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let variables = [
         ("CAPSTAN_RECEPTOR_USERNAME", "operator"),
         ("CAPSTAN_RECEPTOR_PASSWORD", "secret"),

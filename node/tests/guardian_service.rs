@@ -23,7 +23,8 @@ use capstan_guardian::{
     },
 };
 use capstan_node::instance::network::namespace::Namespace;
-use nix::{errno::Errno, sys::signal::Signal, unistd::geteuid};
+use capstan_testing::{Right, require};
+use nix::{errno::Errno, sys::signal::Signal};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::guardian_world::{
@@ -358,8 +359,8 @@ async fn an_instance_cannot_be_the_node_of_its_guardian() {
 
 #[tokio::test]
 async fn an_instance_keeps_its_network_when_the_node_is_gone() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("making a network takes root");
+    if !require(Right::Namespaces) {
+        return;
     }
     let service = Service::patient();
     let prints = |number, network| InstanceSpec {

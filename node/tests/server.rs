@@ -13,6 +13,7 @@ use capstan_client::{
     Client, ClientOptions, ReadOptions,
     cluster::{AuthChange, InvitationCreate, SpecText, SpecsContent, SpecsPush, TokenCreate},
 };
+use capstan_testing::{Right, require, shared_tempdir};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
@@ -25,6 +26,25 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A user without any rights.
 const NOBODY: u32 = 65_534;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// An empty data directory. Dropping it also deletes the work directory beside it.
+struct DataDirectory {
+    path: PathBuf,
+    _above: tempfile::TempDir,
+}
+
+impl DataDirectory {
+    fn new() -> Self {
+        let above = shared_tempdir();
+        let path = above.path().join("data");
+        std::fs::create_dir(&path).unwrap();
+        Self { path, _above: above }
+    }
+
+    fn path(&self) -> &Path {
+        &self.path
+    }
+}
 
 /// A cluster with one node.
 struct Node {
@@ -101,8 +121,6 @@ fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, S
         .args(["server", "--node-id", &id.to_string(), "--voter", &format!("{id}={peer},{http}")])
         .arg("--data")
         .arg(data)
-        // No work directory is left beside the temporary one.
-        .env("CAPSTAN_WORK_ISOLATE", "false")
         .args(more);
     (command, http)
 }
@@ -110,8 +128,7 @@ fn server_at(program: &Path, id: u64, data: &Path, more: &[&str]) -> (Command, S
 /// A folder with all rights for all users, and a copy of the program in it. Other users may have no access to
 /// the folder of the build.
 fn open_folder() -> (tempfile::TempDir, PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
+    let folder = shared_tempdir();
     let program = folder.path().join("capstan");
     std::fs::copy(env!("CARGO_BIN_EXE_capstan"), &program).unwrap();
     (folder, program)
@@ -136,7 +153,7 @@ fn guardian_of(data: &Path) -> Option<Pid> {
 
 #[tokio::test]
 async fn other_machines_can_call_once_auth_is_required() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let everywhere = |port: u16| format!("0.0.0.0:{port}");
     let address = free_address();
     let flags = ["--http-listen", &everywhere(address.port())];
@@ -172,7 +189,7 @@ async fn other_machines_can_call_once_auth_is_required() {
 
 #[tokio::test]
 async fn the_owner_of_the_data_directory_can_get_a_new_token() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let mut node = Node::start(1, data.path(), &[]);
     node.ready().await;
     let client = node.client();
@@ -220,7 +237,7 @@ async fn the_owner_of_the_data_directory_can_get_a_new_token() {
 
 #[tokio::test]
 async fn a_cluster_is_founded_with_one_flag_and_requires_tokens() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let (http, peer) = (free_address(), free_address());
     let start = |more: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_capstan"));
@@ -263,7 +280,7 @@ async fn a_cluster_is_founded_with_one_flag_and_requires_tokens() {
 
 #[tokio::test]
 async fn a_signal_stops_a_node_and_it_can_start_again() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR1] {
         let mut node = Node::start(1, data.path(), &[]);
         node.ready().await;
@@ -276,7 +293,7 @@ async fn a_signal_stops_a_node_and_it_can_start_again() {
 
 #[tokio::test]
 async fn systemd_learns_that_a_node_serves_and_makes_progress() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let path = data.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
     systemd.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -298,7 +315,7 @@ async fn systemd_learns_that_a_node_serves_and_makes_progress() {
 
 #[tokio::test]
 async fn a_supervised_node_ends_with_its_standard_input() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let mut node = Node::start(1, data.path(), &["--supervised"]);
     node.ready().await;
     drop(node.process.stdin.take());
@@ -308,7 +325,7 @@ async fn a_supervised_node_ends_with_its_standard_input() {
 
 #[tokio::test]
 async fn a_guardian_service_needs_a_data_directory() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = shared_tempdir();
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();
     let run = |flags: &[&str]| {
@@ -326,7 +343,7 @@ async fn a_guardian_service_needs_a_data_directory() {
 
 #[tokio::test]
 async fn without_its_guardian_it_exits_with_70() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let mut node = Node::start(1, data.path(), &[]);
     node.ready().await;
     kill(guardian_of(data.path()).unwrap(), Signal::SIGKILL).unwrap();
@@ -335,7 +352,7 @@ async fn without_its_guardian_it_exits_with_70() {
 
 #[tokio::test]
 async fn on_another_nodes_directory_it_exits_with_78() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let mut first = Node::start(1, data.path(), &[]);
     first.ready().await;
     first.signal(Signal::SIGTERM);
@@ -345,7 +362,7 @@ async fn on_another_nodes_directory_it_exits_with_78() {
 
 #[tokio::test]
 async fn on_a_directory_in_use_it_exits_with_74_and_the_first_node_runs_on() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let mut first = Node::start(1, data.path(), &[]);
     first.ready().await;
     assert_eq!(Node::start(1, data.path(), &[]).ended().await.code(), Some(74));
@@ -355,7 +372,7 @@ async fn on_a_directory_in_use_it_exits_with_74_and_the_first_node_runs_on() {
 
 #[tokio::test]
 async fn a_taken_address_exits_with_78_before_the_data_is_touched() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let mut node = Node::start(1, &data.path().join("data"), &["--http-listen", &address]);
@@ -365,8 +382,8 @@ async fn a_taken_address_exits_with_78_before_the_data_is_touched() {
 
 #[tokio::test]
 async fn data_of_another_user_is_named_and_ends_the_node_with_78() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("only root can start a node as another user");
+    if !require(Right::SwitchUsers) {
+        return;
     }
     let (folder, program) = open_folder();
     let data = folder.path().join("data");
@@ -401,7 +418,7 @@ fn call(mut connection: &TcpStream, method_and_path: &str, body: &[u8]) -> Strin
 
 #[tokio::test]
 async fn callers_beyond_the_limit_of_open_files_are_refused_and_writes_succeed() {
-    let data = tempfile::tempdir().unwrap();
+    let data = DataDirectory::new();
     let (server, http) = server(1, data.path(), &[]);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 256 && ulimit -Hn 512 && exec \"$@\"", "sh"]);
@@ -446,8 +463,8 @@ async fn a_node_that_cannot_make_the_configured_networks_exits_with_78() {
 
 #[tokio::test]
 async fn a_node_that_cannot_limit_instances_logs_it_once_and_its_cell_shows_it() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("only root can start a node as a user without cgroups");
+    if !require(Right::SwitchUsers) {
+        return;
     }
     let (folder, program) = open_folder();
     let log = std::fs::File::create(folder.path().join("log")).unwrap();
@@ -480,7 +497,7 @@ const SPEC: &str = "sequences:\n  NAME:\n    request: true\n    args: {}\n    no
 
 #[tokio::test]
 async fn the_first_specs_are_those_of_the_directory_and_later_ones_are_pushed() {
-    let (data, specs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (data, specs) = (DataDirectory::new(), tempfile::tempdir().unwrap());
     let put = |name: &str, text: &str| std::fs::write(specs.path().join(name), text).unwrap();
     put("a.yaml", &SPEC.replace("NAME", "first"));
     let flags = ["--specs", specs.path().to_str().unwrap()];
@@ -517,7 +534,7 @@ struct Machine {
 
 impl Machine {
     fn new() -> Self {
-        Self { folder: tempfile::tempdir().unwrap(), http: free_address(), peer: free_address() }
+        Self { folder: shared_tempdir(), http: free_address(), peer: free_address() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -639,7 +656,7 @@ async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
 async fn an_address_that_the_machine_does_not_have_yet_exits_with_1() {
     // RFC 5737 reserves this network for documentation.
     for flag in ["--http-listen", "--endpoints-dns"] {
-        let data = tempfile::tempdir().unwrap();
+        let data = DataDirectory::new();
         let mut node = Node::start(1, data.path(), &[flag, "203.0.113.77:8641"]);
         assert_eq!(node.ended().await.code(), Some(1), "{flag}");
     }

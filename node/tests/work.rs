@@ -11,9 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use capstan_testing::{Right, require};
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::{Pid, User, geteuid},
+    unistd::{Pid, User},
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -89,8 +90,7 @@ fn isolated() -> String {
 
 impl Machine {
     fn new(setup: Setup) -> Option<Self> {
-        if !geteuid().is_root() {
-            capstan_testing::skip("only root can start a node as another user");
+        if !require(Right::SwitchUsers) || setup != Setup::Root && !require(Right::Trace) {
             return None;
         }
         let addresses = [ports::free_address(), ports::free_address()];
@@ -292,6 +292,9 @@ fn an_existing_node_keeps_its_user_until_one_command_moves_its_work() {
 
 #[test]
 fn a_node_that_is_process_1_reaps_orphans_and_stops_on_a_signal() {
+    if !require(Right::Namespaces) {
+        return;
+    }
     let Some(mut machine) = Machine::new(Setup::Root) else { return };
     let server = machine.daemon("server");
     // The orphan is a child of process 1 before that becomes the node, and ends when the test opens the FIFO.

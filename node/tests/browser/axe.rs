@@ -24,7 +24,7 @@ static SOURCE: LazyLock<Option<String>> = LazyLock::new(|| {
     let cache = given.or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".cache")));
     let source = cache.and_then(|cache| fs::read_to_string(cache.join(CACHED)).ok());
     if source.is_none() {
-        capstan_testing::skip("axe-core is not installed (script/test ui installs it)");
+        capstan_testing::skip("needs axe-core");
     }
     source
 });

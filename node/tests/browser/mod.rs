@@ -55,14 +55,14 @@ pub(crate) struct Page {
 
 /// Finds the program: `CHROMIUM`, or `chromium` in the path. Without it the test is skipped.
 fn program() -> Option<PathBuf> {
-    let given = std::env::var_os("CHROMIUM").map(PathBuf::from);
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found =
-        given.or_else(|| std::env::split_paths(&path).map(|dir| dir.join("chromium")).find(|p| p.is_file()));
-    if found.is_none() {
-        capstan_testing::skip("chromium is not installed (script/test ui installs it)");
+    let program = std::env::var_os("CHROMIUM").map_or_else(|| "chromium".into(), PathBuf::from);
+    // On Ubuntu it may be a stub that asks for a snap.
+    let runs =
+        std::process::Command::new(&program).arg("--version").output().is_ok_and(|ran| ran.status.success());
+    if !runs {
+        capstan_testing::skip("needs chromium, in PATH or in $CHROMIUM");
     }
-    found
+    runs.then_some(program)
 }
 
 impl Browser {

@@ -14,6 +14,7 @@ use capstan_client::{
     cluster::{AuthChange, TokenCreate},
     spin_cycle::RequestFilter,
 };
+use capstan_testing::shared_tempdir;
 use tempfile::TempDir;
 
 use self::site::Site;
@@ -167,7 +168,7 @@ async fn attack(browser: &mut Browser, cluster: &Client, node: SocketAddr, heade
 #[tokio::test]
 async fn only_pages_of_the_node_itself_can_change_anything() {
     let Some(mut browser) = Browser::start(&[EVIL]).await else { return };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let (_dev, cluster, node) = start(&directory).await;
     attack(&mut browser, &cluster, node, "").await;
     assert_eq!(Changes::of(&cluster).await, Changes::default());
@@ -188,7 +189,7 @@ async fn only_pages_of_the_node_itself_can_change_anything() {
 #[tokio::test]
 async fn other_sites_cannot_use_the_session_of_a_browser() {
     let Some(mut browser) = Browser::start(&[EVIL]).await else { return };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let (_dev, anyone, node) = start(&directory).await;
     let root =
         TokenCreate { name: "root".to_owned(), roles: vec!["admin".to_owned()], expires_in_seconds: None };
@@ -205,7 +206,7 @@ async fn other_sites_cannot_use_the_session_of_a_browser() {
 #[tokio::test]
 async fn a_foreign_name_for_the_node_gives_no_access() {
     let Some(mut browser) = Browser::start(&[EVIL, OWN_NAME]).await else { return };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = shared_tempdir();
     let (_dev, cluster, node) = start(&directory).await;
     cluster.put_variable("plan", "the plan", Precondition::default()).await.unwrap();
     let site = Site::start().await;

@@ -6,7 +6,6 @@ use std::{
     fmt::Display,
     fs, io,
     net::SocketAddr,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -17,6 +16,7 @@ use capstan_raft_store::{
     data_files::{STATE, STATE_POINTER},
     engine::{Direction, Disk, EngineKind, RocksDisk},
 };
+use capstan_testing::require_programs;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -116,6 +116,9 @@ async fn a_cluster_of_version_4_opens_answers_and_continues() {
 }
 
 async fn opens_answers_and_continues(version: u32) {
+    if !require_programs(&["xz"]) {
+        return;
+    }
     let mut cluster = Cluster::place(3).await;
     let folder = cluster.directory.path().to_owned();
     unpack(version, &folder);
@@ -210,6 +213,9 @@ async fn a_restored_cluster_of_version_4_opens_and_is_released() {
 
 /// The stored node was restored from the stored backup, and stopped before its release.
 async fn a_restored_cluster_is_released(version: u32) {
+    if !require_programs(&["xz"]) {
+        return;
+    }
     let mut cluster = Cluster::place(1).await;
     let folder = cluster.directory.path().to_owned();
     unpack(version, &folder);
@@ -315,6 +321,8 @@ pub(crate) fn configure_all(cluster: &mut Cluster) {
 /// each other by their keys. They find members that have moved at the addresses in the list of voters.
 fn configure(node: &mut Node, folder: &Path, addresses: &[(SocketAddr, SocketAddr)]) {
     node.data = folder.join("data");
+    // An upgrade does not isolate the work of an existing node.
+    node.is_isolated = false;
     let text = fs::read_to_string(folder.join("capstan.toml")).unwrap();
     // Without these lines a node listens where the list of voters says.
     let listens = |line: &&str| line.starts_with("http = {") || line.starts_with("peer = {");
@@ -393,6 +401,9 @@ fn compare(was: &Value, now: &Value, at: &str, may_grow: bool, found: &mut Vec<S
 
 #[test]
 fn the_stored_directories_have_rows_in_every_table() {
+    if !require_programs(&["xz"]) {
+        return;
+    }
     for (version, _) in VERSIONS {
         let later = VERSIONS.iter().filter(|(other, _)| *other > version);
         let newer: Vec<&Table> = later.flat_map(|(_, added)| *added).collect();
@@ -423,12 +434,10 @@ fn the_stored_directories_have_rows_in_every_table() {
 
 /// Unpacks the data directories of a version.
 pub(crate) fn unpack(version: u32, folder: &Path) {
-    // The stored instances run as another user, who has to reach their folders.
-    fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
     let mut tar = Command::new("tar");
     let archive = stored(version).join("nodes.tar.xz");
     tar.arg("--extract").arg("--file").arg(archive).arg("--directory").arg(folder);
-    assert!(tar.status().unwrap().success(), "tar cannot unpack the data: is xz-utils installed?");
+    assert!(tar.status().unwrap().success(), "tar cannot unpack the data");
 }
 
 fn answers(version: u32) -> Vec<Recorded> {

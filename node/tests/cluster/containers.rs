@@ -93,7 +93,7 @@ async fn a_container_serves_other_cells_outlives_its_node_and_survives_a_bad_upd
 
     call(&mut cluster, "DELETE", &format!("/v1/desired_lrps/{GUID}"), &Value::Null, 204).await;
     for node in &cluster.nodes[..2] {
-        let left = || fs::read_dir(node.data.join("cell/instances")).unwrap().count();
+        let left = || fs::read_dir(node.work_directory().join("instances")).unwrap().count();
         until("the removal of all containers", async || (left() == 0).then_some(())).await;
     }
     cluster.end().await;
@@ -106,8 +106,7 @@ async fn the_actions_of_diego_run_in_a_container_with_secrets_and_volumes() {
     }
     let (registry, folder) = (Registry::start(), tempfile::tempdir().unwrap());
     let (url, asked) = serve(archive(folder.path())).await;
-    let mut cluster =
-        Cluster::start_newest(Plan { cell: WITH_IMAGES, isolated: true, ..Plan::default() }).await;
+    let mut cluster = Cluster::start_newest(Plan { cell: WITH_IMAGES, ..Plan::default() }).await;
     let (user, secret) = (User::of(&cluster.addresses(&[1])), folder.path().join("secret"));
     fs::write(&secret, "correct-horse").unwrap();
     user.done(&["secret", "put", "token", "--file", secret.to_str().unwrap()]).await;
@@ -180,7 +179,6 @@ async fn a_node_that_cannot_run_containers_does_not_start() {
     let mut cluster = Cluster::place(1).await;
     let node = cluster.node(1);
     node.configure_alone();
-    node.isolate();
     node.start_with(&["--found", "--cell-enabled", "true", "--cell-images", "true"]);
     assert_eq!(node.exit().await.code(), Some(78));
     let log = node.log();
@@ -203,7 +201,7 @@ async fn a_node_without_privileges_removes_the_files_of_a_killed_job() {
     fs::write(&wrapper, format!("#!/bin/sh\nHOME={top:?} exec {as_nobody} {binary:?} \"$@\"\n")).unwrap();
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
     std::os::unix::fs::chown(&top, Some(65_534), None).unwrap();
-    node.program = wrapper;
+    (node.program, node.is_isolated) = (wrapper, false);
     let arguments = ["--found", "--cell-enabled", "true", "--cell-images", "true"];
     node.start_with(&arguments);
     node.ready().await;

@@ -15,7 +15,7 @@ use crate::{
 const DAMAGED_EVERY: usize = 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_damaged_state_continues_with_that_of_another() {
+async fn slow_a_node_with_a_damaged_state_continues_with_that_of_another() {
     let plan = Plan { timing: "snapshot_bytes = \"256KiB\"", ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
     let writers = Writers::start(&cluster, 64);

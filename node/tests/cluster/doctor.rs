@@ -44,7 +44,7 @@ impl Doctor {
         assert_eq!(ran.code == 0, found.is_empty(), "{ran:?}");
         let text = |finding: &Value, key: &str| finding[key].as_str().unwrap().to_owned();
         let all = found.iter().map(|finding| (text(finding, "code"), text(finding, "next")));
-        // The nodes of all tests let work run as root.
+        // Nodes isolate their work only if the tests run as root.
         all.filter(|(code, _)| code != "work_is_admin" && !self.ignored.contains(&code.as_str())).collect()
     }
 
@@ -205,6 +205,9 @@ async fn the_doctor_names_a_cluster_that_was_not_released() {
 /// In the stored data of the first release, requests wait for job types that no node has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_doctor_names_waiting_requests_and_a_version_on_hold() {
+    if !capstan_testing::require_programs(&["xz"]) {
+        return;
+    }
     let mut cluster = Cluster::place(3).await;
     compat::unpack(1, cluster.directory.path());
     compat::start(&mut cluster);

@@ -241,7 +241,7 @@ async fn a_command_runs_in_a_container_and_leaves_nothing_behind() {
     let registry = Registry::start();
     let image: Image = registry.image("busybox").parse().unwrap();
     let container = json!({ "args": ["sleep", "600"], "user": "app", "stop_signal": "SIGKILL" });
-    let plan = Plan { cell: ", images = true", isolated: true, ..Plan::default() };
+    let plan = Plan { cell: ", images = true", ..Plan::default() };
     let stage = Stage::start(plan, json!({ "rootfs": image.rootfs(), "container": container })).await;
 
     let inside = "id -un; cat /www/index.html";

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
+
 use crate::{
     cluster::writers::Writers,
     harness::{Cluster, Rounds, Spread},
@@ -16,10 +18,10 @@ async fn a_killed_leader_costs_a_pause_and_no_write() {
     let rounds = Rounds::or(3);
     let mut cluster = Cluster::start().await;
     let writers = Writers::start(&cluster, WRITERS);
-    let mut pauses = Vec::new();
+    let (mut pauses, mut rng) = (Vec::new(), SmallRng::seed_from_u64(1));
     for round in 1..=rounds.count {
         // A random number of writes makes the moment of the kill random.
-        writers.progress(rand::random_range(64..1_000)).await;
+        writers.progress(rng.random_range(64..1_000)).await;
         let leader = cluster.leader().await;
         let killed = Instant::now();
         cluster.node(leader).kill();
@@ -43,9 +45,9 @@ async fn three_killed_nodes_come_back_with_every_write() {
     let rounds = Rounds::or(2);
     let mut cluster = Cluster::start().await;
     let writers = Writers::start(&cluster, WRITERS);
-    let mut pauses = Vec::new();
+    let (mut pauses, mut rng) = (Vec::new(), SmallRng::seed_from_u64(1));
     for round in 1..=rounds.count {
-        writers.progress(rand::random_range(64..1_000)).await;
+        writers.progress(rng.random_range(64..1_000)).await;
         let killed = Instant::now();
         for node in &mut cluster.nodes {
             node.kill();

@@ -18,11 +18,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::{
-    sys::socket::{
-        AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt::RcvBufForce,
-    },
-    unistd::geteuid,
+use capstan_testing::{Right, require, require_programs, shared_tempdir};
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt::RcvBufForce,
 };
 use serde_json::Value;
 
@@ -46,14 +44,10 @@ fn three_commands_on_three_empty_machines_make_a_cluster_that_nobody_can_read() 
         return runtime.block_on(in_new_namespaces(Path::new(&folder)));
     }
     let unshare = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    let can = |line: &[&str]| {
-        let tried = Command::new("unshare").args(unshare).args(line).stdout(Stdio::null()).status();
-        tried.is_ok_and(|status| status.success())
-    };
-    if !geteuid().is_root() || !can(&["ip", "netns", "list"]) || !can(&["script", "--version"]) {
-        return capstan_testing::skip("this takes root, namespaces, and the programs unshare, ip and script");
+    if !require(Right::Namespaces) || !require_programs(&["unshare", "ip", "script"]) {
+        return;
     }
-    let folder = tempfile::tempdir().unwrap();
+    let folder = shared_tempdir();
     let mut again = without_settings(Path::new("unshare"));
     again.args(unshare).arg(env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
     for name in ["CAPSTAN_BIN", "CAPSTAN_ROUNDS"] {

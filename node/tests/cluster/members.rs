@@ -49,7 +49,7 @@ async fn a_cluster_grows_and_shrinks_without_losing_a_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_machine_is_replaced_and_the_others_move() {
+async fn slow_a_lost_machine_is_replaced_and_the_others_move() {
     let mut cluster = Cluster::found().await;
     let writers = Writers::start(&cluster, WRITERS);
     for _ in 0..2 {

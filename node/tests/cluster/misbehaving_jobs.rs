@@ -137,7 +137,8 @@ async fn run(cluster: &mut Cluster, number: usize, case: &Case) -> JobLogEntry {
 
 /// Whether the job of this request has created its file.
 fn is_ready(cluster: &Cluster, request: &str) -> bool {
-    let folders = cluster.nodes.iter().filter_map(|node| fs::read_dir(node.data.join("jobs")).ok());
+    let folders =
+        cluster.nodes.iter().filter_map(|node| fs::read_dir(node.work_directory().join("jobs")).ok());
     folders.flatten().flatten().any(|folder| {
         folder.file_name().to_string_lossy().starts_with(request) && folder.path().join("ready").exists()
     })

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use capstan_client::receptor::ActualLrp;
-use nix::unistd::geteuid;
+use capstan_testing::{Right, require};
 use serde_json::{Value, json};
 
 use crate::harness::{
@@ -90,8 +90,8 @@ async fn nobody_holds(networks: &[String]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_on_one_cell_listen_on_one_port_in_networks_of_their_own() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("making a network takes root");
+    if !require(Right::Namespaces) {
+        return;
     }
     let mut cluster = Cluster::start_as(Plan { cell: ", netns = true", ..Plan::default() }).await;
     let (all, [first, second]) = instances(&mut cluster).await;

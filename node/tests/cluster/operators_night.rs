@@ -28,7 +28,7 @@ const FULL_DISK: &str = "disk_fills";
 const DATA: &str = "/var/lib/capstan";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operators_night_ends_with_a_healthy_cluster() {
+async fn slow_an_operators_night_ends_with_a_healthy_cluster() {
     if !may_mount() {
         return capstan_testing::skip("filling a disk takes the right to mount a file system");
     }

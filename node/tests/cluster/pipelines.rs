@@ -279,7 +279,8 @@ impl World {
     /// All machines of the cluster reach this process at `host`.
     pub(super) async fn of(cluster: Cluster, host: &str) -> Self {
         let [specs, gates] = ["pipelines", "gates"].map(|name| cluster.directory.path().join(name));
-        fs::create_dir(&specs).and_then(|()| fs::create_dir(&gates)).unwrap();
+        fs::create_dir(&specs).unwrap();
+        capstan_testing::create_shared_dir(&gates);
         let server = Server::start(host, gates.clone()).await;
         let world = Self { user: User::of(&cluster.addresses(&[1, 2, 3])), cluster, specs, gates, server };
         world.write("web.yaml", include_str!("pipelines/web.yaml"));

@@ -169,7 +169,7 @@ async fn a_retry_of_a_failed_request_keeps_its_complete_jobs() {
 
 /// The command of a job that runs until it is stopped in its first try, and succeeds in its second.
 fn hold(cluster: &Cluster) -> String {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/hold.sh");
+    let script = cluster.script("hold.sh");
     format!("{} {}", script.display(), cluster.directory.path().display())
 }
 

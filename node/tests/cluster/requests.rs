@@ -221,7 +221,7 @@ struct Held {
 
 impl Held {
     async fn start(cluster: &mut Cluster, kind: &str) -> Self {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/hold.sh");
+        let script = cluster.script("hold.sh");
         let folder = cluster.directory.path().to_owned();
         let args = format!("{} {}", script.display(), folder.display());
         let id = start(cluster, 1, kind, json!({ "args": args })).await;

@@ -6,9 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     net::SocketAddr,
-    path::Path,
     time::Duration,
 };
 
@@ -93,7 +91,7 @@ struct Old {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_work() {
+async fn slow_a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_work() {
     let mut cluster = Cluster::start_newest(Plan::default()).await;
     let user = User::of(&cluster.addresses(&[1, 2, 3]));
     let old = fill(&mut cluster, &user).await;
@@ -115,7 +113,7 @@ async fn a_restored_cluster_answers_as_the_destroyed_one_and_continues_its_work(
     // The old nodes have used the ids up to 3.
     node.id = 4;
     node.configure_alone();
-    let cell = ["--cell-enabled", "true", "--cell-allow-root", "true", "--cell-ports", &ports];
+    let cell = ["--cell-enabled", "true", "--cell-ports", &ports];
     node.start_with(&[&["--restore", &backup][..], &cell].concat());
     restored(node, 4).await;
     let (http, client) = (node.http, node.client());
@@ -164,8 +162,8 @@ async fn fill(cluster: &mut Cluster, user: &User) -> Old {
     let mut holds = Vec::new();
     for kind in ["held", "held-again"] {
         let folder = cluster.directory.path().join(kind);
-        fs::create_dir(&folder).unwrap();
-        let hold = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/hold.sh");
+        capstan_testing::create_shared_dir(&folder);
+        let hold = cluster.script("hold.sh");
         let args = format!("{} {}", hold.display(), folder.display());
         holds.push(start(&client, kind, json!({ "args": args })).await);
         until("a job to run", async || folder.join("pids").exists().then_some(())).await;

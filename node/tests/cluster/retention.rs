@@ -22,7 +22,7 @@ const LATER: usize = 40;
 const IN_FLIGHT: usize = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_delete_the_oldest_finished_requests_beyond_the_limit() {
+async fn slow_all_nodes_delete_the_oldest_finished_requests_beyond_the_limit() {
     let mut cluster = Cluster::start().await;
     let user = User::of(&cluster.addresses(&[2]));
     // This request is the oldest, and has not finished.

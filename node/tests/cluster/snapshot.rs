@@ -11,7 +11,7 @@ use crate::{
 pub(crate) const ENTRIES_KEPT: u64 = 256;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_was_away_returns_by_snapshot_during_writes() {
+async fn slow_a_follower_that_was_away_returns_by_snapshot_during_writes() {
     // `CAPSTAN_ROUNDS` is a number of writes here.
     let rounds = Rounds::or(10_000);
     let timing = if rounds.is_proof { "snapshot_bytes = \"16MiB\"" } else { "snapshot_bytes = \"256KiB\"" };

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Instant,
 };
 
@@ -47,11 +47,11 @@ struct Pushing {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_keep_their_version_of_the_specs_while_leaders_die_during_pushes() {
+async fn slow_requests_keep_their_version_of_the_specs_while_leaders_die_during_pushes() {
     let begun = Instant::now();
     let mut cluster = Cluster::start_as(Plan { timing: SHORT, ..Plan::default() }).await;
     let first = push_by_command(&mut cluster, 1).await;
-    let starters = Starters::start(&cluster, 2, "passing", || rand::random_range(50..1_500));
+    let starters = Starters::start(&cluster, 2, "passing", 50..1_500);
     let mut pushing = Pushing {
         cluster,
         starters,
@@ -146,7 +146,7 @@ impl Pushing {
     async fn load(&mut self) {
         let last = self.pushed.last().unwrap().specs.clone();
         let folder = self.cluster.directory.path().to_owned();
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/stay.sh");
+        let script = self.cluster.script("stay.sh");
         let hold = format!("{} {}", script.display(), folder.join("done").display());
         for node in 1..=3 {
             let create = CreateRequest {

@@ -381,7 +381,7 @@ pub(super) fn database(all: &[ActualLrp]) -> &ActualLrp {
 }
 
 #[tokio::test]
-async fn a_stack_loses_no_row_and_no_call_while_each_node_is_disturbed() {
+async fn slow_a_stack_loses_no_row_and_no_call_while_each_node_is_disturbed() {
     let Some(registry) = make_network() else { return };
     let mut cluster = start_machines(&with_images(&registry)).await;
     let (user, client) = (User::of(&cluster.addresses(&[1, 2, 3])), cluster.node(1).client());

@@ -6,6 +6,7 @@
 use std::{
     io::ErrorKind,
     net::SocketAddr,
+    ops::Range,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -13,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -53,14 +55,15 @@ pub(crate) struct Started {
 }
 
 impl Starters {
-    /// Starts `per_node` clients for each node. They start requests of this type. `hold` draws the time that
+    /// Starts `per_node` clients for each node. They start requests of this type. `hold` has the times that
     /// each request runs, in milliseconds.
-    pub(crate) fn start(cluster: &Cluster, per_node: usize, kind: &'static str, hold: fn() -> u64) -> Self {
+    pub(crate) fn start(cluster: &Cluster, per_node: usize, kind: &'static str, hold: Range<u64>) -> Self {
         let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.http).collect();
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
         for number in 0..per_node * nodes.len() {
             let (nodes, shared) = (nodes.clone(), Arc::clone(&shared));
+            let (hold, mut rng) = (hold.clone(), SmallRng::seed_from_u64(tasks.len() as u64));
             tasks.spawn(async move {
                 let mut pace = tokio::time::interval(PACE);
                 for round in 0_u64.. {
@@ -68,7 +71,7 @@ impl Starters {
                     if shared.stop.load(Ordering::Relaxed) {
                         break;
                     }
-                    let body = json!({ "type": kind, "args": { "hold": hold().to_string() } });
+                    let body = json!({ "type": kind, "args": { "hold": rng.random_range(hold.clone()).to_string() } });
                     let key = format!("starter-{number}-{round}");
                     let started = start(&nodes, number % nodes.len(), &key, &body).await;
                     shared.started.lock().unwrap().push(started);

@@ -9,7 +9,7 @@ use std::{
 
 use aho_corasick::AhoCorasick;
 use capstan_client::cluster::TokenCreate;
-use nix::unistd::geteuid;
+use capstan_testing::{Right, require};
 use serde_json::json;
 
 use super::pipelines::files_below;
@@ -78,8 +78,8 @@ fn processes_of(data: &Path) -> Vec<u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_has_no_secret_token_or_environment_of_other_work() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("reading the memory of other processes takes root");
+    if !require(Right::Trace) {
+        return;
     }
     let mut cluster = Cluster::start_newest(Plan::default()).await;
     let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());

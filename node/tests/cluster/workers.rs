@@ -12,11 +12,12 @@ use capstan_client::{
     ReadOptions,
     cluster::{MachineState, UsageHistory},
 };
+use capstan_testing::{Right, require};
 use hickory_proto::{
     op::{Message, Query},
     rr::{Name, RData, RecordType},
 };
-use nix::unistd::{geteuid, gethostname};
+use nix::unistd::gethostname;
 use serde_json::json;
 use tokio::{net::UdpSocket, time::timeout};
 
@@ -118,7 +119,7 @@ async fn a_worker_joins_works_restarts_is_drained_and_is_removed() {
     });
     call(&mut cluster, "POST", "/v1/tasks", &task, 201).await;
     let result = completed(&mut cluster, "t").await.result;
-    assert!(result.contains("/n4/"), "{result}");
+    assert!(result.contains(&format!("{}/", cluster.worker(4).work_directory().display())), "{result}");
     let file = cluster.directory.path().join("steps.yaml");
     let steps = json!({ "where": { "kind": "worker" }, "steps": {
         "a": "echo word=relayed >>$CAPSTAN_OUTPUT", "b": ["echo", "was ${{ steps.a.word }}"],
@@ -192,8 +193,8 @@ echo "machine=$CAPSTAN_MACHINE_NAME user=$user data=$data"
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_worker_runs_a_plugin_and_keeps_its_instance_through_an_upgrade() {
-    if !geteuid().is_root() {
-        return capstan_testing::skip("only root can run work as another user");
+    if !require(Right::SwitchUsers) {
+        return;
     }
     let jobs = tempfile::tempdir().unwrap();
     let plugin = jobs.path().join("probe");
@@ -212,7 +213,6 @@ async fn an_isolated_worker_runs_a_plugin_and_keeps_its_instance_through_an_upgr
     fs::write(&worker.config, fs::read_to_string(&worker.config).unwrap() + tables).unwrap();
     fs::write(&plugin, PLUGIN.replace("DATA", worker.data.to_str().unwrap())).unwrap();
     worker.program.clone_from(&binary);
-    worker.isolate();
     cluster.join_worker(id, &token).await;
 
     fs::write(&steps, "steps: {a: {uses: probe, where: {kind: worker}}}").unwrap();

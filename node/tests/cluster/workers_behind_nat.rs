@@ -164,7 +164,7 @@ async fn partition(world: &mut World, user: &User, client: &Client, callers: &Ca
 }
 
 #[tokio::test]
-async fn workers_behind_nat_run_a_pipeline_and_a_stack_through_failures() {
+async fn slow_workers_behind_nat_run_a_pipeline_and_a_stack_through_failures() {
     let Some(registry) = make_network() else { return };
     connect_workers();
     let mut cluster = start_machines("enabled = false").await;

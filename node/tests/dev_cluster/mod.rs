@@ -67,6 +67,7 @@ impl<'a> Dev<'a> {
             .arg(directory.join("ready.json"))
             .args(more)
             .env("XDG_CONFIG_HOME", directory)
+            .envs([capstan_testing::isolation()])
             .envs(variables.iter().copied())
             .stdout(Stdio::null())
             // The output of a failed test shows it.

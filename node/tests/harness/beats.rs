@@ -1,10 +1,6 @@
 //! Jobs that write a line again and again, so that tests see when and where each try ran.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, path::PathBuf};
 
 use capstan_client::{
     ReadOptions,
@@ -41,7 +37,7 @@ impl Beats {
     pub(crate) async fn start(cluster: &mut Cluster, seconds: &str, count: usize) -> Self {
         let folder = cluster.directory.path();
         let (lines, done) = (folder.join("beats"), folder.join("beats.done"));
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/beat.sh");
+        let script = cluster.script("beat.sh");
         let args = format!("{} {} {} {seconds}", script.display(), lines.display(), done.display());
         let args = json!({ "args": args }).as_object().cloned();
         let create = CreateRequest { kind: "beating".to_owned(), args };

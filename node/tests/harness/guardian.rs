@@ -31,7 +31,7 @@ impl Guardian {
         let shell = node::without_settings(Path::new("/bin/sh"))
             .args(["-c", RUN])
             .args([program, config])
-            .env("PATH", node::path())
+            .env("PATH", node::path(config))
             .env("NOTIFY_SOCKET", &notices)
             .stdin(Stdio::piped())
             .stdout(log.try_clone().unwrap())

@@ -3,11 +3,7 @@
 use std::net::SocketAddr;
 
 use capstan_client::receptor::{ActualLrp, ActualLrpState, Task, TaskState};
-use nix::{
-    errno::Errno,
-    sys::signal::kill,
-    unistd::{Pid, geteuid},
-};
+use nix::{errno::Errno, sys::signal::kill, unistd::Pid};
 use serde_json::{Value, json};
 
 use super::{
@@ -25,8 +21,7 @@ pub(crate) const SERVES: &str = "echo $$ > pid; exec python3 -m http.server $CAP
 
 /// A script for /bin/sh. Without root, the name of the user has no effect.
 pub(crate) fn script(text: &str) -> Value {
-    let user = if geteuid().is_root() { "root" } else { "anybody" };
-    json!({ "run": { "path": "/bin/sh", "args": ["-c", text], "user": user } })
+    json!({ "run": { "path": "/bin/sh", "args": ["-c", text], "user": "nobody" } })
 }
 
 /// An LRP that runs [`SERVES`].

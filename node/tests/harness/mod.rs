@@ -1,4 +1,6 @@
 //! A cluster of processes for the tests, ways to call it, and waits for conditions.
+//!
+//! If the tests run as root, the nodes isolate their work, as installed ones do.
 
 pub(crate) mod alerts;
 pub(crate) mod beats;
@@ -72,8 +74,6 @@ pub(crate) struct Plan {
     pub(crate) cables: bool,
     /// Whether each node has a guardian service, which keeps instances while the node restarts.
     pub(crate) guardians: bool,
-    /// Whether work runs as another user. Needs root.
-    pub(crate) isolated: bool,
     /// A program to run instead of the one under test.
     pub(crate) program: Option<PathBuf>,
 }
@@ -82,7 +82,7 @@ pub(crate) struct Plan {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) workers: Vec<Node>,
-    /// It is deleted after the nodes have ended.
+    /// Work may write to it. It is deleted after the nodes have ended.
     pub(crate) directory: TempDir,
     /// Empty, unless the plan has cables.
     pub(crate) cables: Cables,
@@ -106,9 +106,6 @@ impl Cluster {
         for node in &mut cluster.nodes {
             if let Some(program) = &plan.program {
                 node.install(program);
-            }
-            if plan.isolated {
-                node.isolate();
             }
             if plan.guardians {
                 node.start_guardian().await;
@@ -135,9 +132,15 @@ impl Cluster {
     /// A cluster whose nodes have addresses, but are neither configured nor started.
     pub(crate) async fn place(nodes: u64) -> Self {
         let turn = TURN.lock().await;
-        let directory = tempfile::tempdir().unwrap();
+        let directory = capstan_testing::shared_tempdir();
+        node::copy_scripts(directory.path());
         let nodes = (1..=nodes).map(|id| Node::place(directory.path(), id)).collect();
         Self { nodes, workers: Vec::new(), directory, cables: Cables::default(), _turn: turn }
+    }
+
+    /// A copy of a script of the tests, such as `hold.sh`.
+    pub(crate) fn script(&self, name: &str) -> PathBuf {
+        self.directory.path().join(node::SCRIPTS).join(name)
     }
 
     /// The node of this id, counted from 1.

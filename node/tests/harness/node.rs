@@ -2,14 +2,14 @@
 
 use std::{
     fmt::Write as _,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     net::SocketAddr,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
 };
 
 use capstan_client::{Client, ClientOptions, cluster::ClusterStatus};
+use capstan_testing::{Right, isolation};
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::{
@@ -25,6 +25,9 @@ use crate::ports::{self, free_address};
 /// Nodes take only this setting from the environment of a test. A failed test then prints their whole logs.
 pub(super) const LOG_LEVEL: &str = "CAPSTAN_LOG_LEVEL";
 
+/// The directory of a cluster with the scripts that its jobs call.
+pub(super) const SCRIPTS: &str = "bin";
+
 /// A node: its addresses and files, and its process if it was started.
 pub(crate) struct Node {
     pub(crate) id: u64,
@@ -39,7 +42,8 @@ pub(crate) struct Node {
     /// Its guardian service. Without one, the node starts a guardian of its own.
     pub(super) guardian: Option<Guardian>,
     is_mounted: bool,
-    is_isolated: bool,
+    /// Whether its work runs as another user, from its next start on.
+    pub(crate) is_isolated: bool,
 }
 
 /// Writes the configuration of all nodes.
@@ -67,7 +71,7 @@ pub(super) fn configure(directory: &Path, nodes: &mut [Node], plan: &Plan, cable
         let text = format!(
             "node = {{ id = {}, data = {:?} }}\nspecs = {{ directory = {:?} }}\n\
              log = {{ color = false, {log} }}\n\
-             cell = {{ ports = \"{}\", allow_root = true{} }}\n{peer}{}{voters}\n[timing]\n{}\n",
+             cell = {{ ports = \"{}\"{} }}\n{peer}{}{voters}\n[timing]\n{}\n",
             node.id,
             node.data,
             specs,
@@ -93,6 +97,15 @@ fn gather_specs(specs: &Path) {
     }
 }
 
+/// Copies the scripts of the examples and of these tests, because work may have no access to the checkout.
+pub(super) fn copy_scripts(directory: &Path) {
+    let copy =
+        r#"cp -r ../examples/bin "$0" && cp tests/cluster/*.sh tests/ui/*.sh "$0" && chmod -R a+rX "$0""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", copy]).arg(directory.join(SCRIPTS)).current_dir(env!("CARGO_MANIFEST_DIR"));
+    assert!(shell.status().unwrap().success());
+}
+
 fn examples() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").canonicalize().unwrap()
 }
@@ -113,16 +126,16 @@ pub(crate) fn server(config: &Path) -> Command {
 /// As [`server`], with this program.
 fn server_of(program: &Path, config: &Path) -> Command {
     let mut command = without_settings(program);
-    command.arg("server").arg("--config").arg(config).env("PATH", path());
-    // Jobs of these tests write to the test's own files. Unlike a key, older programs ignore the variable.
-    command.env("CAPSTAN_WORK_ISOLATE", "false");
+    command.arg("server").arg("--config").arg(config).env("PATH", path(config));
+    // Unlike a key, older binaries ignore the variable.
+    command.envs([isolation()]);
     command
 }
 
-/// The `PATH` of this process, and the programs that the examples call.
-pub(super) fn path() -> String {
+/// The `PATH` of this process, and the scripts beside a configuration file.
+pub(super) fn path(config: &Path) -> String {
     let path = std::env::var("PATH").unwrap_or_default();
-    format!("{}:{path}", examples().join("bin").display())
+    format!("{}:{path}", config.with_file_name(SCRIPTS).display())
 }
 
 /// The program under test, without the settings in the environment of the test.
@@ -155,15 +168,13 @@ impl Node {
             process: None,
             guardian: None,
             is_mounted: false,
-            is_isolated: false,
+            is_isolated: Right::SwitchUsers.is_held(),
         }
     }
 
-    /// Lets its work run as another user from its next start on.
-    pub(crate) fn isolate(&mut self) {
-        let above = self.data.parent().expect("it is in the directory of its cluster");
-        fs::set_permissions(above, Permissions::from_mode(0o711)).unwrap();
-        self.is_isolated = true;
+    /// The directory in which its work runs.
+    pub(crate) fn work_directory(&self) -> PathBuf {
+        format!("{}{}", self.data.display(), if self.is_isolated { "-work" } else { "" }).into()
     }
 
     /// Puts a copy of this binary at the node's own path, as a package does. Running processes keep theirs.

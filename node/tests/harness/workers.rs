@@ -20,7 +20,7 @@ impl Cluster {
         let level = std::env::var(LOG_LEVEL).unwrap_or_else(|_| "info".to_owned());
         let config = format!(
             "node = {{ name = \"w{id}\", data = {:?} }}\nlog = {{ color = false, level = {level:?} }}\n\
-             cell = {{ ports = \"{}\", allow_root = true{cell} }}\nendpoints = {{ dns = \"{}\" }}\n",
+             cell = {{ ports = \"{}\"{cell} }}\nendpoints = {{ dns = \"{}\" }}\n",
             node.data,
             node.instance_ports(),
             node.http,

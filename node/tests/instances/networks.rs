@@ -14,10 +14,8 @@ use capstan_node::instance::{
     network::{GATEWAY, Networks},
     observation::Observation,
 };
-use nix::{
-    sys::signal::Signal,
-    unistd::{Pid, geteuid},
-};
+use capstan_testing::{Right, require};
+use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::{
     guardian_world::{World, is_alive, send, until},
@@ -31,13 +29,6 @@ const PORT: u16 = 7_077;
 /// search for free ports uses another address, so a test can occupy ports here.
 fn listen(test: u8) -> IpAddr {
     Ipv4Addr::new(127, 0, 78, test).into()
-}
-
-fn may_run() -> bool {
-    if !geteuid().is_root() {
-        capstan_testing::skip("making a network takes root");
-    }
-    geteuid().is_root()
 }
 
 /// Answers each caller with the name of its network and the text that it received. The environment has the
@@ -141,7 +132,7 @@ fn holders(network: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn an_instance_is_reached_in_its_own_network() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     // The port is taken on the machine, and free in the network of the instance.
@@ -169,7 +160,7 @@ async fn an_instance_is_reached_in_its_own_network() {
 
 #[tokio::test]
 async fn an_instance_is_reached_on_whichever_address_it_listens() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     for (test, address) in [(6, "0.0.0.0"), (7, "$CF_INSTANCE_INTERNAL_IP")] {
@@ -185,7 +176,7 @@ async fn an_instance_is_reached_on_whichever_address_it_listens() {
 
 #[tokio::test]
 async fn all_processes_of_an_instance_are_in_one_network_with_nothing_but_loopback() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     let tell = |who: &str| {
@@ -207,7 +198,7 @@ async fn all_processes_of_an_instance_are_in_one_network_with_nothing_but_loopba
 
 #[tokio::test]
 async fn an_instance_that_continues_keeps_its_network_and_its_relay() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     let monitor = Some(script("readlink /proc/self/ns/net >> ../../checks"));
@@ -231,7 +222,7 @@ async fn an_instance_is_healthy_once_its_port_accepts_connections() {
     let tcp = || Some(Health::Tcp { port: PORT });
     let mut served = Machine::checked(Networks::Machine, World::new().await, serving(), tcp());
     served.running().await;
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     let networks = |test| Networks::Own { listen: listen(test) };
@@ -246,7 +237,7 @@ async fn an_instance_is_healthy_once_its_port_accepts_connections() {
 
 #[tokio::test]
 async fn nothing_of_a_network_outlives_the_guardian() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     let mut machine = machine(3, World::new().await, serving());
@@ -262,7 +253,7 @@ async fn nothing_of_a_network_outlives_the_guardian() {
 
 #[tokio::test]
 async fn an_instance_without_its_relay_has_crashed() {
-    if !may_run() {
+    if !require(Right::Namespaces) {
         return;
     }
     let mut served = machine(4, World::new().await, serving());

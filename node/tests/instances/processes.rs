@@ -9,7 +9,7 @@ use capstan_model::lrp::{
     isolation::Limit,
 };
 use capstan_node::instance::observation::Observation;
-use nix::unistd::geteuid;
+use capstan_testing::{Right, require};
 use tokio::time::{interval, timeout};
 
 use crate::{
@@ -107,8 +107,7 @@ async fn an_instance_that_cannot_start_crashes_with_the_reason() {
 
 #[tokio::test]
 async fn a_process_runs_as_its_user() {
-    if !geteuid().is_root() {
-        // Only root can run a process as another user.
+    if !require(Right::SwitchUsers) {
         return;
     }
     let mut machine = Machine::new(unwatched(script_of("nobody", "id -un; pwd > mine; cat mine"))).await;

@@ -47,6 +47,9 @@ fn the_commands_of_the_readme_print_what_it_shows() {
 /// The reader has `capstan` in `PATH`, and no clone.
 #[test]
 fn the_commands_of_the_tutorial_print_what_it_shows() {
+    if !capstan_testing::require_programs(&["curl", "jq", "python3", "redis-server"]) {
+        return;
+    }
     let Some(mut terminal) = Terminal::open() else { return };
     let bin = terminal.home().join("bin");
     fs::create_dir(&bin).unwrap();

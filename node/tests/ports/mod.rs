@@ -30,8 +30,9 @@ fn slice() -> u16 {
     let (first, _) = OWN.get_or_init(|| {
         let own = (0..SLICES).find_map(|more| {
             let number = (begin + more) % SLICES;
-            let file =
-                File::create(std::env::temp_dir().join(format!("capstan-test-ports-{number}"))).unwrap();
+            let path = std::env::temp_dir().join(format!("capstan-test-ports-{number}"));
+            // Another user may own the file.
+            let file = File::create_new(&path).or_else(|_| File::open(&path)).ok()?;
             file.try_lock().is_ok().then_some((FIRST + number * SLICE, file))
         });
         own.expect("fewer test programs run than there are slices")

@@ -1,6 +1,6 @@
 //! A cluster of three real nodes, with specs for the requests of the tests.
 
-use std::{os::unix::fs::symlink, path::Path};
+use std::os::unix::fs::symlink;
 
 use capstan_client::{
     Client, ReadOptions,
@@ -28,7 +28,7 @@ impl World {
         let programs = cluster.directory.path().join("programs");
         std::fs::create_dir(&programs).unwrap();
         for step in STEPS {
-            let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui/step.sh");
+            let script = cluster.script("step.sh");
             symlink(script, programs.join(step)).unwrap();
         }
         let world = Self { cluster };

@@ -81,7 +81,8 @@ impl ReadyNode {
 }
 
 impl Cluster {
-    /// Starts nodes with `capstan dev` on a fresh data directory and waits until all are ready.
+    /// Starts nodes with `capstan dev` on a fresh data directory and waits until all are ready. Under root they
+    /// isolate their work.
     pub(crate) async fn start(args: &ClusterArgs) -> anyhow::Result<Self> {
         Self::start_in(Scratch::below(&args.data)?, args, &[]).await
     }
@@ -116,7 +117,7 @@ impl Cluster {
         command.arg("dev").args(["--log-level", "warn"]).args(["--nodes", &args.nodes.to_string()]);
         command.args(["--base-port", &args.base_port.to_string()]);
         command.arg("--data").arg(scratch.path().join("nodes")).arg("--ready-file").arg(&ready_file);
-        command.args(more);
+        command.args(more).envs([capstan_testing::isolation()]);
         let mut supervisor = Process::start(&mut command, &scratch.path().join("log"))?;
         let begun = Instant::now();
         while !ready_file.exists() {

@@ -6,8 +6,7 @@
 //! * [`api`]: the parts of the HTTP API over such a cluster.
 //! * [`three_nodes`]: a cluster of three nodes, whose links can be cut, and which more nodes can join.
 //! * [`raise()`]: raises either to the newest cluster version.
-//! * [`skip()`]: for a test that cannot run on this machine.
-//! * [`Registry`] and [`allow_containers`]: for tests with containers.
+//! * All of [`capstan_fixtures`]: what tests need from their machine.
 
 pub mod alone;
 pub mod api;
@@ -16,5 +15,5 @@ pub mod three_nodes;
 mod raise;
 
 pub use self::raise::raise;
-pub use capstan_fixtures::{Registry, allow_containers, skip};
+pub use capstan_fixtures::*;
 pub use capstan_raft_store::engine::volatile::VolatileDisk;

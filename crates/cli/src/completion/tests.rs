@@ -84,12 +84,15 @@ fn each_shell_offers_names_and_commands() {
     for (shell, name, program) in
         [(Shell::Bash, "bash", BASH), (Shell::Zsh, "zsh", ZSH), (Shell::Fish, "fish", FISH)]
     {
+        if !capstan_fixtures::require_programs(&[name]) {
+            continue;
+        }
         fs::write(directory.path().join("_capstan"), script(shell, Capstan::command()).unwrap()).unwrap();
         for (line, expected) in cases {
             let mut command = Command::new(name);
             command.args(["-c", program]).current_dir(directory.path()).env_clear();
             let ran = command.env("HOME", directory.path()).env("PATH", &path).env("LINE", line).output();
-            let ran = ran.unwrap_or_else(|error| panic!("{name}: {error}; script/test installs it"));
+            let ran = ran.unwrap();
             let [out, err] = [&ran.stdout, &ran.stderr].map(|bytes| String::from_utf8_lossy(bytes));
             assert_eq!((&*out, &*err), (expected, ""), "{name}: {line}");
         }

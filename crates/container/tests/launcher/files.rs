@@ -33,7 +33,7 @@ fn the_upper_of_127_layers_hide_the_lower_ones() {
         }
         archive.into_inner().unwrap()
     };
-    let busybox = fs::read("/bin/busybox").unwrap();
+    let busybox = capstan_fixtures::busybox();
     let mut layers = vec![layer(&[("bin/sh", &busybox), ("d/gone", b""), ("d/kept", b""), ("e/old", b"")])];
     layers.extend((2..127).map(|number| layer(&[("top", format!("{number}\n").as_bytes())])));
     layers.push(layer(&[("d/.wh.gone", b""), ("e/.wh..wh..opq", b""), ("e/new", b"")]));

@@ -50,7 +50,7 @@ mod tests {
     };
 
     use capstan_guardian::network::enter;
-    use nix::{ifaddrs::getifaddrs, unistd::geteuid};
+    use nix::ifaddrs::getifaddrs;
 
     use super::*;
 
@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn a_network_is_apart_and_its_loopback_works() {
-        if !geteuid().is_root() {
-            return capstan_testing::skip("making a network takes root");
+        if !capstan_testing::require(capstan_testing::Right::Namespaces) {
+            return;
         }
         let outside = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let before = network_of_this_thread();

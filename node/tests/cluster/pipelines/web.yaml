@@ -13,7 +13,7 @@ action:
         echo >>"$GATE.began"
         while [ -e "$GATE.held" ]; do sleep 0.05; done
         exec python3 -m http.server "$CAPSTAN_PORT_8080"
-    user: root
+    user: nobody
 health: {http: /}
 stop: {after: 0s}
 update: {healthy_for: 0s}
