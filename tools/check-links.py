@@ -1,4 +1,4 @@
-"""Checks the links of the repository, without a network. `script/test links` runs it.
+"""Checks the links of the repository, without a network. `script/lint links` runs it.
 
 * Each relative link and image of a Markdown file names a file, and its fragment names a heading there.
 * Each path of a page that code, a message or a deploy file mentions exists.
@@ -85,10 +85,20 @@ def problems(files: list[Path]) -> Iterator[str]:
         yield f"{INDEX}: add a link to {page}"
 
 
+def sources() -> Iterator[Path]:
+    if Path(".git").exists():
+        command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+        yield from map(Path, subprocess.check_output(command, text=True).split("\0"))
+        return
+    ignored = {Path(line.lstrip("/")) for line in Path(".gitignore").read_text().split()}
+    for directory, below, names in os.walk("."):
+        below[:] = [name for name in below if Path(directory, name) not in ignored]
+        yield from (Path(directory, name) for name in names)
+
+
 def main() -> None:
     os.chdir(Path(__file__).resolve().parent.parent)
-    names = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"], text=True)
-    files = sorted(file for file in map(Path, names.split("\0")) if file.is_file())
+    files = sorted(file for file in sources() if file.is_file())
     if found := list(problems(files)):
         sys.exit("\n".join(found))
     print(f"the links of {len(files)} files are valid")

@@ -16,12 +16,16 @@ ensure_system_packages() {
   libclang_is_complete || missing+=(libclang-dev)
   ((${#missing[@]})) || return 0
 
-  install_packages "to build RocksDB and its bindings" "${missing[@]}"
+  install_packages "to build RocksDB and its bindings" "${missing[@]}" || die "cannot build without them"
 }
 
-# Installs Chromium if there is none. $CHROMIUM may name one that is not in PATH.
+# Installs Chromium if there is none. $CHROMIUM may name one that is not in PATH. Ubuntu has it only as a snap.
 ensure_chromium() {
-  [[ -n ${CHROMIUM:-} ]] || have chromium || install_packages "to test pages in a browser" chromium
+  [[ -n ${CHROMIUM:-} ]] || is_ubuntu || provide "to test pages in a browser" chromium
+}
+
+is_ubuntu() {
+  grep -qs '^UBUNTU_CODENAME=' /etc/os-release
 }
 
 # Puts axe-core into the cache, where the tests in Chromium look for it. It comes from npm's registry.
@@ -30,7 +34,7 @@ ensure_axe() {
   local script=$CACHE/tools/axe-core/axe.min.js scratch
   [[ -f $script && $(sha256sum <"$script") == "$sha256 "* ]] && return 0
 
-  have npm || install_packages "to fetch axe-core, which checks the accessibility of pages" npm
+  provide "to fetch axe-core, which checks the accessibility of pages" npm || return 0
   say "fetching axe-core $version"
   rm -f "$script"
   mkdir -p "${script%/*}"
@@ -46,24 +50,41 @@ ensure_axe() {
   rm -rf "$scratch"
 }
 
-# Installs Debian packages: all arguments after $1, which says why, such as "to build RocksDB".
-install_packages() {
-  local purpose=$1 as_root=()
-  shift
-  have apt-get || die "these Debian packages are needed $purpose, and this machine has no apt-get: $*
-  install the same software, then run this again"
+# Installs missing programs, and returns whether it could. $1 says why, such as "to check the scripts". Each other
+# argument is PROGRAM, or PROGRAM:PACKAGE if the names differ.
+provide() {
+  local purpose=$1 entry missing=()
+  for entry in "${@:2}"; do
+    have "${entry%:*}" || missing+=("${entry#*:}")
+  done
+  ((${#missing[@]} == 0)) || install_packages "$purpose" "${missing[@]}"
+}
 
-  if ((EUID != 0)); then
-    have sudo || die "these packages are needed $purpose, and only root can install them: $*
-  as root, run: apt-get update && apt-get install --no-install-recommends $*"
-    as_root=(sudo)
+# Installs Debian packages: all arguments after $1, which says why. It removes none, and starts no service. Fails
+# with the command for root if it cannot install them.
+install_packages() {
+  local purpose=$1 as_root=() units
+  shift
+  ((EUID == 0)) || as_root=(sudo)
+  say "these Debian packages are needed $purpose: $*"
+  if ! have apt-get "${as_root[@]}" || ! "${as_root[@]}" true; then
+    say "cannot install them; as root, run: apt-get update && apt-get install --no-install-recommends $*"
+    return 1
   fi
 
-  say "installing Debian packages needed $purpose: $*"
+  local install=(apt-get install --yes -qq --no-install-recommends --no-remove)
   "${as_root[@]}" apt-get update -qq >&2 || say "apt-get update failed; using the old package lists"
-  "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-    apt-get install -y -qq --no-install-recommends "$@" >&2 ||
-    die "could not install $*; install them by hand, then run this again"
+  say "installing: $("${install[@]}" --simulate "$@" | awk '$1 == "Inst" { printf "%s ", $2 }')"
+  # Debian starts the services of a new package, now and at each boot. The first two variables prevent the former.
+  if ! "${as_root[@]}" env SYSTEMD_OFFLINE=1 RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive "${install[@]}" "$@" >/dev/null; then
+    say "could not install $*"
+    return 1
+  fi
+  mapfile -t units < <(dpkg --listfiles "$@" | sed -nE 's#^(/usr)?/lib/systemd/system/([^/@]+[.](service|socket|timer))$#\2#p')
+  if ((${#units[@]})) && have systemctl; then
+    "${as_root[@]}" systemctl --quiet disable "${units[@]}" >&2 || say "could not disable ${units[*]}"
+    [[ ! -d /run/systemd/system ]] || "${as_root[@]}" systemctl stop "${units[@]}" >&2 || say "could not stop ${units[*]}"
+  fi
 }
 
 # Returns whether bindgen will find both libclang and its headers.

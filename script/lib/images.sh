@@ -1,29 +1,30 @@
 # shellcheck shell=bash
 # Makes images without a registry. Source this file after common.sh and deps.sh.
 
-# Installs what the package capstan-containers depends on, and the programs that make and serve images.
+# What the package capstan-containers depends on, and the programs that make and serve images.
+CONTAINER_PROGRAMS=(crun skopeo slirp4netns newuidmap:uidmap nft:nftables ip:iproute2 catatonit buildah debootstrap docker-registry)
+
 ensure_container_packages() {
-  local new_units=()
-  have docker-registry || new_units=(docker-registry.service)
-  have crun skopeo slirp4netns newuidmap nft ip catatonit buildah debootstrap docker-registry busybox ||
-    install_packages "to test containers" crun skopeo slirp4netns uidmap nftables iproute2 catatonit buildah \
-      debootstrap docker-registry busybox-static
-  disable_units "${new_units[@]}"
+  provide "to test containers" "${CONTAINER_PROGRAMS[@]}"
 }
 
-# Debian starts the services of a new package, now and at each boot. The tests need only its programs.
-disable_units() {
-  if (($# == 0)) || ! have systemctl; then return 0; fi
-  systemctl disable "$@" >&2 || say "could not disable $*"
-  [[ ! -d /run/systemd/system ]] || systemctl stop "$@" >&2 || say "could not stop $*"
-}
+# Writes a static busybox into folder $1. Installing its package would remove the machine's own busybox.
+fetch_busybox() (
+  cd "$1" || exit
+  local download=(apt-get download -qq -o APT::Sandbox::User=root busybox-static)
+  "${download[@]}" || { apt-get update -qq && "${download[@]}"; }
+  dpkg-deb --fsys-tarfile busybox-static_*.deb | tar --extract --to-stdout --wildcards '*/bin/busybox' >busybox
+  chmod 755 busybox
+  rm busybox-static_*.deb
+)
 
 # Prints a folder with a new Debian, of the same release and from the same mirror as this machine. The cache
 # keeps it for the rest of the month, because its users change only copies.
 debian_root() (
-  local codename mirror folder
+  local codename mirror folder components=main
+  ! is_ubuntu || components=main,universe
   # shellcheck source=/dev/null
-  codename=$(. /etc/os-release && echo "$VERSION_CODENAME")
+  codename=$(. /etc/os-release && echo "${UBUNTU_CODENAME:-$VERSION_CODENAME}")
   folder=$CACHE/debian/$codename-$(date +%Y-%m)
   mkdir -p "$CACHE"
   exec 9>"$CACHE/debian.lock"
@@ -33,10 +34,34 @@ debian_root() (
     rm -rf "$CACHE/debian"
     mkdir -p "$CACHE/debian"
     # shellcheck disable=SC2016 # apt replaces this variable
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' "Codename: $codename" | head -n 1)
-    debootstrap --variant=minbase "$codename" "$folder.new" "$mirror" >&2 ||
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' "Release: $codename" | head -n 1)
+    debootstrap --variant=minbase --components="$components" "$codename" "$folder.new" "$mirror" >&2 ||
       die "debootstrap failed: see $folder.new/debootstrap"
     rm -f "$folder.new"/var/cache/apt/archives/*.deb
+    mv "$folder.new" "$folder"
+  fi
+  printf '%s\n' "$folder"
+)
+
+# Prints a folder with the system of a machine of script/cluster: `debian_root` with systemd, the dependencies of
+# Capstan's packages, and programs for jobs.
+machine_root() (
+  set -e
+  local debian folder packages
+  read -ra packages < <(sed -n 's/^Depends: [^,]*,//p' "$ROOT/deploy/debian/containers/control.in" | tr -d ,)
+  packages+=(systemd curl gcc git jq libc6-dev make procps python3)
+  debian=$(debian_root)
+  folder=$debian-machine-$(sha256sum <<<"${packages[*]}" | cut -c1-8)
+  exec 9>"$CACHE/debian.lock"
+  flock 9
+  if [[ ! -d $folder ]]; then
+    say "installing in $folder, once: ${packages[*]}"
+    rm -rf "$debian"-machine-*
+    cp --archive "$debian" "$folder.new"
+    cp "$ROOT/tools/testing/fixtures/images/install-packages" "$folder.new/root/"
+    PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR=/tmp unshare --mount --pid --fork --mount-proc \
+      chroot "$folder.new" sh -c 'mount -t proc proc /proc && /root/install-packages "$@"' sh "${packages[@]}" \
+      >"$folder.log" 2>&1 || die "cannot install the packages: $(tail -n 30 "$folder.log")"
     mv "$folder.new" "$folder"
   fi
   printf '%s\n' "$folder"

@@ -29,11 +29,8 @@ use_schemathesis() {
 # from the document. Fails if an answer is a 5xx or differs from the document. The cluster's network has only
 # loopback, so no made-up address leads anywhere.
 check_openapi() {
-  if ((EUID != 0)) || ! unshare --net true 2>/dev/null; then
-    echo "NOT CHECKED: testing the HTTP API takes root and network namespaces"
-    return 0
-  fi
-  have ip curl || install_packages "to test the HTTP API" iproute2 curl
+  require_namespaces
+  require "to test the HTTP API" ip:iproute2 curl
   use_schemathesis
   build_capstan dev
   local left_out=() operation

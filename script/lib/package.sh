@@ -2,7 +2,7 @@
 # Makes the packages. Source this file after build-env.sh.
 #
 # $1 of each function is a temporary folder with the stripped program. PACKAGE_COMPRESSION is that of Debian
-# packages.
+# packages, and PACKAGE_FOLDER gets the results.
 
 # Packages of the same commit with the same program have the same bytes.
 SOURCE_DATE_EPOCH=$(git -C "$ROOT" log -1 --format=%ct 2>/dev/null || date +%s)
@@ -35,9 +35,9 @@ package_tar() {
   cp "$1/capstan" "$folder/bin/"
   write_manual "$1" "$folder/share"
   cp -r "$ROOT/LICENSE" "${DOCUMENTS[@]}" "$folder/"
-  tar --create --gzip --file "$ROOT/target/package/$name.tar.gz" --directory "$1" --sort=name --owner=0 --group=0 \
+  tar --create --gzip --file "$PACKAGE_FOLDER/$name.tar.gz" --directory "$1" --sort=name --owner=0 --group=0 \
     --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$name"
-  say "built target/package/$name.tar.gz"
+  say "built ${PACKAGE_FOLDER#"$ROOT/"}/$name.tar.gz"
 }
 
 # Makes a Debian package with the files of deploy/systemd. Users keep their own programs and job types in
@@ -86,8 +86,8 @@ build_deb() {
   (cd "$tree" && find . -path ./DEBIAN -prune -o -type f -printf '%P\0' | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
   sed "s/@VERSION@/$(package_version)/; s/@SIZE@/$(du --summarize --apparent-size --block-size=1K "$tree" | cut -f1)/" \
     >"$tree/DEBIAN/control"
-  dpkg-deb --root-owner-group -Z"$PACKAGE_COMPRESSION" --build "$tree" "$ROOT/target/package/$name" >&2
-  say "built target/package/$name"
+  dpkg-deb --root-owner-group -Z"$PACKAGE_COMPRESSION" --build "$tree" "$PACKAGE_FOLDER/$name" >&2
+  say "built ${PACKAGE_FOLDER#"$ROOT/"}/$name"
 }
 
 # Prints the Debian packages of the shared libraries of program $1, in the form of a control file.

@@ -3,20 +3,21 @@
 
 CARGO_DENY_VERSION=0.20.2
 
-# Puts this version of cargo-deny on PATH. Compiles it if neither PATH nor the cache has it.
+# Puts this version of cargo-deny on PATH. Compiles it if neither PATH nor the cache has it, or skips the check.
 use_cargo_deny() {
   local folder=$CACHE/tools/cargo-deny-$CARGO_DENY_VERSION
   if [[ "$(cargo-deny --version 2>/dev/null)" == "cargo-deny $CARGO_DENY_VERSION" ]]; then
     return 0
   fi
   if [[ ! -x $folder/bin/cargo-deny ]]; then
-    say "compiling cargo-deny $CARGO_DENY_VERSION: about 3 minutes on two cores, once"
+    [[ -n $INSTALLS_ALL ]] || skip "needs cargo-deny $CARGO_DENY_VERSION"
+    say "compiling cargo-deny $CARGO_DENY_VERSION: about 2 minutes on two cores, once"
     install_tool "$folder" cargo-deny "$CARGO_DENY_VERSION"
   fi
   PATH=$folder/bin:$PATH
 }
 
-# Installs version $3 of crate $2 into folder $1, by rename. It is hardly optimised, because compiling takes
+# Installs version $3 of crate $2 into folder $1, by rename. It is not optimised, because compiling takes
 # far longer than the checks.
 install_tool() (
   local folder=$1 crate=$2 version=$3 scratch
@@ -26,7 +27,7 @@ install_tool() (
   trap "rm -rf '$scratch'" EXIT
   cd "$scratch" || exit
   unset RUSTFLAGS CARGO_TARGET_DIR
-  export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
+  export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
   export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=symbols
   cargo install --quiet --locked --no-default-features "$crate@$version" --root "$scratch/root" \
     --target-dir "$scratch/target" >&2 || die "could not install $crate $version"
