@@ -18,6 +18,7 @@ mod dev;
 mod guardian;
 mod guardian_fencing;
 mod guardian_service;
+mod installed;
 mod instances;
 mod keepers;
 mod limits;

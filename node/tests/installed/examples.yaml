@@ -1,0 +1,89 @@
+# Each file of examples/, unchanged. table.rs describes this file.
+
+--- # specs/build-and-test.yaml
+#$ cp -r node/tests/installed/project "$DIR/"
+#$ on s1 sh -ec "cd $DIR/project; git init -qb main; git add .; git -c user.name=Ann -c user.email=ann@example.com commit -qm Sum; git update-server-info"
+#$ cp "$DIR"/project/.git/info/refs{,'?service=git-upload-pack'}
+#$ prints 'all tests passed' request build-and-test "url=http://10.0.0.1:8000/$ID/project/.git"
+
+--- # specs/test.yaml
+#$ request test sleepTime=10
+
+--- # specs/release.yaml
+#$ request release version=1.2.3 "chat=http://10.0.0.1:8000/$ID/chat"
+#$ grep 'release 1.2.3: COMPLETE' "$DIR/chat"
+#$ get "$(endpoint shop)"
+#$ capstan lrp rm shop
+
+--- # specs/release-with-approval.yaml
+#$ id=$(detach release-with-approval version=1.2.3)
+#$ await capstan request approve "$id"
+#$ capstan request wait "$id"
+
+--- # specs/notify.yaml
+#$ request notify "url=http://10.0.0.1:8000/$ID/chat" text=hello
+#$ grep hello "$DIR/chat"
+
+--- # specs/wait-until-healthy.yaml
+#$ id=$(detach wait-until-healthy "url=http://10.0.0.1:8000/$ID/health" settleTime=10)
+#$ await test -e "$DIR/health.head"
+#$ touch "$DIR/health"
+#$ capstan request wait "$id"
+
+--- # specs/fetch-artifact.yaml
+#$ seq 1000 >"$DIR/from"
+#$ request fetch-artifact "url=file://$DIR/from" "to=$DIR/to" "sha256=$(sha256sum <"$DIR/from" | cut -c-64)"
+#$ cmp "$DIR"/{from,to}
+
+--- # specs/pack-logs.yaml
+#$ seq 1000 >"$DIR/a.log"
+#$ request pack-logs "dir=$DIR"
+#$ prints a.log tar -tf "$DIR.logs.tar.gz"
+
+--- # specs/pack-many-logs.yaml
+#$ for name in web db; do mkdir "$DIR/$name"; seq 1000 >"$DIR/$name/a.log"; done
+#$ request pack-many-logs "dirs:=[\"$DIR/web\", \"$DIR/db\"]"
+#$ ls "$DIR"/{web,db}.logs.tar.gz
+
+--- # specs/pack-log-tree.yaml
+#$ for name in web db; do mkdir "$DIR/$name"; seq 1000 >"$DIR/$name/a.log"; done
+#$ request pack-log-tree "root=$DIR"
+#$ ls "$DIR"/{web,db}.logs.tar.gz
+
+--- # specs/rotate-logs.yaml
+#$ mkdir -m 777 "$DIR/web"; seq 1000 >"$DIR/web/a.log"
+#$ request rotate-logs "dir=$DIR/web" action=move
+#$ test ! -e "$DIR/web/a.log"
+
+--- # lrps/clock.yaml
+#$ capstan lrp apply examples/lrps/clock.yaml
+#$ await prints UTC capstan lrp logs clock
+#$ capstan lrp rm clock
+
+--- # lrps/hello.yaml
+#$ capstan lrp desire examples/lrps/hello.yaml
+#$ await json '.endpoints | length == 2' endpoints hello
+#$ get "$(endpoint hello)"
+#$ capstan lrp rm hello
+
+--- # lrps/web.yaml
+#$ capstan lrp apply examples/lrps/web.yaml
+#$ get "$(endpoint web)"
+
+--- # specs/deploy-blue-green.yaml
+#$ capstan lrp apply examples/lrps/web.yaml
+#$ request deploy-blue-green blue=web lrp:='{"run": "python3 -m http.server $PORT -d /usr", "ports": [8080], "health": {"http": "/"}, "update": {"at_once": 2, "healthy_for": "1s"}}'
+#$ prints share/ get "$(endpoint web)"
+#$ capstan lrp rm web
+
+--- # stack/compose.yaml
+#$ export DB_PASSWORD=not-a-real-one
+#$ capstan compose -f examples/stack/compose.yaml up
+#$ await get -X POST "$(endpoint shop-proxy)/orders"
+#$ await prints '^1.t' get "$(endpoint shop-proxy)/orders"
+#$ capstan compose -f examples/stack/compose.yaml down
+
+--- # edge/compose.yaml
+#$ capstan compose -f examples/edge/compose.yaml up
+#$ await prints 'hello from' get -H 'Host: hello.example.com' "$(endpoint edge-proxy)"
+#$ capstan compose -f examples/edge/compose.yaml down

@@ -1,0 +1,131 @@
+# shellcheck shell=bash
+# Functions for the scripts of the rows. Those run in the checkout, with the variables of table.rs. $FILE has the
+# document of the row. $DIR is an empty directory that all machines share, and files.rs serves it at /$ID.
+set -Eeuo pipefail
+exec 2>&1
+trap 'echo "failed: $BASH_COMMAND"' ERR
+
+# Succeeds if a command does, and a line of its output matches the regular expression $1.
+prints() {
+  local output status=0
+  output=$("${@:2}" 2>&1) || status=$?
+  printf '$ %s\n%s\n' "${*:2}" "$output"
+  ((status == 0)) && grep -qE -- "$1" <<<"$output"
+}
+
+# The same for a command that must fail.
+fails() {
+  prints "$1" not "${@:2}"
+}
+
+not() {
+  ! "$@"
+}
+
+# Repeats a command until it succeeds.
+await() {
+  local deadline=$((SECONDS + 120)) output
+  until output=$("$@" 2>&1); do
+    ((SECONDS < deadline)) || { echo "waited too long for $*: $output" && return 1; }
+    sleep 0.5
+  done
+}
+
+# Succeeds if the filter $1 of jq is true for the output of a command of capstan.
+json() {
+  local output
+  output=$(capstan "${@:2}" -o json) || return
+  jq --exit-status "$1" <<<"$output" >/dev/null || { echo "not $1 in $output" && return 1; }
+}
+
+# Runs a request of the type $1 to its end, and prints its log.
+request() {
+  local id status=0
+  id=$(detach "$@") || return
+  capstan request wait "$id" || status=$?
+  capstan request log "$id"
+  return "$status"
+}
+
+# The same for the type of the row.
+start() {
+  request "$ID" "$@"
+}
+
+# Starts a request of the type $1, and prints its id.
+detach() {
+  capstan request start "$@" -o json | jq --raw-output .id
+}
+
+apply() {
+  capstan lrp apply "$FILE" --set update.healthy_for=1s "$@"
+}
+
+# Runs a script in an instance of the row.
+inside() {
+  capstan exec "$ID" -- sh -euxc "$1"
+}
+
+logs() {
+  await prints "$1" capstan lrp logs "$ID" -o json
+}
+
+get() {
+  curl --silent --show-error --fail --max-time 10 "$@"
+}
+
+# Reads a path of the API as the admin.
+api() {
+  get --insecure --header "Authorization: Bearer $(on s1 cat /var/lib/capstan/admin-token)" "https://10.0.0.11:8641$1"
+}
+
+# Prints HOST:PORT of an instance of the LRP $1.
+endpoint() {
+  capstan endpoints "$1" -o json | jq --exit-status --raw-output '.endpoints[0] | "\(.address):\(.port)"'
+}
+
+# Runs each argument as a command line of the previous release.
+previous_cli() {
+  local line words
+  [[ -n ${CAPSTAN_PREVIOUS_PROGRAM-} ]] || return 0
+  for line in "$@"; do
+    read -ra words <<<"$line"
+    prints . "$CAPSTAN_PREVIOUS_PROGRAM" "${words[@]}"
+  done
+}
+
+show_request_in_previous_cli() {
+  local id
+  id=$(capstan request ls --type "$ID" -o json | jq --exit-status --raw-output '.[0].id')
+  previous_cli "request "{show,log}" $id"
+}
+
+# Checks where the LRP or the task of the row runs, shows it in the previous CLI, and deletes it.
+end_process() {
+  if grep -q ^task_guid: "$FILE"; then
+    previous_cli "task ls"
+  else
+    await prints "RUNNING.* $CELL |$CELL .*RUNNING" capstan lrp show "$ID"
+    previous_cli "lrp "{show,history,explain}" $ID" "lrp show $ID -o yaml" "lrp ls"
+    capstan lrp rm "$ID"
+  fi
+}
+
+prepare_cluster() {
+  printf correct-horse | capstan secret put rows/password
+  cp -r examples/specs/* node/tests/installed/specs/* "$SPECS"
+  capstan spec push --yes "$SPECS" >/dev/null
+  capstan lrp apply - <<<'{name: site, image: web, cell: cell-3, network: {name: rows}, update: {healthy_for: 1s}}'
+}
+
+check_cluster() {
+  local machine
+  fails 401 get --insecure https://10.0.0.11:8641/cluster/v1/variables
+  fails 400 get http://10.0.0.11:8641/cluster/v1/variables
+  previous_cli {node,cell,request,trigger,secret,volume,spec,event,token}" ls" "cluster status" audit
+  for machine in s1 s2 s3 w1; do
+    # No process has panicked, and no directory of a try or a workspace is left.
+    not on "$machine" journalctl --quiet --grep 'panicked at|cannot remove|Main process exited'
+    await not prints . on "$machine" ls /var/lib/capstan-work/jobs
+  done
+}

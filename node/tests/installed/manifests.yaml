@@ -1,0 +1,183 @@
+# Each key of manifests. table.rs describes this file.
+
+--- # environment
+run: echo "started with $PASSWORD"; exec sleep 600
+user: app
+env: {WORD: hello}
+secrets: {PASSWORD: rows/password}
+secret_files: {key: rows/password}
+files:
+  - {path: $TOPetc/app.conf, text: workers}
+  - {path: $TOPbin/hook, base64: IyEvYmluL3NoCmVjaG8gaG9va2VkCg==, mode: "0755"}
+health: {command: [test, -r, etc/app.conf], every: 5s, timeout: 1m, retries: 2}
+stop: {within: 1s}
+#$ apply
+#$ logs 'started with \*\*\*'
+#$ inside 'test "$WORD $(cat etc/app.conf) $(bin/hook)" = "hello workers hooked"'
+#$ inside 'test "$PASSWORD $(cat "$CAPSTAN_SECRETS/key")" = "correct-horse correct-horse"'
+#$ prints "^$([[ $KIND == host ]] && echo capstan-work || echo app)$" capstan exec "$ID" -- id -un
+
+--- # storage
+cell: $CELL
+run: echo start >>data/starts; cp data/starts host/; exec sleep 600
+volumes: [{name: $ID, path: $TOPdata}, {host: /run/shared/$ID, path: $TOPhost}]
+stop: {within: 1s}
+#$ capstan volume create "$ID" --cell "$CELL"
+#$ apply
+#$ await test -s "$DIR/starts"
+#$ capstan lrp kill "$ID" 0
+#$ await prints 2 grep -c start "$DIR/starts"
+
+--- # updates
+run: cd "$(mktemp -d)"; echo "$VERSION" >index.html; exec $HTTPD "$PORT"
+env: {VERSION: one}
+label: first
+instances: 2
+ports: [8080]
+health: {http: /, port: 8080}
+start_timeout: 120
+stop: {after: 0s, within: 1s}
+update: {order: start-first, at_once: 2, canaries: 1, promote_after: 1s, healthy_for: 1s, within: 2m, on_failure: revert}
+#$ apply
+#$ prints one get "$(endpoint "$ID")"
+#$ prints canary apply --set env.VERSION=two --set label=second
+#$ await prints 'runs on all 2' apply --set env.VERSION=two --set label=second
+#$ prints two get "$(endpoint "$ID")"
+#$ fails 'back at version 2' apply --set run=/bin/false --set label=third
+#$ prints second capstan lrp history "$ID"
+
+--- # publish
+everywhere: {name: $MACHINE}
+run: cd "$(mktemp -d)"; echo fixed >index.html; exec $HTTPD $FIXED_PORT
+ports: [$FIXED_PORT]
+publish: ["$FIXED_PORT:$FIXED_PORT"]
+health: {tcp: $FIXED_PORT}
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ prints fixed get "$ADDRESS:$FIXED_PORT"
+
+--- # resources
+run: exec sleep 600
+per_cell: 1
+memory_mb: 64
+disk_mb: 32
+cpu_weight: 50
+stop: {within: 1s}
+#$ apply
+#$ # The machines get only the controllers that cgroup v2 has on the host.
+#$ if on "$MACHINE" grep -w memory /sys/fs/cgroup/cgroup.controllers; then
+#$   inside 'cd "/sys/fs/cgroup$(sed -n "s/^0:://p" /proc/self/cgroup)"; grep -x 67108864 memory.max; grep -x 50 cpu.weight'
+#$ else
+#$   prints 'memory would not be limited.*lacks the controller' capstan lrp explain "$ID"
+#$ fi
+#$ prints '64 MiB of memory and 32 MiB of disk' capstan lrp explain "$ID"
+#$ prints 'would find no cell.*per_cell' capstan lrp explain "$ID"
+
+--- # idle
+run: echo done
+restart: on-failure
+#$ apply
+#$ await prints 'idle' capstan lrp show "$ID"
+
+--- # container, needs an image
+container:
+  entrypoint: [sh, -c]
+  args: ["trap 'echo stopped >/out/signal; exit' USR1; exec 3<&0; cat <&3 & wait"]
+  user: root:staff
+  dir: /www
+  hostname: box
+  init: true
+  stdin: true
+  stop_signal: SIGUSR1
+  read_only: true
+  tmpfs: ["/scratch:size=1m"]
+  shm_mb: 8
+  ulimits: {nofile: {soft: 500, hard: 600}}
+  cap_drop: [ALL]
+  cap_add: [CHOWN]
+  no_new_privileges: true
+volumes: [{host: /run/shared/$ID, path: /out}, {host: /run/shared/$ID, path: /in, read_only: true}]
+#$ apply
+#$ inside 'test "$(id -gn) $PWD $(hostname) $(ulimit -Sn) $(ulimit -Hn)" = "staff /www box 500 600"'
+#$ inside 'touch /scratch/new; df /dev/shm | grep 8192; test "$(cat /proc/1/comm)" != sh'
+#$ inside 'grep "^CapEff:.0*1$" /proc/self/status; grep "^NoNewPrivs:.1" /proc/self/status'
+#$ for file in /new /in/new; do fails Read-only inside "touch $file"; done
+#$ await inside 'pidof cat'
+#$ capstan lrp kill "$ID" 0
+#$ await grep stopped "$DIR/signal"
+
+--- # member, needs an image
+run: httpd -f -p 80 -h /www
+network: {name: rows, names: [alias-$ID]}
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ await prints hello capstan exec site -- wget -qO- "http://alias-$ID/"
+#$ prints hello inside 'wget -qO- http://site:8080/'
+
+--- # diego
+process_guid: $ID
+domain: rows
+rootfs: $ROOTFS
+user: app
+annotation: a note
+privileged: false
+log_guid: $ID
+log_source: APP
+metrics_guid: $ID
+routes: {names: [route-$ID]}
+env: [{name: OUTER, value: outer}]
+secrets: {TOKEN: rows/password}
+egress_rules:
+  - {protocol: tcp, destinations: [10.0.0.1], ports: [8000], log: true}
+  - {protocol: udp, destinations: [10.0.0.1], port_range: {start: 1, end: 2}}
+  - {protocol: icmp, destinations: [10.0.0.1], icmp_info: {type: 8, code: 0}}
+setup:
+  serial:
+    log_source: SETUP
+    actions:
+      - download:
+          from: http://10.0.0.1:8000/$ID/app.tgz
+          to: app
+          artifact: the app
+          cache_key: $ID
+          checksum: sha256:CHECKSUM
+          headers: {Authorization: "${TOKEN}"}
+          user: app
+          log_source: DOWNLOAD
+      - try: {action: {timeout: {timeout: 1000000, action: {run: {path: sleep, args: ["600"]}}, log_source: TIMEOUT}}, log_source: TRY}
+      - emit_progress:
+          start_message: sending
+          success_message: sent
+          failure_message_prefix: not sent
+          log_source: PROGRESS
+          action: {upload: {from: app/word, to: "http://10.0.0.1:8000/$ID/uploaded", artifact: the word, user: app, log_source: UPLOAD}}
+action:
+  codependent:
+    actions:
+      - run:
+          path: sh
+          args: [-c, 'echo "$OUTER $INNER $(cat word) $(ulimit -n)"; touch ready; exec sleep 600']
+          dir: app
+          env: [{name: INNER, value: inner}]
+          resource_limits: {nofile: 500}
+          user: app
+          log_source: RUN
+monitor: {parallel: {actions: [{run: {path: test, args: [-e, app/ready]}}]}}
+#$ echo downloaded >"$DIR/word"; tar -czf "$DIR/app.tgz" -C "$DIR" word
+#$ sed -i "s/CHECKSUM/$(sha256sum <"$DIR/app.tgz" | cut -c-64)/" "$FILE"
+#$ apply
+#$ logs 'RUN.*outer inner downloaded 500'
+#$ logs 'PROGRESS.*"sent'
+#$ grep correct-horse "$DIR/app.tgz.head"
+#$ cmp "$DIR"/{word,uploaded}
+#$ for stored in 'a note' "route-$ID" icmp_info; do prints "$stored" capstan lrp show "$ID" -o yaml; done
+
+--- # task
+task_guid: $ID
+run: echo "$(cat $TOPword) ${#PASSWORD} $CF_INSTANCE_IP" >$TOPresult; chmod 600 $TOPresult
+files: [{path: $TOPword, text: done}]
+secrets: {PASSWORD: rows/password}
+result_file: $TOPresult
+completion_callback_url: http://10.0.0.1:8000/$ID/callback
+#$ capstan task create "$FILE"
+#$ await prints "done 13 $ADDRESS" cat "$DIR/callback"

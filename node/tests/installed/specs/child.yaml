@@ -1,0 +1,3 @@
+args: {word: }
+steps:
+  say: echo "the child got $word"

@@ -1,0 +1,195 @@
+# Each key of the steps format. table.rs describes this file. The files in specs/ lie beside each row.
+
+--- # isolation
+description: Shows who runs a step
+steps:
+  who: |
+    echo "$(id -un) on $CAPSTAN_MACHINE_NAME"
+    test ! -r /var/lib/capstan/admin-token
+    test ! -r /etc/capstan/capstan.toml
+    if [ $KIND = image ]; then exec test -e /www/index.html; fi
+    test "$(id -un)" = capstan-work
+    grep -P '^NoNewPrivs:\t1$' /proc/self/status
+    grep -P '^CapEff:\t0+$' /proc/self/status
+#$ prints " on $MACHINE" start
+#$ prints 'Shows who runs a step' api "/ui/start/$ID"
+
+--- # args
+args:
+  version: {pattern: '\d+\.\d+', description: The version}
+  stage: {choices: [staging, production], default: staging}
+  count: {type: number, default: 2}
+steps:
+  script: echo "both=$version $stage" >>"$CAPSTAN_OUTPUT"
+  list: {run: [echo, "${{ steps.script.both }}", "${{ args.count + 1 }}"]}
+#$ prints '1.2 staging 3' start version=1.2
+#$ fails version start version=one
+#$ fails stage start version=1.2 stage=other
+
+--- # surroundings
+files: [tools]
+env: {WORD: outer}
+secrets: {PASSWORD: rows/password}
+secret_files: {key: rows/password}
+shell: sh
+dir: tools
+steps:
+  defaults: |
+    test -z "${BASH_VERSION-}"
+    test "$(./hello.sh) $WORD" = "hello from tools outer"
+    test "$PASSWORD $(cat "$CAPSTAN_SECRETS/key")" = "correct-horse correct-horse"
+    echo "masked: $PASSWORD"
+  own:
+    env: {WORD: inner}
+    secrets: {OTHER: rows/password}
+    secret_files: {other: rows/password}
+    shell: sh -ef
+    dir: .
+    run: |
+      test "$(echo *) $WORD" = "* inner"
+      test -x tools/hello.sh
+      test "$OTHER $(cat "$CAPSTAN_SECRETS/other")" = "correct-horse correct-horse"
+#$ prints 'masked: \*\*\*' start
+
+--- # workspace
+workspace: true
+files: [tools]
+secrets: {PASSWORD: rows/password}
+steps:
+  first: mkdir -m 700 private && echo first >private/log && ln -s private/log log
+  items: {each: [a, b], run: echo item >>log}
+  other_user: {image: web, run: "echo app >>log && mkdir app && echo x >app/file && chmod 500 app"}
+  flaky: {run: "test -e tried || { touch tried; exit 1; }", retry: 1}
+finally:
+  show: tools/hello.sh && echo $(cat log app/file)
+#$ prints 'first item item app x' start
+
+--- # group
+steps:
+  group:
+    workspace: true
+    steps:
+      write: echo kept >file
+      read: cat file
+  outside: test ! -e file
+  elsewhere: {where: {name: s3}, run: test "$CAPSTAN_MACHINE_NAME" = s3}
+#$ prints kept start
+
+--- # order
+steps:
+  gate: {approve: Continue?}
+  early: {needs: [], run: echo early bird}
+  skipped: {if: steps.early.stdout == 'worm', run: exit 1}
+  tolerated: {run: exit 1, continue_on_error: true}
+  pause: {sleep: 10ms}
+  child: {request: child, with: {word: "${{ steps.skipped.state }} ${{ steps.tolerated.state }}"}}
+#$ id=$(detach "$ID")
+#$ await prints 'early bird' capstan request log "$id"
+#$ await capstan request approve "$id"
+#$ capstan request wait "$id"
+#$ prints 'the child got SKIPPED FAIL' capstan request log "$id"
+
+--- # items
+steps:
+  machines: {everywhere: {name: [$MACHINE, s3]}, skip_down: true, run: test "$item" = "$CAPSTAN_MACHINE_NAME"}
+  items: {each: [1, 2], parallel: 1, fail_fast: false, run: 'echo "item $item"; test "$item" = 2'}
+#$ fails 'item 2' start
+
+--- # retries
+steps:
+  flaky:
+    run: test "$CAPSTAN_TRY" = 3
+    retry: {times: 2, wait: 10ms, backoff: 2, wait_max: 15ms}
+    idempotent: true
+  slow: {run: sleep 600, timeout: 2s}
+finally:
+  report: [echo, "${{ steps.flaky.state }} ${{ steps.slow.state }}"]
+#$ fails 'COMPLETE FAIL' start
+
+--- # deadline
+timeout: 2s
+steps:
+  slow: sleep 600
+finally:
+  report: [echo, "ended as ${{ request.state }}"]
+#$ fails 'ended as FAIL' start
+
+--- # limits
+args: {host: , disk: }
+limit: {max: 1, by: [host]}
+priority: 7
+steps:
+  hold: {run: sleep 600, lock: {name: $ID, max: 1, by: [disk]}}
+#$ holder=$(detach "$ID" host=a disk=a)
+#$ await prints 'hold .*RUNNING' capstan request show "$holder"
+#$ limited=$(detach "$ID" host=a disk=b) locked=$(detach "$ID" host=b disk=a)
+#$ await prints "limit.*$holder" capstan request show "$limited"
+#$ await prints "lock.*$holder" capstan request show "$locked"
+#$ capstan request stop "$holder"
+#$ for id in "$limited" "$locked"; do await prints 'hold .*RUNNING' capstan request show "$id"; capstan request stop "$id"; done
+
+--- # acl
+acl: [{role: starter, ops: [start]}, {role: oncall, admin: true}]
+steps:
+  who: [echo, "started by ${{ request.user }}"]
+#$ as() { CAPSTAN_TOKEN=$(capstan token create --name "$1-$ID" --role "$1,read" -o json | jq -r .token) "${@:2}"; }
+#$ prints 'started by starter' as starter start
+#$ prints 'started by oncall' as oncall start
+#$ fails ACL as guest start
+
+--- # http
+steps:
+  put:
+    http:
+      method: PUT
+      url: http://10.0.0.1:8000/$ID/ticket
+      headers: {Authorization: "Bearer ${{ secrets.TOKEN }}"}
+      body: {title: release}
+      expected_status: 201
+      timeout: 1m
+    secrets: {TOKEN: rows/password}
+  get: {http: "http://10.0.0.1:8000/$ID/ticket"}
+  show: [echo, "the title is ${{ steps.get.json.title }}"]
+#$ prints 'the title is release' start
+#$ grep 'Bearer correct-horse' "$DIR/ticket.head"
+
+--- # plugin
+args: {sum: }
+steps:
+  fetch: {uses: fetch-file, with: {url: "http://10.0.0.1:8000/$ID/from", to: /run/shared/$ID/to, sha256: "${{ args.sum }}"}}
+#$ echo content >"$DIR/from"
+#$ start "sum=$(sha256sum <"$DIR/from" | cut -c-64)"
+#$ prints capstan-work on "$MACHINE" stat -c %U "$DIR/to"
+
+--- # apply
+steps:
+  build: echo 1.2
+  deploy:
+    apply: {file: idle.manifest, set: {name: $ID, rootfs: "$ROOTFS", cell: $CELL, env.VERSION: "${{ steps.build.stdout }}"}}
+#$ start
+#$ inside 'test "$VERSION" = 1.2'
+#$ capstan lrp rm "$ID"
+
+--- # network, needs an image
+network: rows
+steps:
+  member: wget -qO- http://site:8080/
+  stranger: {network: other, run: "! wget -T 2 -qO- http://site:8080/"}
+#$ prints hello start
+
+--- # triggers
+args: {cause: }
+schedule: {cron: "@yearly", args: {cause: schedule}}
+triggers:
+  minutely: {cron: "* * * * *", zone: Europe/Berlin, overlap: wait, late: 10m, args: {cause: cron}}
+  hook: {webhook: rows/password, if: body.wanted, args: {cause: "${{ body.cause }}"}}
+  next: {after: request/isolation-$MACHINE-$KIND, state: COMPLETE, args: {cause: after}}
+steps:
+  say: echo "$cause"
+#$ hook() { get --insecure -H 'Authorization: Bearer correct-horse' -d "$1" "https://10.0.0.13:8641/cluster/v1/hooks/$ID/hook"; }
+#$ hook '{"wanted": false, "cause": "unwanted"}'
+#$ hook '{"wanted": true, "cause": "hook"}'
+#$ capstan trigger run "$ID/schedule"
+#$ for cause in schedule hook after cron; do await prints COMPLETE capstan request ls --type "$ID" --arg "cause=$cause"; done
+#$ json 'length == 0' request ls --type "$ID" --arg cause=unwanted
+#$ capstan trigger pause "$ID/minutely"
