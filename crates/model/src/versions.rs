@@ -20,8 +20,10 @@ pub const UPDATES: u32 = 3;
 /// A budget for State, [added fields](crate::encoding::added), steps, secrets, locks, triggers, containers,
 /// volumes, labels and workers.
 pub const BUDGETS: u32 = 4;
+/// Everything that Capstan 0.3.0 cannot read. It is not released, so its formats may still change.
+pub const V5: u32 = 5;
 /// The newest version that this program knows.
-pub const NEWEST: u32 = BUDGETS;
+pub const NEWEST: u32 = V5;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
 /// then each node can go back to its older program.

@@ -43,12 +43,14 @@ fn old_program(variable: &str) -> Option<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_final() {
+async fn slow_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_final() {
     let Some(old) = old_program("CAPSTAN_OLD_PROGRAM") else {
         return capstan_testing::skip("CAPSTAN_OLD_PROGRAM does not name the binary of the first release");
     };
     let plan = Plan { timing: TIMING, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
+    // That release did not isolate work, and an upgrade does not change this.
+    cluster.nodes.iter_mut().for_each(|node| node.is_isolated = false);
     let new = program();
     let writers = Writers::start(&cluster, WRITERS);
     writers.enlarge_values(VALUE_BYTES);
@@ -77,7 +79,7 @@ async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_version_is_fina
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_while_instances_run() {
+async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_while_instances_run() {
     let Some(old) = old_program("CAPSTAN_PREVIOUS_PROGRAM") else {
         return capstan_testing::skip(
             "CAPSTAN_PREVIOUS_PROGRAM does not name the binary of the previous release",
@@ -85,7 +87,7 @@ async fn nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_while_
     };
     let plan = Plan { guardians: true, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
-    cluster.every_status("its version", |status| status.version == Some(versions::UPDATES)).await;
+    cluster.every_status("its version", |status| status.version == Some(versions::BUDGETS)).await;
     let writers = Writers::start(&cluster, WRITERS);
     let beats = Beats::start(&mut cluster, "1", JOBS).await;
     desire(&mut cluster, &serving(3)).await;
@@ -106,7 +108,7 @@ async fn nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_while_
             }
         }
     }
-    finalize(&mut cluster, versions::UPDATES).await;
+    finalize(&mut cluster, versions::BUDGETS).await;
     beats.finish();
     assert_eq!(beats.complete(&mut cluster).await, 0, "a restarting node hands over its jobs");
     assert_eq!(pids(&running(&mut cluster, 3, |_| true).await).await, processes);
