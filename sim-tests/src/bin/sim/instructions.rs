@@ -19,12 +19,13 @@ use clap::ValueEnum;
 use crate::tables;
 
 /// The instructions of all nodes together at the last count: for a write of one client, a write of 64
-/// clients, a job of a small request, and a job of a large one.
+/// clients, a job of a small request, and a job of a large one. They are those of an incremental build with
+/// the profile `dev`.
 const LAST: [(Work, u64); 4] = [
-    (Work::Writes, 794_000),
-    (Work::ParallelWrites, 113_000),
-    (Work::SmallRequests, 267_000),
-    (Work::LargeRequest, 297_000),
+    (Work::Writes, 1_059_000),
+    (Work::ParallelWrites, 163_000),
+    (Work::SmallRequests, 353_000),
+    (Work::LargeRequest, 409_000),
 ];
 /// The check fails if one of these numbers has grown by more than this. Other compilers and processors may
 /// change them a little.
