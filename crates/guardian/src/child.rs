@@ -315,7 +315,11 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
         removes_scratch: matches!(spec.key, ProcessKey::Try(_)),
         directory: spec.directory.clone().unwrap_or_default().into(),
         user: user.unwrap_or_default().into(),
-        isolation: if user.is_some() { Isolation::Job } else { Isolation::None },
+        isolation: if user.is_some() {
+            Isolation::Job { status: defaults.status_file(spec).into() }
+        } else {
+            Isolation::None
+        },
         withheld: defaults.withheld.unless(spec.serves_containers),
         cgroup_procs: Vec::new(),
         program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),

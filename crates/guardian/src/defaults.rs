@@ -71,6 +71,13 @@ impl ProcessDefaults {
         if geteuid().is_root() { Some(named) } else { self.work.as_ref().map(|work| &*work.user) }
     }
 
+    /// The status file of an isolated job exists before the job, whose directory must be empty. A container works in
+    /// another directory, and needs a file that all users may write and that no others can reach.
+    pub(crate) fn status_file(&self, spec: &StartSpec) -> PathBuf {
+        let [inside, beside] = scratch::status_files(self.jobs_in(), &spec.key);
+        if self.user_of_job(spec).is_some() && !spec.serves_containers { beside } else { inside }
+    }
+
     /// The environment of a job's process. If two variables have the same name, the later one counts.
     pub(crate) fn environment_of_job(
         &self,
@@ -90,7 +97,7 @@ impl ProcessDefaults {
         set("CAPSTAN_NODE_ID", incarnation.node.to_string().into());
         set("CAPSTAN_INCARNATION", incarnation.to_string().into());
         set("CAPSTAN_RESULT", scratch::result_file(self.jobs_in(), &spec.key).into());
-        set("CAPSTAN_STATUS", scratch::status_file(self.jobs_in(), &spec.key).into());
+        set("CAPSTAN_STATUS", self.status_file(spec).into());
         if let ProcessKey::Try(key) = &spec.key {
             set("CAPSTAN_REQUEST_ID", key.request.to_string().into());
             set("CAPSTAN_JOB_ID", key.job.to_string().into());

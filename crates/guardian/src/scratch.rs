@@ -20,7 +20,7 @@ use nix::fcntl::OFlag;
 use crate::{clock::BootTime, protocol::key::ProcessKey};
 
 pub(crate) const RESULT: &str = "result";
-pub(crate) const STATUS: &str = "status";
+const STATUS: &str = "status";
 
 /// The folder of all scratch folders.
 pub fn root(data: &Path) -> PathBuf {
@@ -100,9 +100,11 @@ pub fn result_file(data: &Path, key: &ProcessKey) -> PathBuf {
     folder(data, key).join(RESULT)
 }
 
-/// The file that `CAPSTAN_STATUS` names. A process may append lines to it.
-pub fn status_file(data: &Path, key: &ProcessKey) -> PathBuf {
-    folder(data, key).join(STATUS)
+/// The two places of the file that `CAPSTAN_STATUS` names: in the scratch folder, and beside it. A process may append
+/// lines to it.
+pub fn status_files(data: &Path, key: &ProcessKey) -> [PathBuf; 2] {
+    let folder = folder(data, key);
+    [folder.join(STATUS), folder.with_added_extension(STATUS)]
 }
 
 #[cfg(test)]

@@ -236,9 +236,9 @@ impl Executor for HostExecutor {
     }
 
     fn status(&self, key: ProcessKey) -> BoxFuture<'static, Option<String>> {
-        let path = scratch::status_file(self.shared.jobs_in(), &key);
-        async move { spawn_blocking(move || result_file::last_status(&path).ok().flatten()).await.ok().flatten() }
-            .boxed()
+        let paths = scratch::status_files(self.shared.jobs_in(), &key);
+        let read = move || paths.iter().rev().find_map(|path| result_file::last_status(path).ok().flatten());
+        async move { spawn_blocking(read).await.ok().flatten() }.boxed()
     }
 
     fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>> {

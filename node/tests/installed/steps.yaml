@@ -5,6 +5,7 @@ description: Shows who runs a step
 steps:
   who: |
     echo "$(id -un) on $CAPSTAN_MACHINE_NAME"
+    test -z "$(ls -A)"
     test ! -r /var/lib/capstan/admin-token
     test ! -r /etc/capstan/capstan.toml
     if [ $KIND = image ]; then exec test -e /www/index.html; fi
@@ -119,14 +120,14 @@ args: {host: , disk: }
 limit: {max: 1, by: [host]}
 priority: 7
 steps:
-  hold: {run: sleep 600, lock: {name: $ID, max: 1, by: [disk]}}
+  hold: {run: echo holding >>"$CAPSTAN_STATUS"; sleep 600, lock: {name: $ID, max: 1, by: [disk]}}
 #$ holder=$(detach "$ID" host=a disk=a)
-#$ await prints 'hold .*RUNNING' capstan request show "$holder"
+#$ await prints holding capstan request show "$holder"
 #$ limited=$(detach "$ID" host=a disk=b) locked=$(detach "$ID" host=b disk=a)
 #$ await prints "limit.*$holder" capstan request show "$limited"
 #$ await prints "lock.*$holder" capstan request show "$locked"
 #$ capstan request stop "$holder"
-#$ for id in "$limited" "$locked"; do await prints 'hold .*RUNNING' capstan request show "$id"; capstan request stop "$id"; done
+#$ for id in "$limited" "$locked"; do await prints holding capstan request show "$id"; capstan request stop "$id"; done
 
 --- # acl
 acl: [{role: starter, ops: [start]}, {role: oncall, admin: true}]

@@ -42,12 +42,14 @@ pub(crate) struct Plan {
 }
 
 /// Whether a program is isolated from its node ([`crate::work`]).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Isolation {
     None,
     Instance,
-    /// The node reads the status and the result in its scratch folder.
-    Job,
+    /// The node reads this status file, and the result in the scratch folder.
+    Job {
+        status: OsString,
+    },
 }
 
 impl Plan {
@@ -56,11 +58,11 @@ impl Plan {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.scratch)?;
         let Some(user) = user.filter(|user| !user.uid.is_root()) else { return Ok(()) };
         let owner = Some(user.uid.as_raw());
-        if self.isolation != Isolation::Job {
+        let Isolation::Job { status } = &self.isolation else {
             return chown(&self.scratch, owner, Some(user.gid.as_raw()));
-        }
+        };
         // Both keep the group of the node, which reads the status while the job runs.
-        let status = File::create_new(Path::new(&self.scratch).join(scratch::STATUS))?;
+        let status = File::create_new(status)?;
         status.set_permissions(Permissions::from_mode(0o640))?;
         fchown(&status, owner, None)?;
         fs::set_permissions(&self.scratch, Permissions::from_mode(0o750))?;
@@ -71,10 +73,10 @@ impl Plan {
     /// removed instead. Most jobs write no files, and the node would need another thread to find that out.
     pub(super) fn release_scratch(&self) -> bool {
         let folder = Path::new(&self.scratch);
-        if self.isolation == Isolation::Job {
+        if let Isolation::Job { status } = &self.isolation {
             // The node reports a result that it cannot read.
             let _ = hand_back(folder);
-            let _ = fs::remove_file(folder.join(scratch::STATUS));
+            let _ = fs::remove_file(status);
         }
         self.removes_scratch && fs::remove_dir(folder).is_ok()
     }
