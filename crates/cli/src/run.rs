@@ -157,10 +157,17 @@ pub(crate) async fn run(
             followed => followed,
         }
     };
-    tokio::select! {
+    let ended = tokio::select! {
         followed = follow => followed,
         stopped = stop => stopped,
-    }
+    };
+    ended.map_err(|failure| match failure {
+        // That exit code would invite a second start.
+        Failure::Message(message) if message.exit == Exit::Unavailable => {
+            Failure::new(Exit::Unknown, message.text, format!("capstan request wait {}", request.id))
+        }
+        other => other,
+    })
 }
 
 /// Whether the command runs under `nohup`. SIGHUP is the lowest bit of the mask.

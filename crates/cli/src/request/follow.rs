@@ -238,6 +238,13 @@ impl Follower<'_> {
                 self.is_log_old = true;
                 Ok(())
             }
+            // The caller waits for the result of the request, which another server can give.
+            Next::Broken(_) if self.log.is_run => {
+                self.tries.remove(&followed.key);
+                self.is_log_old = true;
+                let name = escape::line(&followed.name);
+                self.note_wait(format!("reconnecting to the output of {name}; its lines may repeat"), console)
+            }
             Next::Broken(error) => {
                 let next = format!("capstan request log {} --follow", self.log.id);
                 Err(Failure::from(error).suggesting(next))
