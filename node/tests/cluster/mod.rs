@@ -67,4 +67,5 @@ mod volumes;
 mod worker_secrets;
 mod workers;
 mod workers_behind_nat;
+mod workspaces;
 mod writers;

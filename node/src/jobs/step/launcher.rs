@@ -121,11 +121,19 @@ fn prepare_directory(launch: &Launch, scratch: &Path) -> Result<(PathBuf, PathBu
         }
         Ok(())
     };
-    if !top.exists() {
+    // Tells a deleted workspace from a new one.
+    let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
+    if !used.as_deref().is_some_and(Path::exists) {
         // Steps of a workspace may start side by side. The first complete directory wins.
         let new = scratch.join("new");
         let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
+        let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
         written.map_err(|error| format!("cannot write the files of the step: {error}"))?;
+    }
+    if top.is_symlink() || !top.join(".").is_dir() {
+        return Err(
+            "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
+        );
     }
     let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
     if !directory.is_dir() {
