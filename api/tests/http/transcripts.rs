@@ -428,6 +428,7 @@ fn masked(body: &str) -> String {
         shown.push_str(match text {
             _ if is_time || is_nanos => "<time>",
             _ if before.ends_with("is at index ") => "<index>",
+            _ if before == ",\"index\":" && from[text.len()..].starts_with(",\"at\":") => "<index>",
             _ => event_id.as_deref().unwrap_or(text),
         });
         rest = &from[text.len()..];
