@@ -10,6 +10,7 @@ mod liveness;
 mod members;
 mod mutants;
 mod pipelines;
+mod planted;
 mod scenarios;
 mod streams;
 mod updates;

@@ -17,6 +17,6 @@ fn bugs_in_pipelines_are_caught() {
     let names = ["stop-misses-child", "limit-leaks", "sealed-with-dropped-key", "pending-trigger-lost"];
     for name in names {
         let mutant = mutants::find(name).expect("it is in the table");
-        assert!(PIPELINE_SEEDS.take(20).any(|seed| violated(Some(mutant), seed).is_some()), "{name}");
+        crate::planted::assert_caught_in(PIPELINE_SEEDS.take(20), mutant);
     }
 }

@@ -6,7 +6,7 @@ use capstan_model::{ids::Incarnation, versions::UPDATES};
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_sim_tests::{
     faults::{Fault, OperatorFault, Planned, Target},
-    mutants::{self, hunt::violated},
+    mutants,
     plan::Plan,
     restart_load::{Mishap, RestartLoad},
     rollout_load::RolloutLoad,
@@ -77,8 +77,8 @@ fn updates_in_a_calm_cluster_do_what_their_plans_say() {
 
 fn assert_caught(name: &str, seeds: [u64; 2]) {
     let mutant = mutants::find(name).expect("it is in the table");
-    let mut seeds = (0..5).flat_map(|turn| seeds.map(|seed| turn * TURN + seed));
-    assert!(seeds.any(|seed| violated(Some(mutant), seed).is_some()), "{name} is not caught");
+    let seeds = (0..5).flat_map(|turn| seeds.map(|seed| turn * TURN + seed));
+    crate::planted::assert_caught_in(seeds, mutant);
 }
 
 #[test]

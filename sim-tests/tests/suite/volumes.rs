@@ -15,6 +15,6 @@ fn runs_with_volumes_violate_nothing() {
 #[test]
 fn bugs_in_volumes_and_images_are_caught() {
     for mutant in mutants::all().filter(|mutant| mutant.area == Area::Container) {
-        assert!(VOLUME_SEEDS.take(40).any(|seed| violated(Some(mutant), seed).is_some()), "{}", mutant.name);
+        crate::planted::assert_caught_in(VOLUME_SEEDS.take(40), mutant);
     }
 }

@@ -31,7 +31,7 @@ fn runs_with_workers_violate_nothing() {
 #[test]
 fn bugs_in_workers_and_their_gateways_are_caught() {
     for mutant in mutants::usual().filter(|mutant| mutant.area == Area::Workers) {
-        assert!(WORKER_SEEDS.take(40).any(|seed| violated(Some(mutant), seed).is_some()), "{}", mutant.name);
+        crate::planted::assert_caught_in(WORKER_SEEDS.take(40), mutant);
     }
 }
 
