@@ -22,7 +22,7 @@ async fn a_run_outlives_the_server_of_its_caller_but_not_its_workspace() {
     for damage in ["rmdir $PWD", "rmdir $PWD; ln -s / $PWD", "chmod 0 ."] {
         begin_with(damage);
         let ran = user.run(&run).await;
-        assert!(ran.code == 1 && ran.err.contains("an earlier step has deleted"), "{damage}: {ran:?}");
+        assert!(ran.code == 1 && ran.out.contains("an earlier step has deleted"), "{damage}: {ran:?}");
     }
 
     begin_with(&format!(
