@@ -58,6 +58,18 @@ async fn everything_dies_with_the_node() {
 }
 
 #[tokio::test]
+async fn a_node_that_fails_to_start_spares_the_one_that_has_its_directory() {
+    let mut second = World::unbegun();
+    let (socket, mut guardian) = helpless_node(second.folder.path(), FAMILY);
+    let pids = family(second.folder.path()).await;
+    second.executor.shut_down().await.unwrap();
+    assert!(matches!(second.next_event().await, ExecEvent::Gone));
+    assert!(pids.iter().all(|pid| is_alive(*pid)));
+    drop(socket);
+    assert!(guardian.wait().unwrap().success());
+}
+
+#[tokio::test]
 async fn everything_dies_with_the_lease() {
     let mut world = World::new().await;
     world.start(script(1, FAMILY)).await;

@@ -80,6 +80,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Known {
     node: NodeId,
+    /// Until then, the data directory and its processes may belong to another node.
+    has_begun: bool,
     /// Each with whether its scratch folder stays.
     calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
     /// Every process that has not ended, with the words for its outcome.
@@ -312,6 +314,7 @@ impl Executor for HostExecutor {
 impl Shared {
     async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
         self.known().node = incarnation.node;
+        self.known().has_begun = true;
         self.client.begin(incarnation, keeps).await
     }
 
@@ -470,8 +473,9 @@ impl Shared {
             // The instances continue. If their processes seemed to end now, this node would report crashes.
             return self.known().calls.clear();
         }
-        let data = self.data.clone();
-        match spawn_blocking(move || kill_marked(&data)).await.map_err(io::Error::other) {
+        let (data, has_begun) = (self.data.clone(), self.known().has_begun);
+        let kill = move || if has_begun { kill_marked(&data) } else { Ok(0) };
+        match spawn_blocking(kill).await.map_err(io::Error::other) {
             Ok(Ok(0)) => {}
             Ok(Ok(killed)) => tracing::error!(killed, "killed the processes of the dead guardian"),
             Ok(Err(error)) | Err(error) => {
