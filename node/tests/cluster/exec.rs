@@ -114,7 +114,9 @@ impl Stage {
     }
 
     async fn a_terminal_passes_keys_and_sizes(&self) {
-        let script = "trap 'stty size' WINCH; trap 'exit 3' INT; stty size; read word; echo got $word $TERM; \
+        // crun sets the first size while the program starts. That SIGWINCH would interrupt `read`.
+        let script = "until stty size 2>&1 | grep -q '^[1-9]'; do sleep 0.1; done; \
+                      trap 'stty size' WINCH; trap 'exit 3' INT; stty size; read word; echo got $word $TERM; \
                       while :; do sleep 0.1; done";
         let mut terminal = Terminal::start(self.exec(&[], script));
         terminal.shows("30 100").await;
@@ -161,8 +163,10 @@ impl Terminal {
 
     async fn shows(&mut self, text: &str) {
         until(text, async || {
+            let before = self.shown.len();
             // It fails when there is nothing more to read.
             let _ = self.master.read_to_string(&mut self.shown);
+            eprint!("{}", self.shown[before..].escape_debug());
             let is_shown = self.shown.contains(text);
             assert!(is_shown || self.client.try_wait().unwrap().is_none(), "{}", self.shown);
             is_shown.then_some(())
