@@ -63,6 +63,8 @@ async fn the_pages_of_a_request_with_10_000_jobs_are_small() {
 
     client.stop_request(&id).await.unwrap();
     world.ended(&id).await;
+    // The node may have closed the idle connection meanwhile.
+    page.wire = Wire::to(world.cluster.nodes[0].http);
     for ((name, query), bytes) in queries.iter().zip(&mut largest) {
         let mut shortest = f64::MAX;
         for _ in 0..READS {
