@@ -77,8 +77,6 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
-    /// Held while the node records a webhook call without a proof.
-    pub(crate) unproved_hook: tokio::sync::Mutex<()>,
     specs: SpecsInUse,
 }
 
@@ -88,7 +86,6 @@ impl Context {
             streams: Streams::new(parts.heartbeat_after),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
-            unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),
             parts,
         }

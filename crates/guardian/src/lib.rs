@@ -72,7 +72,7 @@ pub mod lease;
 mod link;
 mod lock;
 mod log;
-pub mod memory_file;
+mod memory_file;
 pub mod network;
 pub mod notify;
 pub mod output;

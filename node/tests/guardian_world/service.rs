@@ -127,7 +127,6 @@ impl Service {
             place: ProcessPlacement::Inside { network: None },
             step,
             serves_containers: false,
-            launch: None,
         }
     }
 

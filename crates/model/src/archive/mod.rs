@@ -28,7 +28,7 @@ pub(crate) use self::trim::trim;
 pub use self::{
     by_id::{is_retried, requests_by_id},
     extras::{Extras, extras, finished_for_retry, terms},
-    family::{EarlierChildren, descendants, holder, retry_of_child},
+    family::{descendants, earlier_child, holder},
     filter::Filter,
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},

@@ -5,13 +5,12 @@
 //! So retries, timeouts and conditions work the same for every kind of step
 //! (`docs/design/adr/0038-steps-are-frames.md`).
 //!
-//! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
+//! * `expression`, `template`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
 //! * `placement`: the machines on which steps run.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 
 mod args;
-mod body;
 mod build;
 mod chain;
 mod expression;
@@ -35,12 +34,11 @@ pub(crate) use self::{
 };
 pub use self::{
     args::{ArgRules, ArgType},
-    body::FORM_TYPE,
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
-    expression::{Expression, ExpressionError, Scope, WITHHELD},
+    expression::{Expression, Scope},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun},
-    template::{Data, Template},
-    work::{REQUEST_ID, StepTry, Work, url_of_request},
+    template::{Data, IN_URL, Template},
+    work::{StepTry, Work, url_of_request},
 };
 use crate::{
     encoding::added,
@@ -75,8 +73,7 @@ pub struct Frame {
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     /// The item of the innermost `each` around the frame.
     pub item: Option<JsonText>,
-    /// The outputs of steps outside the frame, as `STEP.OUTPUT`; only those that it reads. Empty since version 5,
-    /// where its steps find them in its ancestors.
+    /// The outputs of steps outside the frame, as `STEP.OUTPUT`; only those that it reads.
     pub outputs: JsonMap,
     /// Whether a caller sent the file with the request.
     pub is_ad_hoc: bool,
@@ -227,24 +224,8 @@ impl Frame {
     }
 
     /// Whether a job is for a machine that `skip_down` leaves out.
-    pub(crate) fn skips(&self, job: JobPlace) -> bool {
+    fn skips(&self, job: JobPlace) -> bool {
         matches!(&self.shape, Shape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
-    }
-
-    /// Whether both have the same steps, as their authors wrote them.
-    pub fn has_steps_of(&self, other: &Self) -> bool {
-        let written = |frame: &Self| {
-            let mut steps = frame.steps.clone();
-            // The builder adds what job types say of themselves.
-            steps.iter_mut().for_each(|step| step.change_all(&mut |step| step.idempotent = false));
-            // A `request` step may shorten this timeout.
-            steps
-                .iter_mut()
-                .take(usize::from(frame.shape == Shape::Guarded))
-                .for_each(|all| all.timeout = None);
-            (steps, frame.workspace == Workspace::None)
-        };
-        written(self) == written(other)
     }
 
     /// Whether any step runs in an image.

@@ -1,13 +1,11 @@
 //! Commands and events about triggers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Missed, Pending, Trigger, When};
-use crate::{
-    ids::RequestId, spec_store::SpecsId, time::Timestamp, versions, workflow::command::CreateWithTerms,
-};
+use crate::{ids::RequestId, spec_store::SpecsId, time::Timestamp, workflow::command::CreateWithTerms};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,13 +25,6 @@ pub enum TriggerCommand {
     Resume {
         trigger: Arc<str>,
         next: Option<Timestamp>,
-    },
-    /// Records a call of a webhook that has started no request.
-    NoteDelivery {
-        trigger: Arc<str>,
-        /// That of the response.
-        status: u16,
-        reason: Arc<str>,
     },
 }
 
@@ -88,8 +79,6 @@ pub enum TriggerEvent {
     /// It gets the next number.
     Queued(Arc<Pending>),
     Served(u64),
-    /// The new counts of all cascades.
-    Counted(Arc<BTreeMap<u64, u32>>),
     Fired {
         name: Arc<str>,
         request: RequestId,
@@ -99,7 +88,6 @@ pub enum TriggerEvent {
         name: Arc<str>,
         missed: Missed,
         earlier: Vec<Arc<str>>,
-        cascade: Option<u64>,
     },
 }
 
@@ -108,11 +96,7 @@ impl TriggerCommand {
         match self {
             Self::Declare { .. } => true,
             Self::Fire(fire) => matches!(fire.cause, Cause::Due { .. } | Cause::End(_)),
-            Self::Pause { .. } | Self::Resume { .. } | Self::NoteDelivery { .. } => false,
+            Self::Pause { .. } | Self::Resume { .. } => false,
         }
-    }
-
-    pub(crate) fn since(&self) -> u32 {
-        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::BUDGETS }
     }
 }

@@ -283,7 +283,6 @@ impl HostDriver {
             place: ProcessPlacement::Inside { network: None },
             step: None,
             serves_containers,
-            launch: None,
         }
     }
 

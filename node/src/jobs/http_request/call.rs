@@ -39,7 +39,7 @@ fn run() -> Result<(), String> {
     let answer = call(&stored, &target)?;
     let status = answer.status();
     copy_body(answer)?;
-    if let Some(path) = std::env::var_os(crate::launch::OUTPUT) {
+    if let Some(path) = std::env::var_os(crate::jobs::step::OUTPUT) {
         let written = std::fs::write(path, format!("status:={}\n", status.as_u16()));
         written.map_err(|error| format!("cannot write the outputs: {error}"))?;
     }
@@ -72,9 +72,7 @@ fn call(stored: &Stored, target: &Target<'_>) -> Result<Response<ureq::Body>, St
     if !stored.expected_status.contains_redirection() {
         let mut last = request;
         let mut redirects = 0;
-        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &answer)
-            .map_err(|error| failed(&error))?
-        {
+        while let Some(next) = redirect::after(&last, &answer).map_err(|error| failed(&error))? {
             if redirects == REDIRECTS_MAX {
                 return Err(failed(&format_args!("redirected more than {REDIRECTS_MAX} times")));
             }

@@ -102,8 +102,6 @@ impl Claims {
             }
             WorkflowEvent::RequestSuspended { .. }
             | WorkflowEvent::HostChanged { .. }
-            | WorkflowEvent::PauseLimited { .. }
-            | WorkflowEvent::FailureNoted { .. }
             | WorkflowEvent::RequestDue { .. }
             | WorkflowEvent::RequestAdmitted { .. }
             | WorkflowEvent::RequestClosing { .. }
