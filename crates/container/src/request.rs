@@ -115,7 +115,7 @@ pub enum BindSource {
     /// The directory that this variable of the launcher names. The container gets a copy of its files in memory.
     CopyOf(String),
     /// A directory of the work user, which the container's user may use too. The last container that ends gives
-    /// its files to the work user. The file system must support POSIX ACLs.
+    /// its files to the work user. The file system must support POSIX ACLs, and the parent must be private.
     Shared(PathBuf),
 }
 

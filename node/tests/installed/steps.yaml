@@ -65,6 +65,19 @@ finally:
   show: tools/hello.sh && echo $(cat log app/file)
 #$ prints 'first item item app x' start
 
+--- # modes
+workspace: true
+steps:
+  make: touch key public team && chmod 600 key && chmod 644 public && chmod 664 team && mkdir -m 700 private
+  both:
+    each: [a, b]
+    image: busybox
+    run: |
+      su app -s /bin/sh -c 'cat public && ! cat key'
+      touch key.$item new.$item && chmod 600 key.$item
+  show: test $KIND = image || test "$(stat -c %a key public team private key.a new.a | xargs)" = '600 644 664 700 600 644'
+#$ start
+
 --- # group
 steps:
   group:

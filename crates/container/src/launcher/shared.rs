@@ -1,54 +1,59 @@
 //! Lends a directory of the work user to containers, with POSIX ACLs; see acl(5).
 //!
 //! Owners stay as they are, so host processes and several containers can use the directory at the same time.
-//! The last container that ends gives the new files to the work user.
+//! The last container that ends gives the new files to the work user, and removes the ACLs.
 
 use std::{
     ffi::OsString,
-    fs::{self, File, Metadata},
+    fs::{self, File, Metadata, Permissions, TryLockError},
     io,
-    os::unix::fs::MetadataExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::Path,
     rc::Rc,
 };
 
-use nix::{
-    fcntl::{FcntlArg, fcntl},
-    libc,
+use rustix::fs::{
+    AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, getxattr, openat, removexattr, setxattr,
 };
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, XattrFlags, chownat, openat, setxattr};
 
 use crate::{channel::path_of, failure::report, userns::CONTAINER_ROOT};
 
 /// The further group of the container's user, to which the directory is open.
 pub(super) const GROUP: u32 = 65_533;
 
-/// A lent directory. Its read lock shows the loan to other launchers.
-pub(super) struct Loan(File);
+const ACCESS: &str = "system.posix_acl_access";
+/// The ACL of the future files of a directory.
+const DEFAULT: &str = "system.posix_acl_default";
+
+/// A lent directory.
+pub(super) struct Loan {
+    dir: File,
+    /// Each loan has a shared lock on it. A step may want to lock the directory itself.
+    parent: File,
+}
 
 impl Loan {
+    /// The parent of `dir` has to keep the other users of the machine out.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        let dir = File::open(dir)?;
-        fcntl(&dir, FcntlArg::F_OFD_SETLK(&lock(libc::F_RDLCK)))?;
+        let (parent, dir) = (File::open(dir.join(".."))?, File::open(dir)?);
+        parent.lock_shared()?;
+        // A program loses its further groups with `su`.
+        dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | 0o005))?;
         grant(&dir, &dir.metadata()?)?;
         // The files of other users stay closed.
         walk(&dir, |file, metadata| drop(grant(file, metadata)))?;
-        Ok(Self(dir))
+        Ok(Self { dir, parent })
     }
 
     fn hand_back(&self) -> io::Result<()> {
-        fcntl(&self.0, FcntlArg::F_OFD_SETLK(&lock(libc::F_UNLCK)))?;
-        let mut other = lock(libc::F_WRLCK);
-        fcntl(&self.0, FcntlArg::F_OFD_GETLK(&mut other))?;
-        if i32::from(other.l_type) != libc::F_UNLCK {
-            return Ok(());
+        self.parent.unlock()?;
+        match self.parent.try_lock() {
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            locked => locked?,
         }
-        walk(&self.0, |file, metadata| {
-            if metadata.uid() != 0 {
-                // This fails for the files of other users of the machine.
-                let _ = chownat(file, "", Some(Uid::ROOT), Some(Gid::ROOT), AtFlags::EMPTY_PATH);
-            }
-        })
+        // This fails for the files of other users of the machine.
+        walk(&self.dir, |file, metadata| drop(revoke(file, metadata)))?;
+        revoke(&self.dir, &self.dir.metadata()?)
     }
 }
 
@@ -60,31 +65,53 @@ impl Drop for Loan {
     }
 }
 
-fn lock(kind: i32) -> libc::flock {
-    libc::flock { l_type: kind as libc::c_short, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 }
-}
-
 /// Gives the work user and [`GROUP`] the rights of the owner, also to the future files of a directory.
 fn grant(file: &File, metadata: &Metadata) -> io::Result<()> {
     if metadata.is_dir() {
-        setxattr(path_of(file), "system.posix_acl_default", &acl(0o755), XattrFlags::empty())?;
+        setxattr(path_of(file), DEFAULT, &acl(0o755), XattrFlags::empty())?;
     }
     if metadata.is_dir() || metadata.is_file() {
-        setxattr(path_of(file), "system.posix_acl_access", &acl(metadata.mode()), XattrFlags::empty())?;
+        setxattr(path_of(file), ACCESS, &acl(plain_mode(file, metadata)), XattrFlags::empty())?;
     }
     Ok(())
 }
 
+/// Makes a file the work user's, with the mode that it would have without [`grant`].
+fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
+    if metadata.uid() != 0 {
+        chownat(file, "", Some(Uid::ROOT), Some(Gid::ROOT), AtFlags::EMPTY_PATH)?;
+    }
+    if !metadata.is_symlink() {
+        // The new owner does not inherit the set-id bits of another.
+        let mode = plain_mode(file, &file.metadata()?);
+        fs::set_permissions(path_of(file), Permissions::from_mode(mode))?;
+        // The file may lack either.
+        let _ = [ACCESS, DEFAULT].map(|name| removexattr(path_of(file), name));
+    }
+    Ok(())
+}
+
+/// The mode of a file without its ACL. With one, the bits of the group show the mask.
+fn plain_mode(file: &File, metadata: &Metadata) -> u32 {
+    let mut acl = [0; 256];
+    let length = getxattr(path_of(file), ACCESS, &mut acl).unwrap_or(0);
+    let mut entries = acl[..length].get(4..).unwrap_or_default().chunks(8);
+    let group = entries.find(|entry| u32::from(entry[0]) == OWNING_GROUP).map_or(0o7, |entry| entry[2]);
+    metadata.mode() & (0o7707 | u32::from(group) << 3)
+}
+
+/// The tag of an ACL's entry for the group of the file.
+const OWNING_GROUP: u32 = 0x04;
+
 /// The format of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
 fn acl(mode: u32) -> Vec<u8> {
-    // The group bits of a file with an ACL are its mask, which must not give the group the right to write.
-    let (owner, group, others) = (mode >> 6 & 0o7, mode >> 3 & 0o5, mode & 0o7);
+    let (owner, group, others) = (mode >> 6 & 0o7, mode >> 3 & 0o7, mode & 0o7);
     let entries = [
         (0x01, owner, 0),
         (0x02, owner, 0),
-        (0x04, group, 0),
+        (OWNING_GROUP, group, 0),
         (0x08, owner, GROUP + CONTAINER_ROOT),
-        (0x10, owner, 0),
+        (0x10, owner | group, 0),
         (0x20, others, 0),
     ];
     let words = entries.into_iter().flat_map(|(tag, permissions, id)| [tag | permissions << 16, id]);
