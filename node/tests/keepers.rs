@@ -65,6 +65,13 @@ async fn a_keeper_passes_nothing_from_one_job_to_the_next() {
 }
 
 #[tokio::test]
+async fn a_job_gets_the_signals_that_its_node_ignores() {
+    let mut world = World::started_after(|_| "trap '' HUP INT QUIT".to_owned()).await;
+    let text = "for name in HUP INT QUIT; do trap \"echo $name\" $name; kill -$name $$; done";
+    assert_eq!(output_of(&mut world, script(1, text)).await, "HUP\nINT\nQUIT\n");
+}
+
+#[tokio::test]
 async fn a_keeper_that_got_an_order_serves_no_other_job() {
     let mut world = World::new().await;
     world.start(script(1, "echo $$ > ../../pid; exec sleep 1000")).await;

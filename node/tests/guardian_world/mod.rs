@@ -73,13 +73,15 @@ impl World {
 
     /// A node that was started with this `HOME`, relative to its data directory.
     pub(crate) async fn with_home(home: &str) -> Self {
+        Self::started_after(|data| format!("export HOME={:?}", data.join(home))).await
+    }
+
+    /// A node that a shell has started after a command, which may name the data directory.
+    pub(crate) async fn started_after(command: impl FnOnce(&Path) -> String) -> Self {
         let world = Self::with_guardian(|data| {
-            let program = data.join("capstan-with-home");
-            let text = format!(
-                "#!/bin/sh\nHOME={:?} exec {:?} \"$@\"\n",
-                data.join(home),
-                env!("CARGO_BIN_EXE_capstan")
-            );
+            let program = data.join("capstan-from-a-shell");
+            let text =
+                format!("#!/bin/sh\n{}\nexec {:?} \"$@\"\n", command(data), env!("CARGO_BIN_EXE_capstan"));
             fs::write(&program, text).unwrap();
             fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
             Guardian::launch_program(&program, data).unwrap()

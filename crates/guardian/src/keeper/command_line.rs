@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     env,
-    ffi::{CString, OsStr, OsString, c_char},
+    ffi::{CString, OsStr, OsString, c_char, c_int},
     os::unix::ffi::OsStringExt,
     ptr,
 };
@@ -13,6 +13,10 @@ use rustix::fs::{FileType, stat};
 
 use super::exec::failed;
 use crate::protocol::{StartFailure, StartStep};
+
+/// A program inherits which signals are ignored. Rust ignores the first, `nohup` the second, and the `&` of a script
+/// the others.
+const OFTEN_IGNORED: [c_int; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, libc::SIGQUIT];
 
 /// Everything that `execve` needs. Only [`CommandLine::new`] allocates.
 pub(super) struct CommandLine {
@@ -76,9 +80,11 @@ impl CommandLine {
     #[expect(unsafe_code, reason = "the safe wrappers allocate")]
     fn execute_at(&self, path: &CString) -> Errno {
         // SAFETY: both arrays end with a null pointer, and their strings live as long as `self`. The default
-        // action of SIGPIPE, which Rust ignores, runs no code.
+        // action of a signal runs no code.
         unsafe {
-            libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+            for signal in OFTEN_IGNORED {
+                libc::signal(signal, libc::SIG_DFL);
+            }
             libc::execvpe(
                 path.as_ptr(),
                 self.arguments.pointers.as_ptr(),
