@@ -16,6 +16,7 @@ use nix::{
     },
     unistd::Pid,
 };
+use tokio::time::timeout;
 
 use crate::guardian_world::{
     FIRST_INCARNATION, PATIENCE, World, helpless_node, is_alive, key, launch, parent_of, pid_in, pid_of,
@@ -84,8 +85,15 @@ async fn everything_dies_with_the_lease() {
     assert!(BootTime::now() < end.after(KILL_MAX));
     assert_eq!(world.executor.start(script(2, "true")).await.unwrap_err(), StartRefused::LeaseOver);
 
+    // Nothing starts until the guardian has reaped all that it killed. A node repeats the start, too.
     world.executor.renew_lease(BootTime::now().after(PATIENCE));
-    assert_eq!(world.run(script(3, "true")).await.end, TryEnd::Complete);
+    let start = async {
+        while let Err(refused) = world.executor.start(script(3, "true")).await {
+            assert_eq!(refused, StartRefused::LeaseOver);
+        }
+    };
+    timeout(PATIENCE, start).await.expect("the new lease has no effect");
+    assert_eq!(world.next_end().await.end, TryEnd::Complete);
 }
 
 #[tokio::test]
