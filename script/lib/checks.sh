@@ -92,6 +92,7 @@ run_checks() {
 
   sed --in-place 's/\x1b\[[0-9;]*m//g' "$output"
   print_slowest "$output"
+  ((${#failed[@]} == 0)) || print_panics "$output"
   if [[ -s $SKIPPED_TESTS_FILE ]]; then
     printf '\n==> skipped, because they cannot run here; --ci installs missing programs\n'
     sort --unique "$SKIPPED_TESTS_FILE"
@@ -109,6 +110,13 @@ run_checks() {
 print_slowest() {
   sed -nE 's/^ *PASS \[ *([0-9.]+)s\]( \([0-9 /]+\))?/\1/p' "$1" | LC_ALL=C sort -rn |
     awk 'NR == 1 { print "\n==> the slowest tests" } NR <= 20 { printf "%4d s  %s %s\n", $1, $2, $3 }'
+}
+
+# Repeats the start of each panic in the output $1. Thousands of lines may have followed it.
+print_panics() {
+  awk '/^ *thread .* panicked at / { if (!panics++) print "\n==> why tests failed"; left = panics <= 10 ? 25 : 0 }
+    /^ *(note: run with|stack backtrace|--- the end of the log)/ { left = 0 }
+    left-- > 0 { print substr($0, 1, 300) }' "$1"
 }
 
 # Adds up the summaries of cargo test and cargo nextest in file $1. They count a test that could not run as

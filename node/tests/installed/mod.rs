@@ -27,6 +27,8 @@ use crate::harness::program;
 const TEST: &str = "installed::every_key_and_example_works_as_installed_and_with_the_previous_cli";
 /// The last line of the test inside the cluster.
 const DONE: &str = "all rows passed";
+/// Stands between the name of a row that has passed and its time.
+const PASSED: &str = " passed in ";
 /// All machines have this directory.
 const SHARED: &str = "/run/shared";
 const SPECS: &str = "/run/shared/specs";
@@ -54,8 +56,9 @@ fn every_key_and_example_works_as_installed_and_with_the_previous_cli() {
     again.arg(env::current_exe().unwrap()).args(["--exact", TEST, "--nocapture"]);
     let output = again.env("CAPSTAN_BIN", program()).output().unwrap();
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    println!("{printed}");
-    assert!(output.status.success() && printed.contains(DONE), "see above");
+    let (passed, other): (Vec<_>, Vec<_>) = printed.lines().partition(|line| line.contains(PASSED));
+    println!("{}", passed.join("\n"));
+    assert!(output.status.success() && printed.contains(DONE), "{}", other.join("\n"));
 }
 
 /// The places and the examples run side by side, each with one row at a time.
@@ -123,7 +126,7 @@ impl Trial {
         shell.envs(self.variables.iter().cloned()).env("SPECS", SPECS).current_dir(checkout());
         let output = shell.stdin(Stdio::null()).output().unwrap();
         if output.status.success() {
-            println!("{} passed in {:.1?}", self.id, begun.elapsed());
+            println!("{}{PASSED}{:.1?}", self.id, begun.elapsed());
         } else {
             println!(
                 "{} FAILED with {}:\n{}",
