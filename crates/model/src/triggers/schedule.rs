@@ -25,6 +25,8 @@ use crate::time::Timestamp;
 
 /// The most due times that one [`Cause::Due`] counts: a week of minutes.
 const PASSED_MAX: u32 = 10_080;
+/// Each with the number of its values.
+const FIELDS: [(&str, u32); 5] = [("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 
 #[derive(Debug, Clone)]
 pub struct Schedule {
@@ -34,6 +36,8 @@ pub struct Schedule {
     has_steps: bool,
     /// Whether the hour is `*`.
     is_hourly: bool,
+    /// A field whose step exceeds its range, as in `*/90`.
+    overstepped: Option<&'static str>,
 }
 
 impl Schedule {
@@ -72,6 +76,8 @@ impl Schedule {
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
             .sloppy_ranges(true)
+            // As in Vixie cron, either of the two is enough only if neither begins with `*`.
+            .dom_and_dow(fields[2].starts_with('*') || fields[4].starts_with('*'))
             .build();
         let cron = parser.parse(&fields.join(" ")).map_err(|error| {
             format!(
@@ -88,6 +94,10 @@ impl Schedule {
             zone,
             has_steps: fields[..2].concat().contains(['*', '/']),
             is_hourly: fields[1].starts_with('*'),
+            overstepped: FIELDS.into_iter().zip(&fields).find_map(|((name, values), field)| {
+                let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
+                steps.any(|step: u32| step > values).then_some(name)
+            }),
         };
         schedule
             .after(Timestamp::ZERO)
@@ -150,8 +160,13 @@ impl Schedule {
         }
     }
 
-    /// A warning if daylight saving makes the schedule miss or repeat its steps.
-    pub(crate) fn doubt(&self) -> Option<String> {
+    /// A warning if the schedule does not have the intervals that its steps suggest.
+    pub fn doubt(&self) -> Option<String> {
+        if let Some(field) = self.overstepped {
+            return Some(format!(
+                "the step exceeds the range of the {field}, so only its first value matches; list the times, in several schedules if needed"
+            ));
+        }
         // Any recent year will do: the linter has no clock.
         let changes = self.zone.following(jiff::Timestamp::from_second(1_798_761_600).ok()?).take(2);
         let is_hit = changes.filter(|_| self.has_steps && !self.is_hourly).any(|change| {

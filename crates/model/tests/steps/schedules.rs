@@ -43,6 +43,29 @@ fn daylight_saving_follows_the_table() {
 }
 
 #[test]
+fn day_and_weekday_must_both_match_if_one_begins_with_a_star() {
+    for (cron, first) in [
+        ("0 3 1-7 * */7", "Sun 7 Feb"),
+        ("0 3 */2 * 2", "Tue 9 Feb"),
+        ("0 3 4 * 0", "Thu 4 Feb"),
+        ("0 3 9 * 0", "Sun 7 Feb"),
+        ("0 3 * * 3", "Wed 3 Feb"),
+        ("0 3 L * *", "Sun 28 Feb"),
+    ] {
+        let schedule = Schedule::new(cron, "UTC").unwrap();
+        let due = schedule.after(at("2027-02-01T00:00Z")).unwrap();
+        assert_eq!(schedule.show(due), format!("{first} 03:00 UTC"), "{cron}");
+    }
+}
+
+#[test]
+fn a_step_beyond_its_range_gets_a_warning() {
+    let warns = |cron| Schedule::new(cron, "UTC").unwrap().doubt().is_some();
+    assert_eq!(["*/90 * * * *", "0 1,*/36 * * *", "0 0 * * */14"].map(warns), [true; 3]);
+    assert_eq!(["*/60 * * * *", "0 */24 * * */7"].map(warns), [false; 2]);
+}
+
+#[test]
 fn other_zones_change_at_midnight_or_by_half_an_hour() {
     for (cron, zone, day, expected) in [
         ("@daily", "America/Havana", ("2027-03-14T00:00-05", 23), "01:00 CDT"),
