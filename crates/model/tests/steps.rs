@@ -7,6 +7,7 @@ mod parts;
 mod runner;
 mod schedules;
 mod secrets;
+mod values;
 
 #[test]
 fn every_script_holds() {

@@ -126,7 +126,7 @@ impl StepsBuilder {
             }
             Action::Job { job_type, args } if args.expressions().into_iter().all(is_known) => {
                 let job = JobId::numbered(u32::try_from(self.calls.len()).expect("steps are bounded"));
-                let (name, args) = (step.name.clone(), args.render_fields(scope)?);
+                let (name, args) = (step.name.clone(), args.render_args(job_type, scope)?);
                 self.creating.insert(job, (job_type.clone(), name.clone()));
                 self.calls.push(CreateCall { job, job_type: job_type.clone(), name, args });
             }

@@ -150,13 +150,14 @@ impl Frame {
         Ok(job_type.into())
     }
 
-    /// Whether an expression has its value before any step of this frame has run.
+    /// Whether an expression has its value before any step of this frame has run, and there is time to compute it.
     pub(super) fn knows(&self, expression: &Expression, scope: &Scope) -> bool {
-        expression.references().iter().all(|path| match path[0] {
-            "args" => true,
-            "steps" => matches!(self.shape, Shape::Single | Shape::Each { .. }),
-            other => scope.others.contains_key(other),
-        })
+        !scope.budget.is_low()
+            && expression.references().iter().all(|path| match path[0] {
+                "args" => true,
+                "steps" => matches!(self.shape, Shape::Single | Shape::Each { .. }),
+                other => scope.others.contains_key(other),
+            })
     }
 }
 

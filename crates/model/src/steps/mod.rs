@@ -5,12 +5,13 @@
 //! So retries, timeouts and conditions work the same for every kind of step
 //! (`docs/design/adr/0038-steps-are-frames.md`).
 //!
-//! * `expression`, `template`: `${{ … }}` and the values that contain it. Apply never evaluates them.
+//! * `expression`, `template`, `body`: `${{ … }}` and the values that contain it. Apply never evaluates them.
 //! * `args`: the types of args. `chain`: the jobs of a frame. `build`: a new request.
 //! * `placement`: the machines on which steps run.
 //! * `work`: what the node does for one try. `run`: the part of it that needs no State.
 
 mod args;
+mod body;
 mod build;
 mod chain;
 mod expression;
@@ -34,10 +35,11 @@ pub(crate) use self::{
 };
 pub use self::{
     args::{ArgRules, ArgType},
+    body::FORM_TYPE,
     chain::{CONTAINER, EACH, GROUP, ITEMS_MAX, REQUEST, RUN},
-    expression::{Expression, Scope},
+    expression::{Expression, ExpressionError, Scope, WITHHELD},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun},
-    template::{Data, IN_URL, Template},
+    template::{Data, Template},
     work::{StepTry, Work, url_of_request},
 };
 use crate::{

@@ -77,14 +77,14 @@ impl StepRun {
 
     /// The network that its container joins, unless an expression fails.
     pub(crate) fn network(&self) -> Option<String> {
-        let environment = &self.step.environment;
+        let (environment, scope) = (&self.step.environment, &self.scope.clone());
         match &self.step.action {
             Action::Script(_) | Action::Program(_) if environment.image.is_some() => {
-                environment.network.as_ref()?.render(&self.scope).ok()
+                environment.network.as_ref()?.render(scope).ok()
             }
             Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => {
                 let (_, network) = args.fields().iter().find(|(name, _)| &**name == "network")?;
-                Some(network.render(&self.scope).ok()?.to_plain())
+                Some(network.render(scope).ok()?.to_plain())
             }
             _ => None,
         }
@@ -99,19 +99,23 @@ impl StepRun {
     /// # Errors
     /// An expression fails. Another try would fail in the same way.
     pub fn work(&self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
-        let scope = &self.scope;
+        // A copy has a new budget.
+        let scope = &self.scope.clone();
         match &self.step.action {
-            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run()?)),
+            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run(scope)?)),
             Action::Program(words) => {
                 let words = words.iter().map(|word| word.render(scope)).collect::<Result<_, _>>()?;
-                Ok(Work::Run(words, self.process_of_run()?))
+                Ok(Work::Run(words, self.process_of_run(scope)?))
             }
             Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
-            action @ Action::Job { args, .. } => {
+            action @ Action::Job { job_type, args } => {
                 let mut scope = scope.clone();
                 scope.others.insert("secrets".into(), (&json!(secrets)).into());
-                let args = args.render_fields(&scope)?;
-                Ok(Work::Job(args, if action.has_process() { self.process()? } else { Process::default() }))
+                let args = args.render_args(job_type, &scope)?;
+                Ok(Work::Job(
+                    args,
+                    if action.has_process() { self.process(&scope)? } else { Process::default() },
+                ))
             }
             Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => {
                 Err("only the owner of the request can run this step".to_owned())
@@ -135,23 +139,22 @@ impl StepRun {
         words.into_iter().map(str::to_owned).collect()
     }
 
-    fn process_of_run(&self) -> Result<Process, String> {
-        let render =
-            |value: &Option<Template>| value.as_ref().map(|text| text.render(&self.scope)).transpose();
+    fn process_of_run(&self, scope: &Scope) -> Result<Process, String> {
+        let render = |value: &Option<Template>| value.as_ref().map(|text| text.render(scope)).transpose();
         let network = render(&self.step.environment.network)?;
         let image =
             render(&self.step.environment.image)?.map(|image| JobImage::new(&image, network)).transpose()?;
-        Ok(Process { image, ..self.process()? })
+        Ok(Process { image, ..self.process(scope)? })
     }
 
-    fn process(&self) -> Result<Process, String> {
+    fn process(&self, scope: &Scope) -> Result<Process, String> {
         let item = self.scope.others.get_key_value("item");
         let exported = self.scope.args.iter().chain(item);
         let exported = exported.filter(|(_, value)| is_exported(value));
         let mut env: BTreeMap<_, _> =
             exported.map(|(name, value)| (name.to_string(), value.to_plain())).collect();
         for (name, value) in &self.step.environment.env {
-            let value = value.render(&self.scope)?;
+            let value = value.render(scope)?;
             if name.len() + value.len() > VARIABLE_BYTES_MAX {
                 return Err(format!(
                     "env: {name} has more than 128 KiB with its name; pass a file in a workspace"
@@ -161,7 +164,7 @@ impl StepRun {
         }
         Ok(Process {
             env,
-            dir: self.step.environment.dir.as_ref().map(|dir| dir.render(&self.scope)).transpose()?,
+            dir: self.step.environment.dir.as_ref().map(|dir| dir.render(scope)).transpose()?,
             workspace: self.workspace,
             files: self.files.clone(),
             image: None,
@@ -202,5 +205,5 @@ impl Scope {
 }
 
 fn is_exported(value: &JsonText) -> bool {
-    value.as_str().len() <= ARG_EXPORTED_BYTES_MAX
+    value.as_str().len() <= ARG_EXPORTED_BYTES_MAX && value.as_str() != "null"
 }

@@ -12,7 +12,7 @@ use super::expression::{Expression, Scope, VALUE_BYTES_MAX, without_strings};
 use crate::workflow::json::{JsonMap, JsonText};
 
 /// The bytes of a value that a URL encodes: all but the unreserved characters of RFC 3986.
-pub const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(super) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template(Vec<Part>);
@@ -69,12 +69,13 @@ impl Template {
     /// # Errors
     /// An expression fails, or the string is too long.
     pub fn render(&self, scope: &Scope) -> Result<String, String> {
-        self.render_with(scope, |_, value| Ok(value))
+        self.render_with(|_, part| Ok(part.text(scope)?))
     }
 
     /// As [`Self::render`], for a URL. A value can be the whole URL, its beginning or its host.
     pub fn render_url(&self, scope: &Scope) -> Result<String, String> {
-        self.render_with(scope, |before, value| {
+        self.render_with(|before, part| {
+            let value = part.text(scope)?;
             let behind_scheme = before.split_once("://").map_or(before, |(_, rest)| rest);
             if !behind_scheme.contains(['/', '?', '#']) {
                 return Ok(value);
@@ -87,17 +88,16 @@ impl Template {
         })
     }
 
-    /// `encode` gets the string so far, and the next value.
-    fn render_with(
+    /// `insert` gets the string so far, and the next expression.
+    pub(super) fn render_with(
         &self,
-        scope: &Scope,
-        encode: impl Fn(&str, String) -> Result<String, String>,
+        mut insert: impl FnMut(&str, &Expression) -> Result<String, String>,
     ) -> Result<String, String> {
         let mut text = String::new();
         for part in &self.0 {
             match part {
                 Part::Text(part) => text.push_str(part),
-                Part::Expression(part) => text.push_str(&encode(&text, part.evaluate(scope)?.to_plain())?),
+                Part::Expression(part) => text.push_str(&insert(&text, part)?),
             }
             check_size(&text)?;
         }
@@ -156,9 +156,7 @@ impl Data {
 
     /// As [`Self::render`], for each field of a mapping.
     pub fn render_fields(&self, scope: &Scope) -> Result<JsonMap, String> {
-        let whole = self.render(scope)?.to_value();
-        let fields = whole.as_object().into_iter().flatten();
-        Ok(fields.map(|(name, value)| (name.as_str().into(), value.into())).collect())
+        Ok(self.render(scope)?.fields().unwrap_or_default())
     }
 
     fn write(&self, scope: &Scope, json: &mut String) -> Result<(), String> {

@@ -9,6 +9,7 @@ use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, SeqAccess, Visitor},
 };
+use serde_json::value::RawValue;
 
 /// One JSON value as text that every reader accepts: its numbers fit, its escapes name characters, and it is
 /// not nested too deeply.
@@ -83,15 +84,101 @@ impl JsonText {
 impl JsonText {
     /// The elements of an array. The error names the type of another value.
     pub fn elements(&self) -> Result<Vec<Self>, &'static str> {
-        match self.to_value() {
-            serde_json::Value::Array(elements) => Ok(elements.iter().map(Self::from).collect()),
-            serde_json::Value::Null => Err("null"),
-            serde_json::Value::Bool(_) => Err("bool"),
-            serde_json::Value::Number(_) => Err("number"),
-            serde_json::Value::String(_) => Err("string"),
-            serde_json::Value::Object(_) => Err("map"),
+        match Shallow::of(&self.0) {
+            Shallow::List(elements) => Ok(elements.into_iter().map(Self::compact).collect()),
+            Shallow::Literal("null") => Err("null"),
+            Shallow::Literal("true" | "false") => Err("bool"),
+            Shallow::Literal(_) => Err("number"),
+            Shallow::String(_) => Err("string"),
+            Shallow::Mapping(_) => Err("map"),
         }
     }
+
+    /// The fields of an object.
+    pub fn fields(&self) -> Option<JsonMap> {
+        let Shallow::Mapping(fields) = Shallow::of(&self.0) else { return None };
+        Some(fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect())
+    }
+
+    /// Reads JSON into its shortest form, with sorted keys. Numbers keep their digits.
+    ///
+    /// # Errors
+    /// The text is not one JSON value.
+    pub fn normalised(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json).map(|Readable| Self::compact(json))
+    }
+
+    fn compact(json: &str) -> Self {
+        let text = match Shallow::of(json) {
+            Shallow::List(list) => {
+                format!("[{}]", Vec::from_iter(list.into_iter().map(|json| Self::compact(json).0)).join(","))
+            }
+            Shallow::Mapping(fields) => {
+                object(&fields.into_iter().map(|(name, field)| (name.into(), Self::compact(field))).collect())
+            }
+            Shallow::String(text) => return Self::string(&text),
+            Shallow::Literal(text) => text.to_owned(),
+        };
+        Self(text.into())
+    }
+}
+
+/// The top level of a JSON value, with the text of its parts. `serde_json::Value` would turn `1.10` into `1.1`.
+pub(crate) enum Shallow<'a> {
+    List(Vec<&'a str>),
+    Mapping(BTreeMap<String, &'a str>),
+    String(String),
+    /// A number, `true`, `false` or `null`.
+    Literal(&'a str),
+}
+
+impl<'a> Shallow<'a> {
+    /// The text must be a [`JsonText`], or a part of one.
+    pub(crate) fn of(json: &'a str) -> Self {
+        let json = json.trim();
+        let read = match json.bytes().next() {
+            Some(b'[') => serde_json::from_str(json)
+                .map(|list: Vec<&RawValue>| Self::List(list.into_iter().map(RawValue::get).collect())),
+            Some(b'{') => serde_json::Deserializer::from_str(json)
+                .deserialize_map(FieldsVisitor(None))
+                .map(Self::Mapping),
+            Some(b'"') => serde_json::from_str(json).map(Self::String),
+            _ => Ok(Self::Literal(json)),
+        };
+        read.expect("the text was checked")
+    }
+}
+
+/// These fields of an object; none for other values. The other fields take no memory.
+pub(crate) fn pick<'a>(json: &'a str, names: &[&str]) -> BTreeMap<String, &'a str> {
+    serde_json::Deserializer::from_str(json).deserialize_map(FieldsVisitor(Some(names))).unwrap_or_default()
+}
+
+/// Reads the fields with these names, or all.
+struct FieldsVisitor<'a>(Option<&'a [&'a str]>);
+
+impl<'de> Visitor<'de> for FieldsVisitor<'_> {
+    type Value = BTreeMap<String, &'de str>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let mut kept = BTreeMap::new();
+        while let Some((name, field)) = fields.next_entry::<String, &RawValue>()? {
+            if self.0.is_none_or(|names| names.contains(&&*name)) {
+                kept.insert(name, field.get());
+            }
+        }
+        Ok(kept)
+    }
+}
+
+/// The text of an object with these fields.
+pub fn object(fields: &JsonMap) -> String {
+    let fields = fields.iter().map(|(name, field)| format!("{}:{field}", JsonText::string(name)));
+    format!("{{{}}}", Vec::from_iter(fields).join(","))
 }
 
 impl From<&serde_json::Value> for JsonText {

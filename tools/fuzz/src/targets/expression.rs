@@ -19,6 +19,7 @@ fn run(input: &[u8]) -> Verdict {
         args: values(&[("list", r#"[2,"a",{"b":null}]"#), ("number", "-1.5")]),
         outputs: values(&[("a.lines", r#"["x","y"]"#), ("a.state", r#""FAIL""#)]),
         others: values(&[("item", "7"), ("request", r#"{"id":"r"}"#)]),
+        ..Scope::default()
     };
     scope.args.insert("text".into(), JsonText::string(value));
     let copy = Template::parse("<${{ args.text }}>").and_then(|copy| copy.render(&scope));
@@ -27,8 +28,8 @@ fn run(input: &[u8]) -> Verdict {
     let Ok(template) = Template::parse(source) else { return Verdict::Refused };
     drop(template.render_url(&scope));
     let data = Data::Text(template);
-    let rendered = data.render(&scope);
-    assert_eq!(rendered, data.render(&scope), "an expression has two values");
+    let rendered = data.render(&scope.clone());
+    assert_eq!(rendered, data.render(&scope.clone()), "an expression has two values");
     Verdict::of(rendered.map(|value| value.to_value()).is_ok())
 }
 

@@ -80,7 +80,7 @@ impl Visible {
         references.iter().filter_map(|path| self.problem(expression, path, names)).chain(compared).collect()
     }
 
-    /// Finds a comparison whose result does not depend on the value. minijinja sorts all strings after all numbers.
+    /// Finds a comparison with a state that does not exist, or of a number with a value that is always a string.
     fn mismatch(&self, name: &str, other: &str) -> Option<String> {
         let is_number = other.parse::<f64>().is_ok();
         let path: Reference<'_> = name.split('.').collect();

@@ -1,0 +1,263 @@
+//! Walks the syntax tree of an expression. minijinja's own interpreter has no hooks for comparisons, and no bound on
+//! the sizes of values.
+
+use std::collections::BTreeMap;
+
+use minijinja::{
+    Value, context, functions,
+    machinery::ast::{BinOp, BinOpKind, CallArg, CompareOpKind, Expr, UnaryOpKind},
+    value::{Kwargs, from_args},
+};
+
+use super::{
+    Fault, Scope,
+    compare::{boolean, equal, number, order, quote, truth},
+    filters::{self, ENGINE},
+    value::{check_whole, is_absent, is_list, to_text, weigh, without_digits},
+};
+
+pub(super) struct Evaluation<'a> {
+    pub(super) scope: &'a Scope,
+    /// The last name that had no value.
+    pub(super) missing: Option<String>,
+}
+
+/// What a value is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Result,
+    Condition,
+    /// One side of a comparison, or a part of one.
+    Operand,
+}
+
+impl Evaluation<'_> {
+    /// A missing value is undefined. Fields and filters pass that on, so that a `default` can follow.
+    pub(super) fn value(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
+        let value = match path_of(tree) {
+            Some(path) => {
+                let value = self.scope.look_up(&path)?;
+                if is_absent(&value) {
+                    self.missing = Some(path.join("."));
+                }
+                value
+            }
+            None => self.compute(tree, role)?,
+        };
+        check_whole(&value)?;
+        weigh(&value, &self.scope.budget)?;
+        Ok(value)
+    }
+
+    fn compute(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
+        let budget = &self.scope.budget;
+        let inner = if role == Role::Condition { Role::Operand } else { role };
+        Ok(match tree {
+            Expr::Var(_) => unreachable!("a name is a path"),
+            Expr::Const(constant) => constant.value.clone(),
+            Expr::List(list) => self.all_defined(&list.items, inner)?.into(),
+            Expr::Map(map) => {
+                let keys = self.all_defined(&map.keys, inner)?.into_iter();
+                BTreeMap::from_iter(keys.zip(self.all_defined(&map.values, inner)?)).into()
+            }
+            Expr::GetAttr(get) => self.value(&get.expr, inner)?.get_attr(get.name).unwrap_or_default(),
+            Expr::GetItem(get) => {
+                let whole = self.value(&get.expr, inner)?;
+                whole.get_item(&self.value(&get.subscript_expr, inner)?).unwrap_or_default()
+            }
+            Expr::Slice(slice) => {
+                let a = self.value(&slice.expr, inner)?;
+                let [b, c] = [&slice.start, &slice.stop]
+                    .map(|bound| bound.as_ref().map(|bound| self.number(bound)).transpose());
+                if is_absent(&a) {
+                    Value::UNDEFINED
+                } else {
+                    calculate("a[b:c]", context! { a, b => b?, c => c? })?
+                }
+            }
+            Expr::UnaryOp(unary) => match unary.op {
+                UnaryOpKind::Not => (!self.holds(&unary.expr)?).into(),
+                UnaryOpKind::Neg => calculate("-a", context! { a => self.number(&unary.expr)? })?,
+            },
+            Expr::BinOp(binary) => self.binary(binary, role)?,
+            Expr::Compare(chain) => self
+                .compare(&chain.expr, &Vec::from_iter(chain.ops.iter().map(|link| (&link.op, &link.expr))))?,
+            Expr::IfExpr(choice) => match (self.holds(&choice.test_expr)?, &choice.false_expr) {
+                (true, _) => self.value(&choice.true_expr, role)?,
+                (false, Some(other)) => self.value(other, role)?,
+                (false, None) => Value::UNDEFINED,
+            },
+            Expr::Filter(filter) => {
+                let value = self.value(filter.expr.as_ref().ok_or(Fault::Missing)?, inner)?;
+                let result = filters::apply(filter.name, &value, &self.arguments(&filter.args)?, budget)?;
+                self.missing.take_if(|_| is_absent(&value) && !is_absent(&result));
+                result
+            }
+            Expr::Test(test) => {
+                let value = self.value(&test.expr, Role::Operand)?;
+                filters::test(test.name, &value, &self.arguments(&test.args)?, budget)?.into()
+            }
+            Expr::Call(call) if path_of(&call.expr).is_some_and(|path| path == ["range"]) => {
+                let (from, to, step) = from_args(&self.arguments(&call.args)?)?;
+                functions::range(from, to, step)?
+            }
+            Expr::Call(_) => return Err(Fault::Invalid("the only function is range".to_owned())),
+        })
+    }
+
+    fn binary(&mut self, binary: &BinOp<'_>, role: Role) -> Result<Value, Fault> {
+        let BinOp { op, left, right } = binary;
+        let mut compare = |operator| self.compare(left, &[(&operator, right)]);
+        let source = match op {
+            BinOpKind::Eq => return compare(CompareOpKind::Eq),
+            BinOpKind::Ne => return compare(CompareOpKind::Ne),
+            BinOpKind::Lt => return compare(CompareOpKind::Lt),
+            BinOpKind::Lte => return compare(CompareOpKind::Lte),
+            BinOpKind::Gt => return compare(CompareOpKind::Gt),
+            BinOpKind::Gte => return compare(CompareOpKind::Gte),
+            BinOpKind::In => return compare(CompareOpKind::In),
+            BinOpKind::ScAnd | BinOpKind::ScOr => return self.logic(binary, role),
+            BinOpKind::Concat => return Ok((self.text(left)? + &self.text(right)?).into()),
+            BinOpKind::Add => return add(self.present(left, role)?, self.present(right, role)?, role),
+            BinOpKind::Sub => "a - b",
+            BinOpKind::Div => "a / b",
+            BinOpKind::FloorDiv => "a // b",
+            BinOpKind::Rem => "a % b",
+            BinOpKind::Mul | BinOpKind::Pow => {
+                return Err(Fault::Invalid("expressions cannot multiply".to_owned()));
+            }
+        };
+        calculate(source, context! { a => self.number(left)?, b => self.number(right)? })
+    }
+
+    /// `and` and `or`.
+    fn logic(&mut self, BinOp { op, left, right }: &BinOp<'_>, role: Role) -> Result<Value, Fault> {
+        let is_or = matches!(op, BinOpKind::ScOr);
+        let has_fallback = is_or && matches!(right, Expr::Const(other) if boolean(&other.value).is_none());
+        if role == Role::Condition {
+            return match self.holds(left) {
+                Ok(holds) if holds == is_or => Ok(holds.into()),
+                Ok(_) if has_fallback => {
+                    Err(Fault::Invalid("'or' joins two conditions; write x in ['a', 'b']".to_owned()))
+                }
+                Ok(_) => self.holds(right).map(Value::from),
+                // The missing value would make no difference.
+                Err(Fault::Missing) if !has_fallback && self.holds(right)? == is_or => Ok(is_or.into()),
+                Err(fault) => Err(fault),
+            };
+        }
+        let value = self.value(left, role)?;
+        // In `args.count or '5'`, the string `0` is a value like any other.
+        let holds = if has_fallback && value.as_str().is_some() { value.is_true() } else { truth(&value)? };
+        if holds == is_or { Ok(value) } else { self.value(right, role) }
+    }
+
+    /// A chain such as `0 < x <= 5`.
+    fn compare(&mut self, first: &Expr<'_>, links: &[(&CompareOpKind, &Expr<'_>)]) -> Result<Value, Fault> {
+        let mut a = self.value(first, Role::Operand)?;
+        for (operator, next) in links {
+            let b = self.value(next, Role::Operand)?;
+            let holds = match operator {
+                CompareOpKind::Eq => equal(&a, &b)?,
+                CompareOpKind::Ne => !equal(&a, &b)?,
+                CompareOpKind::Lt => order(&a, &b)?.is_lt(),
+                CompareOpKind::Lte => order(&a, &b)?.is_le(),
+                CompareOpKind::Gt => order(&a, &b)?.is_gt(),
+                CompareOpKind::Gte => order(&a, &b)?.is_ge(),
+                CompareOpKind::In => filters::contains(&b, &a, &self.scope.budget)?,
+                CompareOpKind::NotIn => !filters::contains(&b, &a, &self.scope.budget)?,
+            };
+            if !holds {
+                return Ok(false.into());
+            }
+            a = b;
+        }
+        Ok(true.into())
+    }
+
+    fn holds(&mut self, tree: &Expr<'_>) -> Result<bool, Fault> {
+        truth(&self.value(tree, Role::Condition)?)
+    }
+
+    /// An operand of `~`, where an `if` without `else` may add nothing.
+    fn text(&mut self, tree: &Expr<'_>) -> Result<String, Fault> {
+        match tree {
+            Expr::IfExpr(choice) if choice.false_expr.is_none() => {
+                if self.holds(&choice.test_expr)? {
+                    self.text(&choice.true_expr)
+                } else {
+                    Ok(String::new())
+                }
+            }
+            _ => to_text(&self.present(tree, Role::Result)?),
+        }
+    }
+
+    fn number(&mut self, tree: &Expr<'_>) -> Result<Value, Fault> {
+        self.present(tree, Role::Operand).map(|value| number(&value).unwrap_or(value))
+    }
+
+    fn present(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
+        Some(self.value(tree, role)?).filter(|value| !is_absent(value)).ok_or(Fault::Missing)
+    }
+
+    fn all_defined(&mut self, trees: &[Expr<'_>], role: Role) -> Result<Vec<Value>, Fault> {
+        let defined = |value: Value| if value.is_undefined() { Err(Fault::Missing) } else { Ok(value) };
+        trees.iter().map(|tree| self.value(tree, role).and_then(defined)).collect()
+    }
+
+    /// Those with names come last, as one value.
+    fn arguments(&mut self, arguments: &[CallArg<'_>]) -> Result<Vec<Value>, Fault> {
+        let (mut values, mut named) = (Vec::new(), Vec::new());
+        for argument in arguments {
+            match argument {
+                CallArg::Pos(tree) => values.push(self.value(tree, Role::Result)?),
+                CallArg::Kwarg(name, tree) => named.push((*name, self.value(tree, Role::Result)?)),
+                CallArg::PosSplat(_) | CallArg::KwargSplat(_) => {
+                    return Err(Fault::Invalid("an argument cannot begin with *".to_owned()));
+                }
+            }
+        }
+        values.extend((!named.is_empty()).then(|| Kwargs::from_iter(named).into()));
+        Ok(values)
+    }
+}
+
+/// The parts of a name such as `body.repository['full-name']`; `None` for other expressions.
+fn path_of<'a>(tree: &'a Expr<'_>) -> Option<Vec<&'a str>> {
+    let (whole, last) = match tree {
+        Expr::Var(name) => return Some(vec![name.id]),
+        Expr::GetAttr(get) => (&get.expr, get.name),
+        Expr::GetItem(get) => match &get.subscript_expr {
+            Expr::Const(key) => (&get.expr, key.value.as_str()?),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let mut path = path_of(whole)?;
+    path.push(last);
+    Some(path)
+}
+
+/// `+` adds numbers, and joins strings and lists.
+fn add(a: Value, b: Value, role: Role) -> Result<Value, Fault> {
+    let are_strings = a.as_str().and(b.as_str()).is_some();
+    let (a, b) = match number(&a).zip(number(&b)) {
+        Some(_) if are_strings && role != Role::Result => {
+            let (a, b) = (quote(&a), quote(&b));
+            return Err(Fault::Invalid(format!(
+                "{a} and {b} are strings; write | int to add them, or ~ to join them"
+            )));
+        }
+        Some(numbers) if !are_strings => numbers,
+        _ => (without_digits(&a), without_digits(&b)),
+    };
+    calculate("a + b", context! { a, b })
+}
+
+/// Lets minijinja apply one operator.
+fn calculate(source: &'static str, operands: Value) -> Result<Value, Fault> {
+    let result = ENGINE.compile_expression(source)?.eval(operands)?;
+    // A lazy list would repeat the work of all earlier operators at each use.
+    Ok(if is_list(&result) { result.try_iter()?.collect() } else { result })
+}
