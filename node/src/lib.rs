@@ -6,6 +6,7 @@
 //! | the work of a node, from the replicated state | [`actors`]; [`link`]: their assignment and their reports |
 //! | jobs | [`jobs`]: their types; [`executor`]: their processes |
 //! | the process that outlives a node | [`guardian`] |
+//! | helper processes | [`internal`]: all of them; [`launch`]: secrets, files and outputs of a program |
 //! | process 1 of a container | [`init`] |
 //! | the move of work to a user of its own | [`isolate`] |
 //! | instances and tasks | [`cell`]: those of this node; [`instance`]: a single one; [`callbacks`] |
@@ -43,10 +44,12 @@ pub mod init;
 pub mod instance;
 pub mod instance_output;
 pub mod instance_usage;
+pub mod internal;
 pub mod isolate;
 pub mod job_output;
 pub mod jobs;
 pub mod keyring;
+pub mod launch;
 pub mod leave;
 pub mod link;
 pub mod live_status;
@@ -59,7 +62,6 @@ mod peer_spans;
 pub mod peers_answered;
 pub mod recover;
 pub mod server;
-mod spawn;
 pub mod spec_tools;
 pub mod specs_dir;
 pub mod specs_seed;

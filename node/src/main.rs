@@ -8,12 +8,11 @@ use std::{
 use capstan_node::{
     config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment},
     dev,
-    exec::helper,
     guardian::{self, GuardianArgs},
     init,
-    instance::{host, network::relay, secrets::launcher},
+    internal::Subcommand,
     isolate::{self, IsolateArgs},
-    jobs, lost,
+    lost,
     recover::{self, RecoverArgs},
     server::{self, End, Supervision},
     spec_tools::NodeTools,
@@ -67,19 +66,10 @@ fn main() -> ExitCode {
     // arguments.
     let mut args = std::env::args_os().skip(1);
     match args.next().as_deref().and_then(|first| first.to_str()) {
-        Some("__guardian") => return capstan_guardian::command::main(args),
-        Some("__keep") => return capstan_guardian::keeper::main(),
-        Some(host::TRANSFER_ARGUMENT) => return host::main_transfer(),
-        Some(launcher::ARGUMENT) => return launcher::main(args),
-        Some(launcher::PARENT_ARGUMENT) => return launcher::main_parent(args),
-        Some(helper::ARGUMENT) => return helper::main(args),
-        Some(helper::LEADER_ARGUMENT) => return helper::main_leader(args),
-        Some(relay::ARGUMENT) => return relay::main(),
         Some(capstan_cli::COMPLETE_ARGUMENT) => return capstan_cli::complete(args, Cli::command()),
         Some(argument) => {
-            if let Some(exit_code) =
-                jobs::run_process(argument).or_else(|| capstan_container::run_process(argument))
-            {
+            let ran = Subcommand::parse(argument).map(|subcommand| subcommand.run(args.collect()));
+            if let Some(exit_code) = ran.or_else(|| capstan_container::run_process(argument)) {
                 return exit_code;
             }
         }

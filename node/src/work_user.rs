@@ -59,6 +59,7 @@ impl WorkUser {
             place: ProcessPlacement::Beside,
             step: None,
             serves_containers,
+            launch: None,
         };
         let guardian = self.guardian.clone();
         // A task, so that the guardian forgets the process even if the caller stops waiting.

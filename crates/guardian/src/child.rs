@@ -323,6 +323,7 @@ fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec)
         withheld: defaults.withheld.unless(spec.serves_containers),
         cgroup_procs: Vec::new(),
         program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
+        is_launcher: false,
         environment: defaults.environment_of_job(incarnation, spec),
     }
 }

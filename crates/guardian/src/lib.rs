@@ -72,7 +72,7 @@ pub mod lease;
 mod link;
 mod lock;
 mod log;
-mod memory_file;
+pub mod memory_file;
 pub mod network;
 pub mod notify;
 pub mod output;

@@ -9,7 +9,7 @@ use std::{
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 /// Makes a file with this content, to be read from its start.
-pub(crate) fn with(content: &[u8]) -> io::Result<File> {
+pub fn with(content: &[u8]) -> io::Result<File> {
     let mut file = File::from(make()?);
     file.write_all(content)?;
     file.rewind()?;

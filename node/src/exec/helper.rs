@@ -1,27 +1,25 @@
 //! `capstan __exec PROGRAM ARGS…`: runs the command of a session, and leaves none of its processes behind.
 //!
-//! The helper makes the pipes or the terminal, so that they belong to the user of the command. It starts
-//! `capstan __exec-leader`, which opens a session in the sense of `setsid(2)` and becomes the program.
+//! The helper makes the pipes or the terminal, so that they belong to the user of the command.
 
 use std::{
     env,
     ffi::OsString,
-    fs,
-    io::{self, IsTerminal, Read, Write},
-    os::{
-        fd::OwnedFd,
-        unix::{net::UnixStream, process::CommandExt},
-    },
+    fs::{self, File},
+    io::{self, Read, Write},
+    os::{fd::OwnedFd, unix::net::UnixStream},
     process::{Command, ExitCode},
     thread,
     time::Duration,
 };
 
-use capstan_container::{EXIT_FAILED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, PROGRAM};
+use capstan_container::{EXIT_FAILED, PROGRAM};
+use capstan_guardian::protocol::End;
 use capstan_types::cluster::{EXEC_BYTES_MAX, TerminalSize};
 use nix::{
     fcntl::{FcntlArg, fcntl},
-    unistd::{User, geteuid},
+    sys::signal::{SIGHUP, SIGKILL, killpg},
+    unistd::{self, User, geteuid},
 };
 use rustix::{
     process::{self, Pid, Signal, WaitOptions},
@@ -33,10 +31,13 @@ use super::{
     link::{Invitation, VARIABLE},
     streams::window,
 };
+use crate::launch::{
+    Masks,
+    program::{Program, exit_code},
+};
 
-/// The first arguments of this binary for the two processes.
+/// The first argument of the binary for this process.
 pub const ARGUMENT: &str = "__exec";
-pub const LEADER_ARGUMENT: &str = "__exec-leader";
 
 /// The time from SIGHUP to SIGKILL when a session ends before its command.
 const GRACE: Duration = Duration::from_secs(2);
@@ -44,36 +45,19 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The ends of the streams for the node, and the standard streams of the command.
 type Ends = (Vec<OwnedFd>, [OwnedFd; 3]);
 
-pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    match run(&args.collect::<Vec<_>>()) {
-        Ok(code) => code.into(),
-        Err(error) => fail(&format!("cannot start the command: {error}"), EXIT_FAILED),
-    }
-}
-
-/// Returns only if the program cannot be executed.
-pub fn main_leader(mut args: impl Iterator<Item = OsString>) -> ExitCode {
-    let program = args.next().unwrap_or_default();
-    let lead = || {
-        process::setsid()?;
-        if io::stdin().is_terminal() { process::ioctl_tiocsctty(io::stdin()) } else { Ok(()) }
-    };
-    let mut command = Command::new(&program);
-    let error = lead()
-        .map_or_else(io::Error::from, |()| crate::spawn::corrected(command.args(args).exec(), &command));
-    let code = if error.kind() == io::ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
-    fail(&format!("cannot run {}: {error}", program.display()), code)
-}
-
-fn fail(message: &str, code: u8) -> ExitCode {
-    // Nobody may be reading.
-    let _ = writeln!(io::stderr(), "{message}");
+pub fn main(command: &[OsString]) -> ExitCode {
+    let code = run(command).unwrap_or_else(|error| {
+        // Nobody may be reading.
+        let _ = writeln!(io::stderr(), "cannot start the command: {error}");
+        EXIT_FAILED
+    });
     code.into()
 }
 
 fn run(command: &[OsString]) -> io::Result<u8> {
     let invitation: Invitation = serde_json::from_str(&env::var(VARIABLE).map_err(io::Error::other)?)?;
-    let enters_container = command.first().is_some_and(|program| program == PROGRAM);
+    let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let enters_container = program == PROGRAM;
     if let Some(user) = invitation.user.as_deref().filter(|user| !enters_container && !runs_as(user)) {
         return Err(io::Error::other(format!(
             "this cell runs all host processes as one user, not as {user}"
@@ -85,19 +69,22 @@ fn run(command: &[OsString]) -> io::Result<u8> {
     };
     let mut node = invitation.follow(&for_node)?;
     drop(for_node);
-    process::set_child_subreaper(Some(process::getpid()))?;
-    let leader = Command::new(PROGRAM)
-        .arg(LEADER_ARGUMENT)
-        .args(command)
-        .env_remove(VARIABLE)
-        .stdin(stdin)
-        .stdout(stdout)
-        .stderr(stderr)
-        .spawn()
-        .map(|child| Pid::from_child(&child))?;
-    let watched = node.try_clone()?;
-    thread::Builder::new().spawn(move || hang_up_after(watched, leader))?;
-    let code = reap_until(leader)?;
+    let mut command = Command::new(program);
+    command.args(args).env_remove(VARIABLE).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
+    let end = match Program::start(command, Masks::new([].into_iter())) {
+        Ok(mut leader) => {
+            drop(stderr);
+            let (watched, group) = (node.try_clone()?, leader.pid);
+            thread::Builder::new().spawn(move || hang_up_after(watched, group))?;
+            leader.wait()?
+        }
+        Err(failure) => {
+            let error = io::Error::from_raw_os_error(failure.errno);
+            writeln!(File::from(stderr), "cannot run {}: {error}", program.display())?;
+            End::NotStarted(failure)
+        }
+    };
+    let code = exit_code(end);
     kill_children();
     // The session may have ended.
     let _ = node.write_all(&[code]);
@@ -138,26 +125,13 @@ fn terminal(size: TerminalSize, raw: bool) -> io::Result<Ends> {
 }
 
 /// Ends the command when the node closes the socket.
-fn hang_up_after(mut node: UnixStream, leader: Pid) {
+fn hang_up_after(mut node: UnixStream, group: unistd::Pid) {
     // The node sends nothing more, so every result means the end.
     let _ = node.read_exact(&mut [0]);
-    for signal in [Signal::HUP, Signal::KILL] {
-        // The leader may have no group yet, or may have ended.
-        let _ =
-            process::kill_process_group(leader, signal).or_else(|_| process::kill_process(leader, signal));
+    for signal in [SIGHUP, SIGKILL] {
+        // The group may have ended.
+        let _ = killpg(group, signal);
         thread::sleep(GRACE);
-    }
-}
-
-/// Reaps orphans until the program ends. Returns its exit code, or 128 plus its signal.
-fn reap_until(leader: Pid) -> io::Result<u8> {
-    loop {
-        if let Some((pid, status)) = rustix::io::retry_on_intr(|| process::wait(WaitOptions::empty()))?
-            && pid == leader
-        {
-            let code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
-            return Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
-        }
     }
 }
 

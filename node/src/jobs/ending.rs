@@ -6,7 +6,7 @@ use serde_json::json;
 
 /// Returns the exit code of the job. Writes the reason of a failure to standard error, and to the file that
 /// `CAPSTAN_RESULT` names.
-pub(super) fn conclude(result: Result<(), String>) -> ExitCode {
+pub(crate) fn conclude(result: Result<(), String>) -> ExitCode {
     let Err(reason) = result else { return ExitCode::SUCCESS };
     eprintln!("{reason}");
     if let Some(path) = env::var_os("CAPSTAN_RESULT") {

@@ -7,7 +7,7 @@
 pub mod approval;
 pub mod container;
 mod create;
-mod ending;
+pub(crate) mod ending;
 pub mod http_request;
 pub mod lrp;
 pub mod noop;
@@ -16,7 +16,7 @@ pub mod shell_command;
 pub mod sleep;
 pub mod step;
 
-use std::{borrow::Cow, collections::BTreeMap, process::ExitCode, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
@@ -202,17 +202,6 @@ fn optional_text_arg(args: &JsonMap, name: &str) -> Result<Option<String>, Strin
 /// A text for a message, in quotes and escaped as in JSON, like the args themselves.
 fn quoted(text: &str) -> Value {
     Value::from(text)
-}
-
-/// Runs a job of a type whose jobs are processes of this program. `None` if `argument`, the first one of the
-/// program, names no such type.
-pub fn run_process(argument: &str) -> Option<ExitCode> {
-    match argument {
-        http_request::ARGUMENT => Some(http_request::call::main()),
-        step::ARGUMENT => Some(step::launcher::main()),
-        lrp::ARGUMENT => Some(lrp::process::main()),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

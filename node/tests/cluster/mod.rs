@@ -27,6 +27,7 @@ mod freeze;
 mod image_tags;
 mod job_output;
 mod jobs_and_nodes;
+mod launcher;
 mod leader_killed;
 mod leader_paused;
 mod login;

@@ -127,10 +127,11 @@ async fn a_secret_is_in_no_file_and_no_response() {
     }});
     let file = world.write("leak.yaml", &spec.to_string());
     let id = world.user.done(&["run", "--detach", &file]).await.trim().to_owned();
-    assert_eq!(world.ended(&id).await.state, "COMPLETE");
+    assert_eq!(world.ended(&id).await.state, "FAIL");
     assert_eq!(world.server.body_of("/call"), json!({ "token": planted[11] }));
     let mut seen = world.user.done(&["request", "log", &id]).await;
-    assert_eq!(seen.matches("***").count(), 12, "{seen}");
+    assert_eq!(seen.matches("***").count(), 11, "{seen}");
+    assert!(seen.contains("${{ steps.print.out }}: the output contains a secret"), "{seen}");
 
     let of_request = ["", "/tries", "/outline"].map(|part| format!("/cluster/v1/requests/{id}{part}"));
     let others = ["/cluster/v1/secrets".to_owned(), format!("/ui/requests/{id}"), "/ui/secrets".to_owned()];

@@ -127,6 +127,7 @@ impl Service {
             place: ProcessPlacement::Inside { network: None },
             step,
             serves_containers: false,
+            launch: None,
         }
     }
 

@@ -38,6 +38,7 @@ fn spec(world: &World, number: u32, text: &str) -> InstanceSpec {
         place: ProcessPlacement::Inside { network: None },
         step: None,
         serves_containers: false,
+        launch: None,
     }
 }
 

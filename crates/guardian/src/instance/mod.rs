@@ -201,13 +201,12 @@ impl Instance {
             // One pipe for both keeps their order.
             Output::Held => (None, stdout_end.try_clone()?),
         };
+        let stdin =
+            spec.launch.as_deref().map_or_else(|| File::open("/dev/null"), crate::memory_file::with)?;
         let task = Task {
             survivors: Survivors::Keep,
             plan: self.plan(defaults, incarnation, spec),
-            files: Files {
-                streams: [File::open("/dev/null")?.into(), stdout_end.into(), stderr_end.into()],
-                network,
-            },
+            files: Files { streams: [stdin.into(), stdout_end.into(), stderr_end.into()], network },
         };
         let (keeper, report) = keepers.start(defaults, &task)?;
         let mut slots = Vec::new();
@@ -418,6 +417,7 @@ impl Instance {
             withheld: defaults.withheld.unless(spec.serves_containers),
             cgroup_procs: cgroup_procs.into_iter().map(OsString::from).collect(),
             program: [&spec.program].into_iter().chain(&spec.args).map(OsString::from).collect(),
+            is_launcher: spec.launch.is_some(),
             environment: defaults.environment_of_instance(incarnation, spec),
         }
     }

@@ -97,10 +97,17 @@ impl CommandLine {
     fn why_not_executed(&self, errno: Errno) -> StartFailure {
         let is_file =
             |path: &CString| stat(path).is_ok_and(|file| FileType::from_raw_mode(file.st_mode).is_file());
-        match (errno, self.paths.iter().any(is_file)) {
+        StartFailure::of_exec(errno, self.is_searched, self.paths.iter().any(is_file))
+    }
+}
+
+impl StartFailure {
+    /// Interprets an error of execvp(3). `is_searched`: whether the program was looked up in `PATH`.
+    pub fn of_exec(errno: Errno, is_searched: bool, file_exists: bool) -> Self {
+        match (errno, file_exists) {
             (Errno::ENOENT, true) => failed(StartStep::Interpreter)(errno),
-            // The user may not enter some folder in PATH.
-            (Errno::EACCES, false) if self.is_searched => failed(StartStep::Exec)(Errno::ENOENT),
+            // The user may not enter some directory in PATH.
+            (Errno::EACCES, false) if is_searched => failed(StartStep::Exec)(Errno::ENOENT),
             _ => failed(StartStep::Exec)(errno),
         }
     }

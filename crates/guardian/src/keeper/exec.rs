@@ -10,10 +10,11 @@
 
 use std::{
     convert::Infallible,
-    ffi::{CString, OsStr},
+    env,
+    ffi::{CString, OsStr, OsString},
     fs::File,
     io::{self, PipeWriter, Write},
-    os::fd::OwnedFd,
+    os::fd::{AsRawFd, FromRawFd, OwnedFd},
     path::Path,
     process,
     sync::Mutex,
@@ -33,7 +34,10 @@ use nix::{
         getgrouplist, setsid,
     },
 };
-use rustix::thread;
+use rustix::{
+    io::{FdFlags, fcntl_setfd},
+    thread,
+};
 
 use super::{
     Isolation, Plan,
@@ -69,6 +73,36 @@ struct Credentials {
     uid: Uid,
     gid: thread::Gid,
     groups: Vec<thread::Gid>,
+}
+
+/// The pipe for failures, in a launcher. Dropping it reports that the launcher's program runs.
+#[derive(Debug)]
+pub struct StartReport(PipeWriter);
+
+impl StartReport {
+    /// Lets the next program inherit the pipe, and returns its last argument.
+    pub(super) fn pass_on(pipe: &PipeWriter) -> Result<OsString, StartFailure> {
+        fcntl_setfd(pipe, FdFlags::empty()).map_err(io::Error::from).map_err(failed_io(StartStep::Setup))?;
+        Ok(pipe.as_raw_fd().to_string().into())
+    }
+
+    /// Takes the pipe that the last argument of this process names. Call it once, before opening any file.
+    ///
+    /// # Errors
+    /// No keeper has started this process as a launcher.
+    #[expect(unsafe_code, reason = "the launcher must close an inherited descriptor")]
+    pub fn inherit() -> io::Result<Self> {
+        let number = env::args().next_back().and_then(|last| last.parse().ok());
+        let number = number.filter(|number| *number > 2).ok_or(io::ErrorKind::InvalidInput)?;
+        // SAFETY: the keeper has left it open, and nothing else in this process knows its number.
+        let pipe = unsafe { OwnedFd::from_raw_fd(number) };
+        fcntl_setfd(&pipe, FdFlags::CLOEXEC)?;
+        Ok(Self(pipe.into()))
+    }
+
+    pub fn fail(self, failure: StartFailure) {
+        write_failure(failure, &self.0);
+    }
 }
 
 /// Starts the program of an instance.
@@ -226,7 +260,7 @@ pub(crate) fn failed(step: StartStep) -> impl Fn(Errno) -> StartFailure {
     move |errno| StartFailure { step, errno: errno as i32 }
 }
 
-pub(super) fn failed_io(step: StartStep) -> impl Fn(io::Error) -> StartFailure {
+pub fn failed_io(step: StartStep) -> impl Fn(io::Error) -> StartFailure {
     move |error| StartFailure { step, errno: error.raw_os_error().unwrap_or(Errno::EINVAL as i32) }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     pub(crate) cgroup_procs: Vec<OsString>,
     /// The program and its arguments.
     pub(crate) program: Vec<OsString>,
+    /// Whether it gets a [`StartReport`](super::exec::StartReport).
+    pub(crate) is_launcher: bool,
     /// The variables of the program. Later ones win.
     pub(crate) environment: Vec<(OsString, OsString)>,
 }

@@ -205,6 +205,9 @@ impl Main {
         }
         plan.parent = Pid::this().as_raw();
         let (failures, failures_end) = pipe().map_err(exec::failed_io(StartStep::Setup))?;
+        if plan.is_launcher {
+            plan.program.push(exec::StartReport::pass_on(&failures_end)?);
+        }
         let is_job = survivors == Survivors::Kill;
         let start = if is_job { exec::start_in_place } else { exec::start_in_copy };
         let was_dumpable = prctl::get_dumpable();

@@ -89,6 +89,9 @@ pub struct InstanceSpec {
     /// Whether it keeps the rights that the guardian has only for containers. Only for Capstan's own code that
     /// runs containers or handles images.
     pub serves_containers: bool,
+    /// The standard input of a launcher. The process then counts as executed when the launcher has started its program
+    /// ([`StartReport`](crate::keeper::exec::StartReport)).
+    pub launch: Option<Vec<u8>>,
 }
 
 /// The limits of an instance, where the machine supports them.

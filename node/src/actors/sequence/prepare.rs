@@ -1,7 +1,7 @@
 //! Prepares the try of a step, or of a job with secrets or an image. That takes time: it may fetch a secret or
 //! its key from another node, and call the `create` of a job type.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
@@ -22,10 +22,8 @@ use super::{TRY_AGAIN, TryTools, child};
 use crate::{
     actors::host::HostTools,
     executor::{Outcome, StartSpec, TryKey},
-    jobs::{
-        JobType, Run, RunInput, container,
-        step::{Launch, StepOutputs},
-    },
+    jobs::{JobType, Run, RunInput, container},
+    launch::{JobLaunch, SecretValues, StepOutputs},
 };
 
 /// The longest wait for a key, a plugin or a workspace. Then the try fails, and its retries apply.
@@ -100,18 +98,19 @@ impl Preparation<'_> {
             names: run.step.outputs.iter().filter(|name| &***name != STATE).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
-        let (run, process) = match run.work(&launch.secrets).map_err(|reason| launch.masks().text(&reason))? {
-            Work::Run(words, process) => (self.program(words), process),
-            Work::Job(args, process) if self.job_type().needs_images() => {
-                let (words, Process { image, .. }) = container::work(&args)?;
-                (self.program(words), Process { image, ..process })
-            }
-            // A step gets the outputs of others only through expressions, not as job data.
-            Work::Job(args, process) => {
-                (self.run(self.create(args, &launch).await?, Arc::default()), process)
-            }
-            Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
-        };
+        let (run, process) =
+            match run.work(&launch.secrets.variables).map_err(|reason| launch.masks().text(&reason))? {
+                Work::Run(words, process) => (self.program(words), process),
+                Work::Job(args, process) if self.job_type().needs_images() => {
+                    let (words, Process { image, .. }) = container::work(&args)?;
+                    (self.program(words), Process { image, ..process })
+                }
+                // A step gets the outputs of others only through expressions, not as job data.
+                Work::Job(args, process) => {
+                    (self.run(self.create(args, &launch).await?, Arc::default()), process)
+                }
+                Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
+            };
         self.surround(run, launch, process).await
     }
 
@@ -136,11 +135,15 @@ impl Preparation<'_> {
         }
         let mut bytes = bytes.clone();
         if let Some(JobSecrets { templates, .. }) = secrets.filter(|secrets| !secrets.templates.is_empty()) {
-            let others = [("secrets".into(), JsonText::from(&serde_json::json!(launch.secrets)))].into();
+            let others =
+                [("secrets".into(), JsonText::from(&serde_json::json!(launch.secrets.variables)))].into();
             let (scope, mut args) = (Scope { others, ..Scope::default() }, args.clone());
             for (name, template) in templates {
-                let text =
-                    if &**name == "url" { template.render_url(&scope) } else { template.render(&scope) };
+                let text = match &**name {
+                    "url" => template.render_url(&scope),
+                    "body" => template.render_body(&scope, &args),
+                    _ => template.render(&scope),
+                };
                 args.insert(
                     name.clone(),
                     JsonText::string(&text.map_err(|reason| launch.masks().text(&reason))?),
@@ -151,27 +154,27 @@ impl Preparation<'_> {
         self.surround(self.run(bytes, Arc::clone(data)), launch, Process::default()).await
     }
 
-    async fn reveal(&self) -> Result<Launch, Obstacle> {
-        let Some(refs) = self.job.secret_refs() else { return Ok(Launch::default()) };
+    async fn reveal(&self) -> Result<JobLaunch, Obstacle> {
+        let Some(refs) = self.job.secret_refs() else { return Ok(JobLaunch::default()) };
         let reveal = async |name: &SecretName| match self.tools.link.secret(name.clone()).await {
             Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Passing(error.to_string())),
             revealed => revealed.map_err(|error| Obstacle::Lasting(error.to_string())),
         };
-        let (mut secrets, mut secret_files) = (BTreeMap::new(), BTreeMap::new());
+        let mut secrets = SecretValues::default();
         for (variable, name) in &refs.env {
             let text = String::from_utf8(reveal(name).await?).ok().filter(|text| !text.contains('\0'));
-            secrets.insert(
+            secrets.variables.insert(
                 variable.clone(),
                 text.ok_or_else(|| format!("secret {name} is not text; pass it with secret_files"))?,
             );
         }
         for (file, name) in &refs.files {
-            secret_files.insert(file.clone(), reveal(name).await?);
+            secrets.files.insert(file.clone(), reveal(name).await?);
         }
-        Ok(Launch { secrets, secret_files, ..Launch::default() })
+        Ok(JobLaunch { secrets, ..JobLaunch::default() })
     }
 
-    async fn create(&self, args: JsonMap, launch: &Launch) -> Result<Bytes, Obstacle> {
+    async fn create(&self, args: JsonMap, launch: &JobLaunch) -> Result<Bytes, Obstacle> {
         match self.job_type().create(args).await {
             Ok(created) => Ok(created.bytes),
             Err(CreateError::Unavailable(reason)) => Err(Obstacle::Passing(launch.masks().text(&reason))),
@@ -183,7 +186,7 @@ impl Preparation<'_> {
         self.job_type().run(RunInput { key: self.key, bytes, job_data })
     }
 
-    async fn surround(&self, run: Run, launch: Launch, process: Process) -> Result<Prepared, Obstacle> {
+    async fn surround(&self, run: Run, launch: JobLaunch, process: Process) -> Result<Prepared, Obstacle> {
         let Run::Process(spec) = run else { return Ok(Prepared::Run(run)) };
         let Process { env, dir, workspace, files, image } = process;
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
@@ -204,7 +207,7 @@ impl Preparation<'_> {
             (None, _) => None,
         };
         Ok(Prepared::Run(Run::Process(
-            Launch { env: env.into_iter().collect(), dir, workspace, files, container, ..launch }
+            JobLaunch { env: env.into_iter().collect(), dir, workspace, files, container, ..launch }
                 .around(spec),
         )))
     }

@@ -20,6 +20,7 @@ use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::TransferOptio
 use crate::{
     exec::ExecProcess,
     instance::driver::{FileReader, Keep, Process, ProcessEnd, ProcessNo, Running},
+    launch::{self, InstanceLaunch, LaunchRequest},
 };
 
 /// A program on the machine of the cell.
@@ -107,11 +108,13 @@ impl HostDriver {
         mut command: Command,
         process: Process,
     ) -> Result<Running, String> {
-        let is_container = self.contents.container.is_some();
-        if let Some(launcher) = self.secrets().launcher(&command.directory, is_container) {
-            command.directory.clear();
-            command.wrap(launcher);
-        }
+        let launch = self.secrets().for_launcher().map(|secrets| InstanceLaunch {
+            program: mem::replace(&mut command.program, PROGRAM.to_owned()),
+            args: mem::replace(&mut command.invocation.args, vec![launch::ARGUMENT.to_owned()]),
+            directory: mem::take(&mut command.directory),
+            secrets,
+            is_container: self.contents.container.is_some(),
+        });
         if self.has_namespace() {
             let mut next = self.next_number.lock().expect("no holder panics");
             *next = next.map(|next| next.max(FIRST_INSIDE));
@@ -125,6 +128,7 @@ impl HostDriver {
                 Keep::Output(source) => Output::Files(self.destination(source)),
             },
             place: self.place(),
+            launch: launch.map(|launch| LaunchRequest::Instance(launch).to_bytes()),
             ..self.spec(&program, invocation, user)
         };
         let (id, started) = self.spawn(spec, process.step)?;

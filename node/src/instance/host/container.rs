@@ -21,9 +21,9 @@ use crate::{
         driver::{Keep, Process, ProcessEnd, Running, StepId},
         network::listen_address,
         ports::PortMapping,
-        secrets::launcher,
         steps::Scope,
     },
+    launch::SECRETS_DIRECTORY,
 };
 
 /// The directory with the secret files in a container.
@@ -115,9 +115,9 @@ impl HostDriver {
     ) -> Launch {
         let (mut env, listen) = (self.environment.of_process(&[]), listen_address(self.environment.address));
         if self.secrets().has_files() {
-            let source = BindSource::CopyOf(launcher::DIRECTORY.to_owned());
+            let source = BindSource::CopyOf(SECRETS_DIRECTORY.to_owned());
             mounts.push(Bind { source, path: SECRETS.to_owned(), read_only: true });
-            env.push((launcher::DIRECTORY.to_owned(), SECRETS.to_owned()));
+            env.push((SECRETS_DIRECTORY.to_owned(), SECRETS.to_owned()));
         }
         let leased = |port: &PortMapping| Port {
             listen: SocketAddr::new(listen, port.host),

@@ -283,6 +283,7 @@ impl HostDriver {
             place: ProcessPlacement::Inside { network: None },
             step: None,
             serves_containers,
+            launch: None,
         }
     }
 

@@ -39,7 +39,7 @@ fn run() -> Result<(), String> {
     let answer = call(&stored, &target)?;
     let status = answer.status();
     copy_body(answer)?;
-    if let Some(path) = std::env::var_os(crate::jobs::step::OUTPUT) {
+    if let Some(path) = std::env::var_os(crate::launch::OUTPUT) {
         let written = std::fs::write(path, format!("status:={}\n", status.as_u16()));
         written.map_err(|error| format!("cannot write the outputs: {error}"))?;
     }

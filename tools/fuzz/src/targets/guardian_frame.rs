@@ -180,6 +180,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
         place: ProcessPlacement::Inside { network: Some("/proc/7/fd/9".into()) },
         step: Some(StepId(300)),
         serves_containers: true,
+        launch: None,
     }
 }
 

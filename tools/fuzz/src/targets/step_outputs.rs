@@ -1,6 +1,6 @@
 //! Reads the file `$CAPSTAN_OUTPUT` of a step.
 
-use capstan_node::jobs::step::outputs::parse;
+use capstan_node::launch::outputs::parse;
 
 use crate::{Seed, Target, Verdict};
 
@@ -11,8 +11,7 @@ fn run(input: &[u8]) -> Verdict {
     let Ok(outputs) = parse(text) else { return Verdict::Refused };
     let written: String = outputs.iter().map(|(name, value)| format!("{name}:={value}\n")).collect();
     let again = parse(&written).expect("outputs can be written as JSON");
-    assert!(again.keys().eq(outputs.keys()), "a value became an output of its own");
-    assert!(outputs.iter().all(|(name, value)| !value.is_string() || again[name] == *value));
+    assert_eq!(again, outputs);
     Verdict::Understood
 }
 

@@ -1,20 +1,35 @@
 //! The outputs of a step: the file `$CAPSTAN_OUTPUT`, and its standard output.
 
-use capstan_model::workflow::job::JOB_DATA_BYTES_MAX;
-use serde_json::{Map, Value};
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::StepOutputs;
+use capstan_model::workflow::{
+    job::JOB_DATA_BYTES_MAX,
+    json::{self, JsonMap, JsonText},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Masks;
 
 /// Outputs that Capstan sets.
 const RESERVED: [&str; 3] = ["stdout", "lines", "state"];
+
+/// The outputs that other steps read of one.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct StepOutputs {
+    pub step: Arc<str>,
+    pub names: BTreeSet<Arc<str>>,
+    /// Whether standard output is the body of a response.
+    pub is_http: bool,
+}
 
 /// Reads lines of `name=string`, `name:=JSON`, and `name<<END` with the lines up to `END`. The last value of a
 /// name counts.
 ///
 /// # Errors
 /// The message names the line, but not its content: that may be a secret.
-pub fn parse(text: &str) -> Result<Map<String, Value>, String> {
-    let (mut outputs, mut lines) = (Map::new(), (1..).zip(text.lines()));
+pub fn parse(text: &str) -> Result<JsonMap, String> {
+    let (mut outputs, mut lines) = (JsonMap::new(), (1..).zip(text.lines()));
     while let Some((number, line)) = lines.next() {
         let wrong = |reason: &str| format!("line {number} of $CAPSTAN_OUTPUT {reason}");
         let name = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
@@ -22,9 +37,9 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, String> {
             .filter(|_| name.starts_with(|c: char| !c.is_ascii_digit()))
             .unwrap_or_default();
         let value = if let Some(text) = rest.strip_prefix('=') {
-            text.into()
+            JsonText::string(text)
         } else if let Some(json) = rest.strip_prefix(":=") {
-            serde_json::from_str(json)
+            JsonText::normalised(json)
                 .map_err(|error| wrong(&format!("has no JSON after ':=' (column {})", error.column())))?
         } else if let Some(end) = rest.strip_prefix("<<") {
             let mut has_ended = false;
@@ -33,7 +48,9 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, String> {
                 !has_ended
             });
             let value = inside.collect::<Vec<_>>().join("\n");
-            has_ended.then_some(value).ok_or_else(|| wrong("begins a value that has no last line"))?.into()
+            has_ended
+                .then(|| JsonText::string(&value))
+                .ok_or_else(|| wrong("begins a value that has no last line"))?
         } else if line.trim().is_empty() {
             continue;
         } else {
@@ -44,7 +61,7 @@ pub fn parse(text: &str) -> Result<Map<String, Value>, String> {
         if RESERVED.contains(&name) {
             return Err(wrong(&format!("sets '{name}', which Capstan sets; use another name")));
         }
-        outputs.insert(name.to_owned(), value);
+        outputs.insert(name.into(), value);
     }
     Ok(outputs)
 }
@@ -61,11 +78,7 @@ impl StepOutputs {
     ///
     /// # Errors
     /// They are too large. Nothing is cut.
-    pub fn job_data(
-        &self,
-        mut outputs: Map<String, Value>,
-        stdout: &[u8],
-    ) -> Result<Map<String, Value>, String> {
+    pub fn job_data(&self, mut outputs: JsonMap, stdout: &[u8], masks: &Masks) -> Result<JsonMap, String> {
         let too_large = || {
             format!(
                 "the outputs that later steps read have more than {JOB_DATA_BYTES_MAX} bytes; use a workspace or a URL"
@@ -74,31 +87,44 @@ impl StepOutputs {
         if stdout.len() > JOB_DATA_BYTES_MAX {
             return Err(too_large());
         }
-        let text = String::from_utf8_lossy(stdout);
+        // Before it is split, because a secret may span lines.
+        let text = String::from_utf8_lossy(&masks.withhold(stdout)).into_owned();
         // Like the shell's `$(…)`.
-        outputs.insert("stdout".to_owned(), text.trim_end_matches(['\r', '\n']).into());
-        outputs.insert("lines".to_owned(), text.lines().filter(|line| !line.trim().is_empty()).collect());
+        outputs.insert("stdout".into(), JsonText::string(text.trim_end_matches(['\r', '\n'])));
+        let lines: Value = text.lines().filter(|line| !line.trim().is_empty()).collect();
+        outputs.insert("lines".into(), (&lines).into());
         if self.is_http {
-            outputs.extend(serde_json::from_str(&text).ok().map(|json| ("json".to_owned(), json)));
-            outputs.insert("body".to_owned(), text.into());
+            let json = JsonText::normalised(&String::from_utf8_lossy(stdout));
+            outputs.extend(json.ok().map(|json| ("json".into(), json)));
+            outputs.insert("body".into(), JsonText::string(&text));
         }
-        let read = outputs.into_iter().filter(|(name, _)| self.names.contains(&**name));
-        let data: Map<_, _> = read.map(|(name, value)| (format!("{}.{name}", self.step), value)).collect();
-        let bytes: usize = data.iter().map(|(name, value)| name.len() + value.to_string().len()).sum();
-        if bytes > JOB_DATA_BYTES_MAX { Err(too_large()) } else { Ok(data) }
+        let read = outputs.into_iter().filter(|(name, _)| self.names.contains(name));
+        let data = read
+            .map(|(name, value)| (format!("{}.{name}", self.step).into(), masks.withhold_json(&value)))
+            .collect();
+        if json::size(&data) > JOB_DATA_BYTES_MAX { Err(too_large()) } else { Ok(data) }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn outputs_are_strings_json_or_several_lines() {
-        let parsed = parse("a=1=2\r\n\nb:=[1, \"x\"]\nc<<EOF\none\nd=two\nEOF\na= last \n").unwrap();
-        assert_eq!(Value::from(parsed), json!({"a": " last ", "b": [1, "x"], "c": "one\nd=two"}));
+        let parsed = parse("a=1=2\r\n\nb:=[1.10, \"x\"]\nc<<EOF\none\nd=two\nEOF\na= last \n").unwrap();
+        assert_eq!(json::object(&parsed), r#"{"a":" last ","b":[1.10,"x"],"c":"one\nd=two"}"#);
+    }
+
+    #[test]
+    fn no_output_has_a_secret() {
+        let step =
+            StepOutputs { step: "s".into(), names: ["a", "b", "json"].map(Arc::from).into(), is_http: true };
+        let masks = Masks::new([&b"postgres"[..], b"12345678"].into_iter());
+        let outputs = parse("a=postgres-1.sql\nb:=[12345678]").unwrap();
+        let data = step.job_data(outputs, br#"{"id": 7, "user": "\u0070ostgres"}"#, &masks).unwrap();
+        let data = json::object(&data).replace(capstan_model::steps::WITHHELD, "?");
+        assert_eq!(data, r#"{"s.a":"?-1.sql","s.b":"?","s.json":{"id":7,"user":"?"}}"#);
     }
 
     #[test]

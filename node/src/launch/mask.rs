@@ -1,9 +1,9 @@
 //! Replaces secrets in output by `***`, also where one is split across two reads.
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
-use capstan_model::steps::IN_URL;
-use percent_encoding::percent_encode;
-use serde_json::Value;
+use capstan_model::{steps::WITHHELD, workflow::json::JsonText};
+
+use super::quoting;
 
 /// Shorter values would hide ordinary words and numbers.
 const BYTES_MIN: usize = 8;
@@ -16,16 +16,12 @@ pub struct Masks {
 }
 
 impl Masks {
-    /// Hides each value, each of its lines, and the forms that it has in URLs and JSON strings.
+    /// Hides each value and each of its lines, also where they are quoted.
     pub fn new<'a>(values: impl Iterator<Item = &'a [u8]>) -> Self {
-        let mut patterns = Vec::new();
-        for value in values.filter(|value| value.len() >= BYTES_MIN) {
-            let in_json = Value::from(String::from_utf8_lossy(value)).to_string();
-            patterns.extend([value, &in_json.as_bytes()[1..in_json.len() - 1]].map(<[u8]>::to_vec));
-            patterns.push(percent_encode(value, IN_URL).to_string().into_bytes());
-            patterns.extend(value.split(|byte| *byte == b'\n').map(|line| line.trim_ascii().to_vec()));
-        }
-        patterns.retain(|pattern| pattern.len() >= BYTES_MIN);
+        let parts = values
+            .flat_map(|value| value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).chain([value]));
+        let mut patterns: Vec<_> =
+            parts.filter(|part| part.len() >= BYTES_MIN).flat_map(quoting::forms).collect();
         patterns.sort_unstable();
         patterns.dedup();
         let mut builder = AhoCorasick::builder();
@@ -41,17 +37,15 @@ impl Masks {
         String::from_utf8_lossy(&self.take(&mut text.as_bytes().to_vec(), true)).into_owned()
     }
 
-    /// Masks the strings, keys and numbers of a value.
-    pub(super) fn json(&self, value: Value) -> Value {
-        match value {
-            Value::String(text) => self.text(&text).into(),
-            Value::Number(number) if self.finder.is_match(&number.to_string()) => "***".into(),
-            Value::Array(list) => list.into_iter().map(|element| self.json(element)).collect(),
-            Value::Object(fields) => {
-                fields.into_iter().map(|(key, field)| (self.text(&key), self.json(field))).collect()
-            }
-            other => other,
-        }
+    /// Replaces the secrets in a value for later steps by [`WITHHELD`].
+    pub(super) fn withhold(&self, bytes: &[u8]) -> Vec<u8> {
+        self.finder.replace_all_bytes(bytes, &vec![WITHHELD; self.patterns.len()])
+    }
+
+    /// If a secret is not inside a string, nothing is left of the value.
+    pub(super) fn withhold_json(&self, value: &JsonText) -> JsonText {
+        let rest = JsonText::normalised(&String::from_utf8_lossy(&self.withhold(value.as_str().as_bytes())));
+        rest.unwrap_or_else(|_| JsonText::string(WITHHELD))
     }
 
     /// Takes bytes out of a stream's buffer, and masks them. Unless the stream has ended, an end that may be
@@ -108,6 +102,29 @@ mod tests {
                 "a *** b *** c hunter2-lo short\n***! *** ***",
                 "{size}"
             );
+        }
+    }
+
+    #[test]
+    fn secrets_are_masked_as_real_programs_quote_them() {
+        if !capstan_testing::require_programs(&["bash", "python3"]) {
+            return;
+        }
+        let script = r#"exec 2>&1; printf '%q\n' "$S"; declare -p S; sh -c 'export -p' | grep -A1 ' S='
+            python3 -X utf8 -c 'if True:
+                import json, os, shlex, urllib.parse as u
+                s = os.environ["S"]
+                print(json.dumps(s), json.dumps(s, ensure_ascii=False), shlex.quote(s), shlex.quote(json.dumps(s)))
+                print(u.quote(s), u.quote(s, safe=""), u.quote_plus(s), json.dumps(s).replace("/", "\\/"))'
+            set -x; : "$S" "user:$S""#;
+        for secret in ["zq7'it's", "zq7 $a\"b\\c/d&e+f(g)!*", "zq7é😀 'x", "zq7\ta\n'b"] {
+            for locale in ["C", "C.UTF-8"] {
+                let mut bash = std::process::Command::new("bash");
+                let ran = bash.args(["-c", script]).env("S", secret).env("LC_ALL", locale).output().unwrap();
+                let masked =
+                    Masks::new([secret.as_bytes()].into_iter()).text(&String::from_utf8_lossy(&ran.stdout));
+                assert!(!masked.contains("zq7") && masked.matches("***").count() == 13, "{locale}: {masked}");
+            }
         }
     }
 

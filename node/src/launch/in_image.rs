@@ -14,7 +14,7 @@ use capstan_container::{
     request::{self, Bind, BindSource},
 };
 
-use super::{Launch, SECRETS};
+use super::{JobLaunch, SECRETS_DIRECTORY};
 use crate::jobs::MACHINE_NAME;
 
 /// The directory with the files of a step.
@@ -29,7 +29,7 @@ const PASSED_ON: [&str; 6] =
 /// `reports` has the variables and paths of the files that the job writes. Each is a mount of its own, so the
 /// job cannot replace it by a symlink to a file of the machine.
 pub(super) fn command(
-    launch: &Launch,
+    launch: &JobLaunch,
     container: &request::Launch,
     (scratch, work): (&Path, &Path),
     is_bare_script: bool,
@@ -42,7 +42,7 @@ pub(super) fn command(
     request.container.init = true;
     request.env.clone_from(&launch.env);
     request.env.extend(PASSED_ON.iter().filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
-    request.inherit = launch.secrets.keys().map(ToString::to_string).collect();
+    request.inherit = launch.secrets.variables.keys().map(ToString::to_string).collect();
 
     let mut mount =
         |source, path: &str| request.mounts.push(Bind { source, path: path.to_owned(), read_only: false });
@@ -51,9 +51,9 @@ pub(super) fn command(
         request.container.dir =
             Path::new(WORK).join(launch.dir.as_deref().unwrap_or(".")).display().to_string();
     }
-    if !launch.secret_files.is_empty() {
-        mount(BindSource::CopyOf(SECRETS.to_owned()), SECRET_FILES);
-        request.env.push((SECRETS.to_owned(), SECRET_FILES.to_owned()));
+    if !launch.secrets.files.is_empty() {
+        mount(BindSource::CopyOf(SECRETS_DIRECTORY.to_owned()), SECRET_FILES);
+        request.env.push((SECRETS_DIRECTORY.to_owned(), SECRET_FILES.to_owned()));
     }
     for (variable, path) in reports {
         let inside = format!("/capstan/{}", variable.trim_start_matches("CAPSTAN_").to_lowercase());

@@ -1,0 +1,109 @@
+//! Launches a process of an instance or a task.
+//!
+//! A program may exit and leave a daemon, which still needs its files and its output. So the launcher forks. The first
+//! process stands in for the program: it gets the keeper's signals, and exits with the program's status. The second is
+//! the program's parent, and stays until all its descendants have ended.
+
+use std::{
+    env, fs,
+    io::{self, PipeReader, PipeWriter, Read, Write},
+    process::{self, Command, ExitCode, Stdio},
+    thread,
+};
+
+use capstan_container::EXIT_NOT_FOUND;
+use capstan_guardian::{
+    keeper::exec::{StartReport, failed_io},
+    protocol::{End, StartStep},
+};
+use nix::{
+    sys::{
+        prctl,
+        signal::{SigSet, Signal, kill},
+    },
+    unistd::{ForkResult, Pid, fork, setsid},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    SecretValues,
+    program::{KILL_GROUP, Program, exit_code},
+};
+
+#[derive(Serialize, Deserialize)]
+pub struct InstanceLaunch {
+    pub program: String,
+    pub args: Vec<String>,
+    /// The working directory; empty for that of the instance.
+    pub directory: String,
+    /// Empty if a restarted node cannot decrypt them.
+    pub secrets: SecretValues,
+    pub is_container: bool,
+}
+
+pub(super) fn main(launch: &InstanceLaunch) -> ExitCode {
+    split(launch).unwrap_or_else(|error| report(&error)).into()
+}
+
+#[expect(unsafe_code, reason = "the second process needs the request, and the pipe of the keeper")]
+fn split(launch: &InstanceLaunch) -> io::Result<u8> {
+    let start = StartReport::inherit()?;
+    let (status, status_end) = io::pipe()?;
+    SigSet::from(Signal::SIGTERM).thread_block()?;
+    // SAFETY: the launcher has one thread.
+    match unsafe { fork() }? {
+        ForkResult::Parent { child } => {
+            drop((start, status_end));
+            stand_in(child, status)
+        }
+        ForkResult::Child => {
+            if let Err(error) = supervise(launch, start, &status_end) {
+                (&status_end).write_all(&[report(&error)])?;
+            }
+            Ok(0)
+        }
+    }
+}
+
+fn stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {
+    let forward = move || SigSet::from(Signal::SIGTERM).wait().and_then(|signal| kill(supervisor, signal));
+    thread::Builder::new().spawn(move || while forward().is_ok() {})?;
+    // If the supervisor dies, the kernel kills the program.
+    let mut code = [exit_code(End::Signalled(Signal::SIGKILL as i32))];
+    status.read(&mut code).map(|_| code[0])
+}
+
+fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWriter) -> io::Result<()> {
+    // In this order, so that a SIGKILL to the group of the first process always has its effect.
+    prctl::set_pdeathsig(KILL_GROUP)?;
+    setsid()?;
+    if launch.secrets.is_empty() {
+        return Err(io::Error::other("the node cannot read the secrets of this process"));
+    }
+    let mut command = Command::new(&launch.program);
+    command.args(&launch.args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let links = env::current_dir()?.join(format!(".secrets-{}", process::id()));
+    // A killed process with the same id may have left them. They go with the instance at the latest.
+    let remove_links = || drop(fs::remove_dir_all(&links));
+    remove_links();
+    let _files = launch.secrets.provide(&mut command, &links, launch.is_container)?;
+    let entered = if launch.directory.is_empty() { Ok(()) } else { env::set_current_dir(&launch.directory) };
+    let entered = entered.map_err(failed_io(StartStep::Directory));
+    match entered.and_then(|()| Program::start(command, launch.secrets.masks())) {
+        Ok(mut program) => {
+            drop(start);
+            status.write_all(&[exit_code(program.wait()?)])?;
+            program.wait_for_descendants()?;
+        }
+        Err(failure) => start.fail(failure),
+    }
+    remove_links();
+    Ok(())
+}
+
+/// Returns the exit code.
+fn report(error: &io::Error) -> u8 {
+    // Nobody may be reading.
+    let _ = writeln!(io::stderr(), "{error}");
+    EXIT_NOT_FOUND
+}

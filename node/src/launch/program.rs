@@ -1,0 +1,210 @@
+//! A user's program below a helper process. As below a keeper, it leads a session, a stop signals its process group
+//! once, and it dies with its parent.
+
+use std::{
+    env,
+    fs::File,
+    io::{self, Read, Write},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::process::CommandExt,
+    },
+    path::Path,
+    process::Command,
+};
+
+use capstan_guardian::protocol::{End, StartFailure, StartStep};
+use nix::{
+    errno::Errno,
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+    sys::{
+        prctl,
+        signal::{SigSet, Signal, killpg},
+        signalfd::{SfdFlags, SignalFd},
+    },
+    unistd::{Pid, setsid},
+};
+use rustix::process::{self, WaitOptions};
+
+use super::Masks;
+
+/// The signal that makes the helper kill the process group of its program.
+pub(super) const KILL_GROUP: Signal = Signal::SIGPWR;
+
+pub(crate) struct Program {
+    pub(crate) pid: Pid,
+    signals: SignalFd,
+    /// Standard output and standard error, if they are piped and have not ended.
+    pipes: [Option<File>; 2],
+    /// Of each, the bytes that may be the beginning of a secret.
+    held: [Vec<u8>; 2],
+    masks: Masks,
+    /// The beginning of standard output without masks, up to `stdout_bytes_max`.
+    pub(super) stdout: Vec<u8>,
+    pub(super) stdout_bytes_max: usize,
+    end: Option<End>,
+    has_descendants: bool,
+}
+
+impl Program {
+    /// The caller must have only one thread, so that no other one gets its signals.
+    #[expect(unsafe_code, reason = "`Command` can neither start a session nor unblock signals")]
+    pub(crate) fn start(mut command: Command, masks: Masks) -> Result<Self, StartFailure> {
+        let handled = Signal::SIGTERM | Signal::SIGCHLD | KILL_GROUP;
+        let signals = prctl::set_child_subreaper(true)
+            .and_then(|()| handled.thread_block())
+            .and_then(|()| SignalFd::with_flags(&handled, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
+            .map_err(|errno| StartFailure { step: StartStep::Setup, errno: errno as i32 })?;
+        let lead = || {
+            setsid()?;
+            if rustix::termios::isatty(rustix::stdio::stdin()) {
+                process::ioctl_tiocsctty(rustix::stdio::stdin())?;
+            }
+            prctl::set_pdeathsig(Signal::SIGKILL)?;
+            Ok(SigSet::empty().thread_set_mask()?)
+        };
+        // SAFETY: `lead` only makes system calls.
+        let child = unsafe { command.pre_exec(lead) }.spawn();
+        let child = child.map_err(|error| why_not_started(&error, &command))?;
+        Ok(Self {
+            pid: Pid::from_raw(child.id().cast_signed()),
+            signals,
+            pipes: [child.stdout.map(OwnedFd::from), child.stderr.map(OwnedFd::from)]
+                .map(|pipe| pipe.map(File::from)),
+            held: Default::default(),
+            masks,
+            stdout: Vec::new(),
+            stdout_bytes_max: 0,
+            end: None,
+            has_descendants: true,
+        })
+    }
+
+    /// Waits for the end of the program, but not for other processes that hold its pipes.
+    pub(crate) fn wait(&mut self) -> io::Result<End> {
+        loop {
+            match self.end {
+                Some(end) => return Ok(end),
+                None => self.poll(PollTimeout::NONE)?,
+            };
+        }
+    }
+
+    /// Waits for one event. Returns the end of the program when all its output is copied.
+    pub(super) fn poll(&mut self, timeout: PollTimeout) -> io::Result<Option<End>> {
+        self.copy_output(timeout)?;
+        while let Some(signal) = self.signals.read_signal()? {
+            // The group may have only processes of other users.
+            match Signal::try_from(signal.ssi_signo.cast_signed())? {
+                Signal::SIGTERM if self.end.is_none() => _ = killpg(self.pid, Signal::SIGTERM),
+                KILL_GROUP if self.end.is_none() => _ = killpg(self.pid, Signal::SIGKILL),
+                _ => self.reap()?,
+            }
+        }
+        if self.end.is_some() {
+            // The first round empties the pipes, and the second finds their ends.
+            self.copy_output(PollTimeout::ZERO)?;
+            self.copy_output(PollTimeout::ZERO)?;
+        }
+        Ok(self.end)
+    }
+
+    /// Copies the output of the daemons that the program has left, until the last one has ended.
+    pub(super) fn wait_for_descendants(&mut self) -> io::Result<()> {
+        while self.has_descendants {
+            self.poll(PollTimeout::NONE)?;
+        }
+        self.flush()
+    }
+
+    /// Writes the bytes that were held back.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        (0..2).try_for_each(|stream| self.write(stream, true))
+    }
+
+    fn reap(&mut self) -> io::Result<()> {
+        loop {
+            match process::wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if self.end.is_none() && pid.as_raw_pid() == self.pid.as_raw() => {
+                    let signalled = status.terminating_signal().map(End::Signalled);
+                    self.end = status.exit_status().map(End::Exited).or(signalled);
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return Ok(()),
+                Err(rustix::io::Errno::CHILD) => {
+                    self.has_descendants = false;
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Waits for output or a signal, and copies all that the pipes hold.
+    fn copy_output(&mut self, timeout: PollTimeout) -> io::Result<()> {
+        let files = self.pipes.iter().flatten().map(AsFd::as_fd).chain([self.signals.as_fd()]);
+        let mut sources: Vec<_> = files.map(|file| PollFd::new(file, PollFlags::POLLIN)).collect();
+        match poll(&mut sources, timeout) {
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        let mut are_ready =
+            Vec::from_iter(sources.iter().map(|source| source.any() == Some(true))).into_iter();
+        for stream in 0..2 {
+            let Some(pipe) = self.pipes[stream].as_ref().filter(|_| are_ready.next() == Some(true)) else {
+                continue;
+            };
+            let held = &mut self.held[stream];
+            let count = pipe.take(rustix::io::ioctl_fionread(pipe)?).read_to_end(held)?;
+            if stream == 0 {
+                let room = self.stdout_bytes_max - self.stdout.len();
+                self.stdout.extend(held[held.len() - count..].iter().take(room));
+            }
+            self.pipes[stream].take_if(|_| count == 0);
+            self.write(stream, count == 0)?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, stream: usize, has_ended: bool) -> io::Result<()> {
+        let to: &mut dyn Write = if stream == 0 { &mut io::stdout() } else { &mut io::stderr() };
+        to.write_all(&self.masks.take(&mut self.held[stream], has_ended))?;
+        to.flush()
+    }
+}
+
+/// The exit code that a shell would report.
+pub(crate) fn exit_code(end: End) -> u8 {
+    let code = match end {
+        End::Exited(code) => code,
+        End::Signalled(signal) => 128 + signal,
+        End::NotStarted(failure) if failure.errno == Errno::ENOENT as i32 => 127,
+        End::NotStarted(_) => 126,
+    };
+    u8::try_from(code).unwrap_or(u8::MAX)
+}
+
+fn why_not_started(error: &io::Error, command: &Command) -> StartFailure {
+    let program = command.get_program();
+    let own_path = command.get_envs().find_map(|(name, value)| value.filter(|_| name == "PATH"));
+    let path = own_path.map(ToOwned::to_owned).or_else(|| env::var_os("PATH")).unwrap_or_default();
+    let is_searched = !program.as_encoded_bytes().contains(&b'/');
+    let exists = match is_searched {
+        true => env::split_paths(&path).any(|directory| directory.join(program).is_file()),
+        false => Path::new(program).is_file(),
+    };
+    StartFailure::of_exec(error.raw_os_error().map_or(Errno::EINVAL, Errno::from_raw), is_searched, exists)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_program_that_the_search_cannot_find_is_missing() {
+        for (program, code) in [("no-such", 127), ("passwd", 126), ("./no-such", 126)] {
+            let failure = why_not_started(&Errno::EACCES.into(), Command::new(program).env("PATH", "/etc"));
+            assert_eq!(exit_code(End::NotStarted(failure)), code, "{program}");
+        }
+    }
+}

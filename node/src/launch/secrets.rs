@@ -1,0 +1,65 @@
+//! Hands decrypted secrets to a program.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File, Permissions},
+    io,
+    os::{
+        fd::AsRawFd,
+        unix::fs::{PermissionsExt, symlink},
+    },
+    path::Path,
+    process::{self, Command},
+    sync::Arc,
+};
+
+use capstan_container::request::INHERITED;
+use capstan_guardian::memory_file;
+use serde::{Deserialize, Serialize};
+
+use super::Masks;
+
+/// The variable that names the directory with the secret files.
+pub(crate) const SECRETS_DIRECTORY: &str = "CAPSTAN_SECRETS";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct SecretValues {
+    pub variables: BTreeMap<Arc<str>, String>,
+    pub files: BTreeMap<Arc<str>, Vec<u8>>,
+}
+
+impl SecretValues {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.variables.is_empty() && self.files.is_empty()
+    }
+
+    pub fn masks(&self) -> Masks {
+        Masks::new(self.values())
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &[u8]> {
+        self.variables.values().map(String::as_bytes).chain(self.files.values().map(Vec::as_slice))
+    }
+
+    /// Sets the variables, and links each name in a new directory to one of the returned files. Those are in memory,
+    /// so no disk has a value.
+    pub(super) fn provide(
+        &self,
+        command: &mut Command,
+        directory: &Path,
+        is_container: bool,
+    ) -> io::Result<Vec<File>> {
+        let prefix = if is_container { INHERITED } else { "" };
+        command.envs(self.variables.iter().map(|(name, value)| (format!("{prefix}{name}"), value)));
+        let link = |(name, value): (&Arc<str>, &Vec<u8>)| {
+            fs::create_dir_all(directory)?;
+            command.env(SECRETS_DIRECTORY, directory);
+            let file = memory_file::with(value)?;
+            file.set_permissions(Permissions::from_mode(0o400))?;
+            symlink(format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd()), directory.join(&**name))?;
+            Ok(file)
+        };
+        let files: io::Result<_> = self.files.iter().map(link).collect();
+        files.map_err(|error| io::Error::other(format!("cannot provide the secret files: {error}")))
+    }
+}
