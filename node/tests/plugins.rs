@@ -328,6 +328,15 @@ async fn another_status_fails_and_its_body_is_logged() {
 }
 
 #[tokio::test]
+async fn a_redirection_that_would_drop_the_body_is_a_failure() {
+    for method in ["POST", "GET"] {
+        let (url, _served) = serve_once("HTTP/1.1 301 Moved\r\nLocation: /new\r\nContent-Length: 0\r\n\r\n");
+        let outcome = call(&format!(r#"{{"url":"{url}","method":"{method}","body":"x"}}"#)).await;
+        assert!(outcome.end == TryEnd::Failed && outcome.error.contains("use that URL"), "{}", outcome.error);
+    }
+}
+
+#[tokio::test]
 async fn an_expected_redirection_is_not_followed() {
     let (url, _served) = serve_once(
         "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 4\r\nConnection: close\r\n\r\nhere",

@@ -72,7 +72,9 @@ fn call(stored: &Stored, target: &Target<'_>) -> Result<Response<ureq::Body>, St
     if !stored.expected_status.contains_redirection() {
         let mut last = request;
         let mut redirects = 0;
-        while let Some(next) = redirect::after(&last, &answer).map_err(|error| failed(&error))? {
+        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &answer)
+            .map_err(|error| failed(&error))?
+        {
             if redirects == REDIRECTS_MAX {
                 return Err(failed(&format_args!("redirected more than {REDIRECTS_MAX} times")));
             }

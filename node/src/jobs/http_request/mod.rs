@@ -17,6 +17,7 @@ use std::{
 
 use capstan_model::{
     spec::{JobSignature, Wait},
+    steps::FORM_TYPE,
     workflow::{
         graph::{CreateError, CreateOutput},
         json::{JsonMap, JsonText},
@@ -129,12 +130,22 @@ fn parse(args: &JsonMap) -> Result<Stored, String> {
     })
 }
 
-/// Text stays as it is, and any other value becomes JSON. With JSON, adds its `Content-Type` to `headers`
-/// unless they have one.
+/// A string stays as it is, and an object becomes a form if `Content-Type` says so. Any other value becomes JSON, and
+/// adds its `Content-Type` to `headers` unless they have one.
 fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Option<String> {
     let body = args.get("body").filter(|body| body.as_str() != "null")?;
     let text = body.to_text();
     let names_type = |name: &String| name.eq_ignore_ascii_case(header::CONTENT_TYPE.as_str());
+    let is_form =
+        headers.iter().any(|(name, value)| names_type(name) && value.to_lowercase().starts_with(FORM_TYPE));
+    if is_form && let Some(fields) = body.fields() {
+        let mut form = url::form_urlencoded::Serializer::new(String::new());
+        for (name, field) in fields.into_iter().filter(|(_, field)| field.as_str() != "null") {
+            let values = field.elements().unwrap_or_else(|_| vec![field]);
+            form.extend_pairs(values.iter().map(|value| (&*name, value.to_plain())));
+        }
+        return Some(form.finish());
+    }
     if text.is_none() && !headers.keys().any(names_type) {
         headers.insert("Content-Type".to_owned(), "application/json".to_owned());
     }
@@ -214,6 +225,8 @@ mod tests {
         assert_eq!(body(r#""a b""#).as_deref(), Some("a b"));
         assert_eq!(body(r#"{"a":[1,2.5]}"#).as_deref(), Some(r#"{"a":[1,2.5]}"#));
         assert_eq!(body("null"), None);
+        let form = format!(r#"{{"a":[1,"b&c"],"d":null}},"headers":{{"content-type":"{FORM_TYPE}"}}"#);
+        assert_eq!(body(&form).as_deref(), Some("a=1&a=b%26c"));
     }
 
     #[test]

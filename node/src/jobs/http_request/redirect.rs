@@ -10,34 +10,41 @@ use ureq::http::{
 use url::Url;
 
 use super::credentials::Target;
-use crate::jobs::quoted;
 
 /// The headers that are sent only to the same origin: scheme, host and port.
 const OF_ORIGIN: [ureq::http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
 
-/// Returns the next call, or `None` if the answer is the last one. A body is never sent twice: 307 and 308
-/// are followed for methods without a body, and any other redirection leads to a GET or HEAD.
+/// Returns the next call, or `None` if the response is the last one.
 ///
 /// # Errors
-/// The location in the answer is not a valid URL.
-pub(super) fn after<B, A>(last: &Request<B>, answer: &Response<A>) -> Result<Option<Request<()>>, String> {
+/// The location is not a valid URL, or the call may change something. Such a call is never sent twice, and only 303
+/// says that the server has processed it. Errors leave out the path of the location, which may have a secret.
+pub(super) fn after<A>(
+    last: &Request<()>,
+    has_body: bool,
+    answer: &Response<A>,
+) -> Result<Option<Request<()>>, String> {
     let status = answer.status();
     let location = answer.headers().get(LOCATION);
     let Some(location) = location.filter(|_| status.is_redirection() && status != StatusCode::NOT_MODIFIED)
     else {
         return Ok(None);
     };
-    let keeps_method = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-    let method = match *last.method() {
-        Method::POST | Method::PUT | Method::PATCH | Method::DELETE if keeps_method => return Ok(None),
-        Method::GET | Method::HEAD => last.method(),
-        _ if keeps_method => last.method(),
-        _ => &Method::GET,
-    };
     let location = String::from_utf8_lossy(location.as_bytes());
-    let failed = |error: &dyn std::error::Error| format!("redirected to {}: {error}", quoted(&location));
+    let failed = |error: &dyn std::error::Error| format!("redirected to an invalid URL: {error}");
     let from = Url::parse(&last.uri().to_string()).map_err(|error| failed(&error))?;
     let to = from.join(&location).map_err(|error| failed(&error))?;
+    let method = match status {
+        StatusCode::SEE_OTHER if last.method() != Method::HEAD => &Method::GET,
+        _ if last.method().is_safe() && !has_body => last.method(),
+        _ => {
+            return Err(format!(
+                "got {status} with a location at {}; use that URL, or expect the status {} if it means success",
+                to.origin().ascii_serialization(),
+                status.as_u16()
+            ));
+        }
+    };
     let target = Target::of(to.as_str());
 
     let request = Request::builder().method(method).uri(&*target.url).body(());
@@ -72,7 +79,7 @@ mod tests {
             .header(CONTENT_TYPE, "text/plain")
             .header("X-Own", "z");
         let answer = Response::builder().status(status).header(LOCATION, location).body(()).unwrap();
-        after(&last.body("body").unwrap(), &answer).unwrap()
+        after(&last.body(()).unwrap(), false, &answer).ok().flatten()
     }
 
     #[test]
@@ -108,12 +115,13 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_sent_once() {
+    fn a_change_is_neither_dropped_nor_sent_twice() {
         let cases = [
             ("GET", 301, Some("GET")),
             ("HEAD", 303, Some("HEAD")),
-            ("POST", 301, Some("GET")),
-            ("DELETE", 302, Some("GET")),
+            ("POST", 303, Some("GET")),
+            ("POST", 301, None),
+            ("DELETE", 302, None),
             ("GET", 307, Some("GET")),
             ("OPTIONS", 308, Some("OPTIONS")),
             ("POST", 307, None),
@@ -133,7 +141,7 @@ mod tests {
     fn an_invalid_location_is_an_error() {
         let last = Request::builder().uri("http://h/").body(()).unwrap();
         let answer = Response::builder().status(302).header(LOCATION, "http://[/").body(()).unwrap();
-        let error = after(&last, &answer).unwrap_err();
-        assert!(error.starts_with("redirected to \"http://[/\": "), "{error}");
+        let error = after(&last, false, &answer).unwrap_err();
+        assert!(error.starts_with("redirected to an invalid URL: "), "{error}");
     }
 }
