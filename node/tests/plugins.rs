@@ -304,7 +304,7 @@ async fn a_redirection_does_not_take_a_password_to_another_port() {
     let (last, asked_last) =
         serve_once("HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nhere");
     let (first, asked_first) = serve_once(format!(
-        "HTTP/1.1 302 Found\r\nLocation: {last}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+        "HTTP/1.1 303 See Other\r\nLocation: {last}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     ));
     let with_password = first.replace("//", "//bot:secret@");
     let outcome = call(&format!(r#"{{"url":"{with_password}","method":"POST","body":"x"}}"#)).await;

@@ -92,11 +92,12 @@ fn run_group(
 ) -> bool {
     let mut is_complete = true;
     for step in steps {
-        let state_of = |name: &String| outputs.get(&format!("{name}.state"));
+        let guard = step.guard.as_ref().map(|name| json!(outputs.get(&format!("{name}.state"))));
+        // A step inside an `each` has a list of states, which the author may have taken for one.
+        let is_ambiguous = |state: &Value| state.is_array() && state.to_string().contains("COMPLETE");
         let state = match step.items {
-            _ if step.guard.as_ref().is_some_and(|guard| state_of(guard) != Some(&json!("COMPLETE"))) => {
-                "SKIPPED"
-            }
+            _ if guard.as_ref().is_some_and(is_ambiguous) => "FAIL",
+            _ if guard.is_some_and(|state| state != "COMPLETE") => "SKIPPED",
             Some(items) if run_each(step, items, outputs, runs) => "COMPLETE",
             None if run_once(step, item, outputs, runs) => "COMPLETE",
             _ => "FAIL",

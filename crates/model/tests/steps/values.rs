@@ -53,6 +53,8 @@ fn a_condition_never_takes_the_other_branch() {
         "none"     ; item == 0                   ; false
         ["1"]      ; item == [1]                 ; true
         ["a"]      ; item == 'a'                 ; !| first
+        ["b",["a"]] ; item != 'a'                ; !| first
+        ["b"]      ; item == 'a'                 ; false
         "[]"       ; item == []                  ; !| fromjson
         "1.10"     ; item == 1.1                 ; !| float
         1.10       ; item == '1.10'              ; true
@@ -171,5 +173,7 @@ fn work_is_bounded_but_suffices_for_the_longest_list() {
     for text in too_much {
         assert!(render(&text, &hosts.clone()).unwrap_err().contains(" more than "), "{text}");
     }
-    assert_eq!(render(&format!("${{{{ 0{} }}}}", "+1".repeat(1_000)), &hosts).unwrap(), "1000");
+    let sum = |terms| render(&format!("${{{{ 0{} }}}}", "+1".repeat(terms)), &hosts);
+    assert_eq!(sum(200).unwrap(), "200");
+    assert!(sum(1_000).unwrap_err().contains("more than 256 operators"));
 }

@@ -83,11 +83,17 @@ fn spells(string: &Value, other: &Value) -> Result<bool, Fault> {
         ValueKind::Bool if is_one_of(string, &MAY_BE_FALSE) || is_one_of(string, &MAY_BE_TRUE) => {
             "compare it with a string in quotes"
         }
-        _ if is_list(other) && other.try_iter()?.eq([string.clone()]) => "write x in LIST, or LIST | first",
+        _ if is_among(string, other) => "write x in LIST, or LIST | first",
         _ if is_json() => "read the string with | fromjson",
         _ => return Ok(false),
     };
     Err(ambiguous(string, other, remedy))
+}
+
+/// Looks into nested lists too.
+fn is_among(string: &Value, list: &Value) -> bool {
+    let mut elements = list.try_iter().into_iter().flatten();
+    is_list(list) && elements.any(|element| element == *string || is_among(string, &element))
 }
 
 pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, Fault> {

@@ -16,10 +16,14 @@ use super::{
     value::{check_whole, is_absent, is_list, to_text, weigh, without_digits},
 };
 
+/// The most levels of a syntax tree. Each operator of a chain adds one, and each level needs room on the stack.
+const DEPTH_MAX: usize = 256;
+
 pub(super) struct Evaluation<'a> {
     pub(super) scope: &'a Scope,
     /// The last name that had no value.
     pub(super) missing: Option<String>,
+    pub(super) depth: usize,
 }
 
 /// What a value is for.
@@ -42,7 +46,17 @@ impl Evaluation<'_> {
                 }
                 value
             }
-            None => self.compute(tree, role)?,
+            None if self.depth == DEPTH_MAX => {
+                return Err(Fault::Invalid(format!(
+                    "it has more than {DEPTH_MAX} operators in a row; compute the value in a step"
+                )));
+            }
+            None => {
+                self.depth += 1;
+                let computed = self.compute(tree, role);
+                self.depth -= 1;
+                computed?
+            }
         };
         check_whole(&value)?;
         weigh(&value, &self.scope.budget)?;

@@ -200,7 +200,7 @@ impl Expression {
         role: Role,
         finish: fn(&Value) -> Result<T, Fault>,
     ) -> Result<T, ExpressionError> {
-        let mut evaluation = Evaluation { scope, missing: None };
+        let mut evaluation = Evaluation { scope, missing: None, depth: 0 };
         let result =
             scope.budget.spend(self.0.len()).and_then(|()| evaluation.value(&parse_expr(&self.0)?, role));
         result.and_then(|result| finish(&result)).map_err(|fault| self.explain(fault, evaluation.missing))

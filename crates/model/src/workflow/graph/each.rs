@@ -29,7 +29,8 @@ impl Elements {
             if lists.first().is_some_and(|(_, first)| first.len() != list.len()) {
                 return Err(EachError::Lengths.into());
             }
-            lists.push((to.clone(), list));
+            // Spin Cycle decodes the list, so `1.50` reaches a job as `1.5`.
+            lists.push((to.clone(), list.iter().map(|element| (&element.to_value()).into()).collect()));
         }
         let len = lists.first().map_or(1, |(_, list)| list.len());
         Ok(Self { lists, len })
