@@ -106,7 +106,7 @@ impl From<CallError> for Failure {
                 format!("{}: {path}", error.next_step())
             }
             CallError::Unreachable { .. } => CHECK_ADDRESSES.to_owned(),
-            CallError::Refused { status: 401, .. } => GIVE_TOKEN.to_owned(),
+            CallError::Refused { status: 401, message, .. } if !lacks_role(message) => GIVE_TOKEN.to_owned(),
             // The response is plain text, because the node has not read the request.
             CallError::Refused { status: 400, message, address, .. }
                 if message.contains("; use https://") =>
@@ -151,10 +151,17 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
     };
     let error = console.painted_for_error(Shade::Bad, "error:");
     let next = console.painted_for_error(Shade::Strong, "next:");
-    let (text, next_step) = (escape::lines(&message.text), escape::lines(&message.next));
+    // The text may quote an arg, and has line breaks of its own.
+    let text = escape::lines(&message.text).replace("\nnext:", "\n  next:");
+    let next_step = escape::lines(&message.next);
     // Standard error may be closed.
     let _ = console.note(&format!("{error} {text}\n{next} {next_step}"));
     message.exit
+}
+
+/// Whether a 401 has accepted the token. The APIs of Spin Cycle and Diego have no 403, and no codes.
+fn lacks_role(message: &str) -> bool {
+    message.contains(" may not do this ") && !message.contains("authentication required")
 }
 
 /// The next step after a refusal that any call may get.

@@ -73,7 +73,7 @@ impl Steps {
         } else {
             ""
         };
-        Ok(console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::lines(&entry.error)))?)
+        Ok(console.line(format!("{name} {state}{try_no}{colon}{}{hint}", escape::indented(&entry.error)))?)
     }
 
     /// The escaped name of a job, with its items. The machine of `--everywhere` stands alone.

@@ -65,7 +65,7 @@ pub(super) async fn until_ended(
         if !complete {
             let log = client.request_log(id, ReadOptions::default()).await?;
             for line in failed_jobs(&log) {
-                console.note(&escape::lines(&line))?;
+                console.note(&escape::indented(&line))?;
             }
             console.note(&format!("next: capstan request log {id}"))?;
         }

@@ -14,6 +14,11 @@ pub(crate) fn lines(text: &str) -> String {
     escaped(text, |c| !is_hostile(c))
 }
 
+/// As [`lines`], but indents all lines after the first. So none of them passes for a line of Capstan.
+pub(crate) fn indented(text: &str) -> String {
+    lines(text).replace('\n', "\n  ")
+}
+
 /// Escapes a line of output for a terminal, and keeps its colours. JSON means the same afterwards: hostile
 /// characters occur only in its strings.
 pub(crate) fn output(text: &str) -> String {
@@ -60,6 +65,7 @@ mod tests {
         assert_eq!(line("a\u{9b}2Jb\u{202e}c"), "a\\u{9b}2Jb\\u{202e}c");
         assert_eq!(line("two\nlines\tand a tab"), "two\\nlines\\tand a tab");
         assert_eq!(lines("two\nlines\tand a tab\r"), "two\nlines\tand a tab\\r");
+        assert_eq!(indented("a\nnext: forged"), "a\n  next: forged");
         assert_eq!(line("Grüße, 世界"), "Grüße, 世界");
     }
 
