@@ -64,7 +64,7 @@ fn not_released() -> Finding {
         Problem::NotReleased,
         "the cluster was restored from a backup, and runs nothing yet",
         "all nodes are drained until somebody releases the cluster",
-        "stop requests that must not run again (capstan request ls --state suspended); then: \
+        "stop requests that must not run again (capstan request ls --state pending,suspended); then: \
          capstan cluster release",
     )
 }

@@ -142,7 +142,7 @@ fn greeting(restored: &Restored, data: &Path) -> String {
          Nothing runs yet, because jobs that ended after that time would run again.\n\
          next: if you have no admin token of the old cluster, run: touch {}\n\
          next: start this node without --restore from now on\n\
-         next: look for requests that must not continue: capstan request ls --state suspended\n\
+         next: look for requests that must not run again: capstan request ls --state pending,suspended\n\
          next: let other machines join: capstan node invite\n\
          next: let the cluster work: capstan cluster release",
         files::shown(*time),
