@@ -157,6 +157,12 @@ fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
             problems.push(format!("{name} = {}: there is no such directory", directory.display()));
         }
     }
+    // The processes that use it have other working directories.
+    let absolute = |work| home::expand(work).map(|work| path::absolute(&work).unwrap_or(work));
+    match settings.work.directory.take().map(absolute).transpose() {
+        Ok(work) => settings.work.directory = work,
+        Err(problem) => problems.push(format!("work.directory = {problem}")),
+    }
 }
 
 /// Decides how the node starts. Reads the data directory, unless the configuration alone decides.
