@@ -1,16 +1,23 @@
 //! `POST /cluster/v1/hooks/{request}/{trigger}`: webhooks. The caller proves that it knows a secret.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use capstan_model::{
-    command::{Idempotency, IdempotencyScope},
+    command::{Command, Idempotency, IdempotencyScope},
+    ids::RequestId,
+    rejection::Rejection,
     reply::CommandOutput,
     state::State,
-    steps::Scope,
-    triggers::{Cause, When},
+    steps::{ExpressionError, Scope},
+    triggers::{Cause, Trigger, TriggerCommand, TriggerSpec, When},
+    versions,
     workflow::json::JsonText,
 };
-use capstan_raft_store::handle::{Consistency, ProposeOptions};
+use capstan_raft_store::{
+    handle::{Consistency, ProposeOptions},
+    runtime,
+};
 use capstan_types::cluster::HookAccepted;
 use http::{HeaderMap, StatusCode};
 use ring::hmac;
@@ -19,39 +26,93 @@ use super::triggers;
 use crate::{
     context::Context,
     http::{
-        error::{ApiError, InputError, SecretError},
+        error::{ApiError, ArchiveError, InputError, SecretError},
         query,
         request::{Head, Params},
         response::{self, Response},
     },
 };
 
-/// The largest body of a webhook, in bytes.
-pub(crate) const HOOK_BYTES_MAX: usize = 256 * 1024;
+/// The largest body of a webhook, in bytes. GitHub sends up to 25 MB.
+pub(crate) const HOOK_BYTES_MAX: usize = 25 * 1024 * 1024;
 /// The headers with the id of a delivery, which stays the same when a sender repeats it.
-const DELIVERY_HEADERS: [&str; 4] =
-    ["idempotency-key", "x-github-delivery", "x-gitea-delivery", "x-gitlab-event-uuid"];
+const DELIVERY_HEADERS: [&str; 5] =
+    ["idempotency-key", "x-github-delivery", "x-gitea-delivery", "x-gitlab-event-uuid", "x-request-uuid"];
+/// The headers with an HMAC-SHA256 of the body, and the prefix of its digits. Bitbucket uses the second.
+const SIGNATURE_HEADERS: [(&str, &str); 3] =
+    [("x-hub-signature-256", "sha256="), ("x-hub-signature", "sha256="), ("x-gitea-signature", "")];
+/// The headers with which GitHub and Bitbucket only test the connection.
+const PINGS: [(&str, &str); 2] = [("x-github-event", "ping"), ("x-event-key", "diagnostics:ping")];
+/// Anybody can call without a proof, so the cluster records one such call in this time.
+const UNPROVED_PERIOD: Duration = Duration::from_secs(5);
+
+enum Accepted {
+    Started(RequestId),
+    /// With the reason.
+    Ignored(String),
+}
 
 pub(crate) async fn call(
     api: &Context,
     head: &Head<'_>,
     path: Params<'_>,
-    body: &[u8],
+    body: Bytes,
 ) -> Result<Response, ApiError> {
-    let trigger = triggers::name(path)?;
+    let name = triggers::name(path)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let Some(When::Webhook { secret }) = view.state().triggers.get(&trigger).map(|trigger| &trigger.when)
-    else {
-        return Err(InputError::HookRefused.into());
-    };
-    match api.parts.secret_keys.reveal(view.state(), secret).await {
-        Ok(secret) if is_proved(head.headers, body, &secret) => {}
+    let state = view.state();
+    let trigger = state.triggers.get(&name).ok_or(InputError::HookRefused)?;
+    let When::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
+    let flaw = match api.parts.secret_keys.reveal(state, secret).await {
+        Ok(value) => {
+            let (headers, body) = (head.headers.clone(), body.clone());
+            let checked = runtime::spawn_blocking(move || check_proof(&headers, &body, &value));
+            checked.await.map_err(ArchiveError::Task)?.err().map(|flaw| format!("{flaw} secret {secret}"))
+        }
         Err(error @ SecretError::NoKey(_)) => return Err(error.into()),
-        Ok(_) | Err(_) => return Err(InputError::HookRefused.into()),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(flaw) = flaw {
+        note_unproved(api, &name, trigger, &flaw).await;
+        return Err(InputError::HookRefused.into());
     }
-    if header(head.headers, "x-github-event") == Some("ping") {
-        return Ok(response::json(StatusCode::OK, &HookAccepted { id: None }));
+    match accept(api, head, state, &name, body).await {
+        Ok(Accepted::Started(id)) => {
+            Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
+        }
+        Ok(Accepted::Ignored(reason)) => {
+            note(api, &name, StatusCode::OK, &reason).await;
+            Ok(response::json(StatusCode::OK, &HookAccepted { id: None }))
+        }
+        Err(error) => {
+            let (status, reason) = error.shown();
+            // Without a leader, nothing can be recorded.
+            if !matches!(error, ApiError::Create(_)) {
+                note(api, &name, status, &reason).await;
+            }
+            Err(error)
+        }
     }
+}
+
+/// Serves a call with a valid proof.
+async fn accept(
+    api: &Context,
+    head: &Head<'_>,
+    state: &State,
+    trigger: &Arc<str>,
+    body: Bytes,
+) -> Result<Accepted, ApiError> {
+    if PINGS.iter().any(|(name, event)| header(head.headers, name) == Some(event)) {
+        return Ok(Accepted::Ignored("a ping".to_owned()));
+    }
+    let spec = api.specs_in_use(state).await?.specs.trigger(trigger).cloned();
+    let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
+    let scope =
+        match runtime::spawn_blocking(move || read(&spec, &body)).await.map_err(ArchiveError::Task)?? {
+            Ok(scope) => scope,
+            Err(reason) => return Ok(Accepted::Ignored(reason)),
+        };
     let user = Arc::<str>::from(format!("trigger {trigger}"));
     let delivery = DELIVERY_HEADERS
         .iter()
@@ -66,43 +127,78 @@ pub(crate) async fn call(
         };
         Idempotency { scope, body_hash: 0 }
     });
-    let scope = Scope { others: [("body".into(), json(body)?)].into(), ..Scope::default() };
-    if !is_wanted(api, view.state(), &trigger, &scope).await? {
-        return Ok(response::json(StatusCode::OK, &HookAccepted { id: None }));
-    }
     let options = ProposeOptions { idempotency, author: None, ..ProposeOptions::client() };
-    let committed = triggers::fire(api, (&trigger, Cause::Webhook), &scope, user, options).await?;
+    let committed = triggers::fire(api, (trigger, Cause::Webhook), &scope, user, options).await?;
     let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
         unreachable!("the reply to a creation has its id")
     };
-    Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
+    Ok(Accepted::Started(id))
 }
 
-/// Evaluates the `if` of a webhook.
-async fn is_wanted(api: &Context, state: &State, trigger: &str, scope: &Scope) -> Result<bool, ApiError> {
-    let specs = api.specs_in_use(state).await?.specs;
-    let condition = specs.trigger(trigger).and_then(|spec| spec.condition.as_ref());
-    let holds = condition.map_or(Ok(true), |condition| condition.holds(scope));
-    Ok(holds.map_err(|reason| InputError::Body { reason: format!("trigger {trigger}: {reason}") })?)
-}
-
-/// Whether the call has GitHub's signature of the body, or the secret itself. Both comparisons take constant
-/// time.
-fn is_proved(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> bool {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
-    if let Some(signature) = header(headers, "x-hub-signature-256") {
-        let digits = signature.strip_prefix("sha256=").unwrap_or_default().as_bytes().chunks(2);
-        let tag: Option<Vec<u8>> =
-            digits.map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect();
-        return tag.is_some_and(|tag| hmac::verify(&key, body, &tag).is_ok());
+/// The scope of a call, or why the `if` of its webhook does not hold.
+fn read(spec: &TriggerSpec, body: &[u8]) -> Result<Result<Scope, String>, InputError> {
+    let scope = spec.scope_of_call(json(body)?);
+    let Some(condition) = &spec.condition else { return Ok(Ok(scope)) };
+    match condition.holds(&scope) {
+        Ok(true) => Ok(Ok(scope)),
+        Ok(false) => Ok(Err(format!("'if' is false: {}", condition.source()))),
+        // Other events have other fields, and senders disable a webhook that keeps failing.
+        Err(ExpressionError::Missing(reason)) => Ok(Err(reason)),
+        Err(ExpressionError::Invalid(reason)) => {
+            Err(InputError::Body { reason: format!("trigger {}: {reason}", spec.name) })
+        }
     }
-    let bearer = || {
-        header(headers, "authorization")?
-            .split_once(' ')
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+}
+
+/// Records a call that has started no request. The response does not depend on that.
+async fn note(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &str) {
+    let (cluster, status) = (&api.parts.cluster, status.as_u16());
+    tracing::info!(trigger = &**trigger, status, reason, "a webhook started no request");
+    if cluster.view().state().allows(versions::V5) {
+        let reason = reason[..reason.floor_char_boundary(1024)].into();
+        let command =
+            Command::Trigger(TriggerCommand::NoteDelivery { trigger: trigger.clone(), status, reason });
+        let _ = cluster.propose(command, ProposeOptions { author: None, ..ProposeOptions::client() }).await;
+    }
+}
+
+async fn note_unproved(api: &Context, name: &Arc<str>, trigger: &Trigger, flaw: &str) {
+    let last = trigger.deliveries.iter().find(|delivery| delivery.is_unproved());
+    let is_due = last.is_none_or(|last| api.parts.clock.wall().since(last.at) >= UNPROVED_PERIOD);
+    if let (true, Ok(_alone)) = (is_due, api.unproved_hook.try_lock()) {
+        note(api, name, StatusCode::UNAUTHORIZED, flaw).await;
+    }
+}
+
+/// Looks for a signature of the body, or the secret itself. One valid proof suffices, because Gitea sends empty
+/// signatures beside a token. All comparisons take constant time. The error is a sentence without its object.
+fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'static str> {
+    let signatures =
+        SIGNATURE_HEADERS.iter().filter_map(|(name, prefix)| header(headers, name)?.strip_prefix(prefix));
+    let signatures: Vec<Vec<u8>> = signatures.filter_map(from_hex).filter(|tag| !tag.is_empty()).collect();
+    let bearer = header(headers, "authorization").and_then(|value| value.split_once(' '));
+    let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token);
+    let tokens: Vec<&str> = header(headers, "x-gitlab-token").into_iter().chain(bearer).collect();
+    let proves = |secret: &[u8]| {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        let is_secret =
+            |token: &&str| hmac::verify(&key, token.as_bytes(), hmac::sign(&key, secret).as_ref()).is_ok();
+        signatures.iter().any(|tag| hmac::verify(&key, body, tag).is_ok()) || tokens.iter().any(is_secret)
     };
-    let token = header(headers, "x-gitlab-token").or_else(|| Some(bearer()?.1));
-    token.is_some_and(|token| hmac::verify(&key, token.as_bytes(), hmac::sign(&key, secret).as_ref()).is_ok())
+    // A secret from a file ends with a line ending, which no form of a sender keeps.
+    let line = secret.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    if proves(secret) || line.is_some_and(|line| !line.is_empty() && proves(line)) {
+        return Ok(());
+    }
+    Err(match (signatures.is_empty(), tokens.is_empty()) {
+        (true, true) => "the call has no signature or token; give the sender the value of",
+        (false, _) => "the signature does not match",
+        (true, false) => "the token does not match",
+    })
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    digits.as_bytes().chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
 /// The body as JSON. GitHub can also send it as the field `payload` of a form.
@@ -111,11 +207,56 @@ fn json(body: &[u8]) -> Result<JsonText, InputError> {
         reason: format!("the body of a webhook must be JSON: {reason}"),
     };
     let text = str::from_utf8(body).map_err(|error| refused(&error))?.trim_start_matches('\u{feff}').trim();
-    let form = query::first(text, "payload").filter(|_| text.starts_with("payload="));
+    let form = text.starts_with("payload=").then(|| query::first(text, "payload")).flatten();
     let text = form.as_deref().unwrap_or(if text.is_empty() { "{}" } else { text });
     JsonText::try_from(Arc::from(text)).map_err(|invalid| refused(&invalid))
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderName;
+
+    use super::*;
+
+    /// The HMAC-SHA256 of the test case 2 in RFC 4231.
+    const TAG: &str = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
+
+    fn check(secret: &str, headers: &[(&'static str, &str)]) -> Result<(), &'static str> {
+        let header = |&(name, value): &(_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
+        let headers: HeaderMap = headers.iter().map(header).collect();
+        check_proof(&headers, b"what do ya want for nothing?", secret.as_bytes())
+    }
+
+    #[test]
+    fn the_proof_of_each_sender_counts() {
+        let signature = format!("sha256={TAG}");
+        let senders: [&[(&str, &str)]; 5] = [
+            &[("x-hub-signature-256", &signature), ("x-hub-signature", "sha1=00")],
+            &[("x-hub-signature", &signature)],
+            &[("x-gitea-signature", TAG)],
+            &[("x-gitlab-token", "Jefe")],
+            &[
+                ("x-hub-signature-256", "sha256="),
+                ("x-gitea-signature", ""),
+                ("authorization", "bearer Jefe"),
+            ],
+        ];
+        for headers in senders {
+            for secret in ["Jefe", "Jefe\n", "Jefe\r\n"] {
+                assert_eq!(check(secret, headers), Ok(()), "{secret:?} {headers:?}");
+            }
+            assert!(check("Jeff", headers).unwrap_err().contains("does not match"), "{headers:?}");
+        }
+    }
+
+    #[test]
+    fn an_empty_or_shortened_proof_does_not_count() {
+        assert!(check("Jefe", &[("x-hub-signature-256", "sha256=")]).unwrap_err().contains("no signature"));
+        assert!(check("Jefe", &[("x-gitea-signature", &TAG[..2])]).is_err());
+        assert!(check("\n", &[("x-gitlab-token", "")]).is_err());
+    }
 }

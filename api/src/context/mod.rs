@@ -77,6 +77,8 @@ pub(crate) struct Context {
     pub(crate) streams: Streams,
     pub(crate) endpoints: endpoints::Kept,
     pub(crate) plain_callers: PlainCallers,
+    /// Held while the node records a webhook call without a proof.
+    pub(crate) unproved_hook: tokio::sync::Mutex<()>,
     specs: SpecsInUse,
 }
 
@@ -86,6 +88,7 @@ impl Context {
             streams: Streams::new(parts.heartbeat_after),
             endpoints: endpoints::Kept::default(),
             plain_callers: PlainCallers::new(),
+            unproved_hook: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),
             parts,
         }

@@ -8,7 +8,10 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{FutureExt, Stream, StreamExt};
-use http::{HeaderMap, header::CONTENT_LENGTH};
+use http::{
+    HeaderMap,
+    header::{CONTENT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING},
+};
 use tokio::time::timeout;
 
 use crate::http::{encoding::Encoding, error::InputError, request::Head};
@@ -17,6 +20,8 @@ use crate::http::{encoding::Encoding, error::InputError, request::Head};
 const URI_BYTES_MAX: usize = 8 * 1024;
 /// The largest body of an HTTP request about a request, an LRP or a task, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1024 * 1024;
+/// A larger body counts as large.
+const SMALL_BYTES_MAX: usize = 256 * 1024;
 /// The longest wait for a whole body.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -27,6 +32,17 @@ pub(crate) fn check_uri(head: &Head<'_>) -> Result<(), InputError> {
         return Err(InputError::UriTooLong { bytes_max: URI_BYTES_MAX });
     }
     Ok(())
+}
+
+/// Whether a body may turn out large, for a route that takes this many bytes.
+pub(crate) fn may_be_large(headers: &HeaderMap, bytes_max: usize) -> bool {
+    let is_unknown = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(CONTENT_ENCODING);
+    bytes_max > SMALL_BYTES_MAX
+        && (is_unknown || announced(headers).is_some_and(|bytes| bytes > SMALL_BYTES_MAX))
+}
+
+fn announced(headers: &HeaderMap) -> Option<usize> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// Reads and decompresses a whole body. When it is refused halfway, the connection still delivers the
@@ -45,9 +61,7 @@ where
     B: Buf,
 {
     let encoding = Encoding::of(headers)?;
-    let announced =
-        headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<usize>().ok());
-    if announced.is_some_and(|bytes| bytes > bytes_max) {
+    if announced(headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(InputError::BodyTooLarge { bytes_max });
     }
     let body = pin!(body);

@@ -4,9 +4,11 @@ use std::iter;
 
 use capstan_model::{
     state::State,
-    triggers::{self, Trigger, When},
+    triggers::{self, Delivery, Trigger, When},
 };
-use capstan_types::cluster::{DueTime, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun};
+use capstan_types::cluster::{
+    DueTime, HookDelivery, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun,
+};
 
 use crate::http::times::utc;
 
@@ -58,5 +60,10 @@ pub(crate) fn shown(state: &State, name: &str, trigger: &Trigger, times: usize) 
             count: missed.count,
             reason: missed.reason.to_string(),
         }),
+        deliveries: trigger.deliveries.iter().map(delivery).collect(),
     }
+}
+
+fn delivery(Delivery { at, status, request, reason }: &Delivery) -> HookDelivery {
+    HookDelivery::new(utc(*at), *status, request.map(|id| id.to_string()).ok_or_else(|| reason.to_string()))
 }

@@ -101,7 +101,7 @@ pub(super) const ROUTES: &[Route] = &[
     .may_take(Bytes, HOOK_BYTES_MAX)
     .responses(&[(200, json::<HookAccepted>()), (201, json::<HookAccepted>())])
     .refuses(&[401, 409])
-    .by(serve!(|api, call| hooks::call(api, call.head, call.params, &call.body).await)),
+    .by(serve!(|api, call| hooks::call(api, call.head, call.params, call.body).await)),
     // Secrets.
     get("list_secrets", "/cluster/v1/secrets", Granted(Read), "List secrets and their users, without values")
         .counted_as("secrets")

@@ -10,7 +10,7 @@ use http::{
     HeaderValue,
     header::{Entry, WWW_AUTHENTICATE},
 };
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 
 use super::{CallerName, is_access_logged};
 use crate::{
@@ -43,6 +43,9 @@ use crate::{
 /// for a commit.
 const CALLS_MAX: usize = 16_384;
 
+/// The most calls without a token whose large bodies a node holds at a time. Further ones wait.
+const LARGE_OPEN_CALLS_MAX: usize = 4;
+
 /// The delay of some calls and answers in simulations.
 const LATE: Duration = Duration::from_millis(15);
 
@@ -51,13 +54,15 @@ pub(super) struct Pipeline {
     access: Access,
     names: HostNames,
     calls: InFlight,
+    large_open_calls: Semaphore,
     metrics: CallMetrics,
 }
 
 impl Pipeline {
     pub(super) fn new(context: Arc<Context>, access: Access, names: HostNames) -> Self {
         let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
-        Self { handlers, access, names, calls: InFlight::new(CALLS_MAX), metrics: CallMetrics::new() }
+        let (calls, large_open_calls) = (InFlight::new(CALLS_MAX), Semaphore::new(LARGE_OPEN_CALLS_MAX));
+        Self { handlers, access, names, calls, large_open_calls, metrics: CallMetrics::new() }
     }
 
     fn cluster(&self) -> &ClusterHandle {
@@ -200,6 +205,12 @@ impl Pipeline {
         let params = params.each_ref().map(String::as_str);
         // An overloaded node must still answer calls about its health and status.
         let _admitted = if route.work == Work::Local { None } else { Some(self.calls.admit()?) };
+        let is_large =
+            route.body_bytes_max().is_some_and(|bytes_max| limits::may_be_large(head.headers, bytes_max));
+        let _permit = match route.permission {
+            Permission::Open if is_large => self.large_open_calls.acquire().await.ok(),
+            _ => None,
+        };
         let body = match route.body_bytes_max() {
             Some(bytes_max) => limits::read_body(head.headers, body, bytes_max).await?,
             None => Bytes::new(),

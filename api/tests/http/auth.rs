@@ -163,6 +163,25 @@ fn body_for(route: &Route) -> String {
 }
 
 #[tokio::test]
+async fn the_retry_of_a_file_needs_the_right_to_start_its_children() {
+    let node = TestNode::guarded(Access::default()).await;
+    node.raise_to(capstan_model::versions::NEWEST).await;
+    let root = make_token(&node, None, "root", "admin").await.bearer();
+    let ann = make_token(&node, Some(&root), "ann", "lrps:write").await.bearer();
+    call(&node, "PATCH", "/cluster/v1/auth", Some(&root), r#"{"required":true}"#).await;
+    // 409 says that the request has not ended, which only a caller with the right learns.
+    for (child, status) in [("one", StatusCode::CONFLICT), ("kept", StatusCode::FORBIDDEN)] {
+        let file = json!({ "path": "x.yaml", "text": format!("steps: {{a: {{request: {child}}}}}") });
+        let body = json!({ "spec": "x.yaml", "files": [file] }).to_string();
+        let run = call(&node, "POST", "/cluster/v1/runs", Some(&root), &body).await;
+        assert_eq!(run.status(), StatusCode::CREATED, "{run:?}");
+        let retry = format!("/cluster/v1/requests/{}/retry", json_of(&run)["id"].as_str().unwrap());
+        let refused = call(&node, "POST", &retry, Some(&ann), "").await;
+        assert_eq!(refused.status(), status, "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn every_role_may_make_the_calls_of_its_operations() {
     let guarded = Guarded::start(Access::default()).await;
     for (role, granted) in ROLES {

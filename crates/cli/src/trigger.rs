@@ -23,7 +23,7 @@ use crate::{
 pub enum TriggerCommand {
     /// List triggers with their next and last runs
     Ls,
-    /// Show a trigger
+    /// Show a trigger, with the last deliveries of a webhook
     Show(Named),
     /// Show the next five times of a schedule
     Next(Named),
@@ -96,7 +96,12 @@ pub(crate) async fn run(
             .next
             .iter()
             .try_for_each(|due| console.line(format!("{}, {}", due.local, ago(due.at, now))))?,
-        _ => console.line(facts(&trigger, now))?,
+        _ if trigger.deliveries.is_empty() => console.line(facts(&trigger, now))?,
+        _ => console.line(format!(
+            "{}\n\n{}",
+            facts(&trigger, now),
+            deliveries(&trigger, now).draw(console)
+        ))?,
     }
     Ok(())
 }
@@ -135,6 +140,19 @@ fn table(triggers: &[TriggerEntry], now: UtcTime) -> Table {
             when,
             Cell::maybe(next(trigger, now)),
             Cell::maybe(missed.or_else(|| last(trigger, now))),
+        ]);
+    }
+    table
+}
+
+fn deliveries(trigger: &TriggerEntry, now: UtcTime) -> Table {
+    let mut table = Table::new(&["DELIVERY", "STATUS", "RESULT"]);
+    for delivery in &trigger.deliveries {
+        let started = delivery.request_id.as_ref().map(|id| format!("started request {id}"));
+        table.row([
+            Cell::text(ago(delivery.at.min(now), now)),
+            Cell::text(delivery.status),
+            Cell::maybe(started.or_else(|| delivery.reason.clone())),
         ]);
     }
     table

@@ -90,6 +90,10 @@ impl ProcessDefaults {
             variables.push((HOME.into(), scratch::folder(self.jobs_in(), &spec.key).into()));
         }
         variables.extend(user.map(|user| ("USER".into(), user.into())));
+        // A step in a child request brings the id of its root.
+        if let ProcessKey::Try(key) = &spec.key {
+            variables.push((capstan_model::steps::REQUEST_ID.into(), key.request.to_string().into()));
+        }
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));
         set(KEY, spec.key.to_string().into());
@@ -99,7 +103,6 @@ impl ProcessDefaults {
         set("CAPSTAN_RESULT", scratch::result_file(self.jobs_in(), &spec.key).into());
         set("CAPSTAN_STATUS", self.status_file(spec).into());
         if let ProcessKey::Try(key) = &spec.key {
-            set("CAPSTAN_REQUEST_ID", key.request.to_string().into());
             set("CAPSTAN_JOB_ID", key.job.to_string().into());
             set("CAPSTAN_TRY", key.try_no.to_string().into());
             set("CAPSTAN_EPOCH", key.epoch.to_string().into());

@@ -406,13 +406,15 @@ impl Command {
             | Self::EndSuspended { .. }
             | Self::TrimEvents { .. }
             | Self::TrimRequests(_)
-            | Self::CreateWithTerms(_)
             | Self::Expire(_)
             | Self::DecideApproval(_)
             | Self::PauseRequest(_)
             | Self::ResumeRequest(_)
             | Self::PushSpecs(_)
             | Self::RevertSpecs(_) => versions::FIRST,
+            Self::CreateWithTerms(create) if create.terms.needs_v5() => versions::V5,
+            Self::CreateWithTerms(_) => versions::FIRST,
+            Self::StartChild(start) if start.child.terms.needs_v5() => versions::V5,
             Self::SetSetting(setting) => setting.since(),
             Self::Lrp(command) => command.since(),
             Self::Task(command) => command.since(),
@@ -420,12 +422,12 @@ impl Command {
             Self::Members(_) if mutant!("new-command-ungated") => versions::FIRST,
             Self::Members(command) => command.since(),
             Self::Release => versions::MEMBERS,
+            Self::Trigger(command) => command.since(),
             Self::ReportBudget { .. }
             | Self::StartChild(_)
             | Self::PlaceParts(_)
             | Self::FailUnmatched(_)
             | Self::Secrets(_)
-            | Self::Trigger(_)
             | Self::Workers(_)
             | Self::Volume(_) => versions::BUDGETS,
         }

@@ -1,5 +1,6 @@
 //! Steps, locks, triggers and secrets. Most tests are the transcripts in `steps_scripts`.
 
+mod cascades;
 mod golden;
 mod interpreter;
 mod locks;

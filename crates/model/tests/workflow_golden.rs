@@ -211,7 +211,7 @@ fn create_beyond(number: u8, again: bool) -> Command {
         let kept: BTreeSet<JobPlace> = [0, 2, 5].map(JobPlace).into();
         let data = Arc::new(JsonMap::from([("k".into(), JsonText::string("v"))]));
         create.data = Arc::new(JobData::new([(JobPlace(5), data)]));
-        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf { request: request(3), kept });
+        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf::new(request(3), kept));
     }
     command
 }

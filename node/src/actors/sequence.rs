@@ -31,7 +31,10 @@ use capstan_model::{
 use tokio::time::Instant;
 use tracing::{Instrument, Span, error_span};
 
-pub(super) use self::source::{Source, TryTools};
+pub(super) use self::{
+    child::CHILDREN_STARTING_MAX,
+    source::{Source, TryTools},
+};
 use self::{
     plan::{HeldView, SequenceAction, plan},
     prepare::Prepared,
@@ -205,7 +208,7 @@ impl Sequence {
         }
         match prepared {
             Some(Prepared::Run(run)) => self.run(key, run, ctx),
-            Some(Prepared::Child(start)) => self.delegate(key, start, ctx),
+            Some(Prepared::Child(start, permit)) => self.delegate(key, start, permit, ctx),
             None => drop(self.held.remove(&key)),
         }
         self.end_waits(ctx);

@@ -40,8 +40,9 @@ pub(super) fn command(
     request.container.entrypoint = Some(words.collect()).filter(|_| launch.command != [""]);
     // Process 1 gets no signal that it has no handler for, so a shell would ignore a stop.
     request.container.init = true;
+    let unset = PASSED_ON.iter().filter(|name| launch.env.iter().all(|(own, _)| own != **name));
     request.env.clone_from(&launch.env);
-    request.env.extend(PASSED_ON.iter().filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
+    request.env.extend(unset.filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
     request.inherit = launch.secrets.variables.keys().map(ToString::to_string).collect();
 
     let mut mount =

@@ -197,7 +197,8 @@ mod tests {
     fn the_last_owner_sends_the_trace() {
         let id = |number: u8| RequestId([number; 12]);
         let owned = |request, node| RequestNews::Owned { request: id(request), owner: NodeId(node) };
-        let ended = |request| RequestNews::Ended { request: id(request), state: RequestState::Complete };
+        let ended =
+            |request| RequestNews::Ended { request: id(request), state: RequestState::Complete, error: None };
         let news = [
             owned(1, 1),
             owned(2, 1),

@@ -159,10 +159,13 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
         "args: {tag: }\ntriggers: {push: {webhook: hook, if: body.tag != 'skip', args: {tag: '${{ body.tag }}'}}}\nsteps: {build: exit 3}",
     );
     let notify = json!({
-        "args": { "text": null },
-        "triggers": { "failed": { "after": "request/*", "state": "FAIL", "args": { "text": "${{ args.tag }}" } } },
+        "args": { "text": null, "why": null },
+        "triggers": { "failed": {
+            "after": "request/*", "state": "FAIL", "args": { "text": "${{ args.tag }}", "why": "${{ event.reason }}" },
+        }},
         "steps": { "post": { "http": {
-            "method": "POST", "url": format!("http://{}/chat", world.server.address), "body": ["${{ args.text }}"],
+            "method": "POST", "url": format!("http://{}/chat", world.server.address),
+            "body": ["${{ args.text }}", "${{ args.why }}"],
         }}},
     });
     world.write("notify.yaml", &notify.to_string());
@@ -181,7 +184,49 @@ async fn a_webhook_starts_a_request_whose_end_starts_another() {
     let (first, repeat) = (deliver("a-shared-secret", "v7").await, deliver("a-shared-secret", "v7").await);
     assert_eq!((first.status, first.text()), (201, repeat.text()));
     world.began("chat").await;
-    assert_eq!(world.server.body_of("/chat"), json!(["v7"]));
+    assert_eq!(world.server.body_of("/chat"), json!(["v7", "build: exit status 3"]));
+
+    let large_and_other = json!({ "files": vec!["some/changed/file"; 100_000] }).to_string();
+    let (path, proof) = ("/cluster/v1/hooks/build/push", [("X-Gitlab-Token", "a-shared-secret")]);
+    let ignored = Wire::to(address).call("POST", path, &proof, large_and_other.as_bytes()).await.unwrap();
+    assert_eq!(ignored.status, 200, "{}", ignored.text());
+    let shown = world.user.json(&["trigger", "show", "build/push"]).await;
+    let deliveries = shown["deliveries"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(deliveries.iter().map(|it| &it["status"])), [200, 201, 200, 401], "{shown}");
+    assert!(deliveries[0]["reason"].as_str().unwrap().contains("body.tag has no value"), "{shown}");
+    assert_eq!(deliveries[3]["reason"], "the token does not match secret hook");
+    world.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_runs_what_its_preview_says() {
+    let mut world = World::start().await;
+    let item = r#"echo "$CAPSTAN_REQUEST_ID $item" >>"$gates/ran"; test ! -e "$gates/$item.held""#;
+    let each = json!({ "each": ["a", "b", "c"], "parallel": 1, "fail_fast": false, "run": item });
+    let group = json!({ "steps": { "copy": each } });
+    world.write(
+        "r.yaml",
+        &format!("args: {{gates: }}\nsteps: {{group: {group}}}\nfinally: {{clean: 'true'}}"),
+    );
+    world.push().await;
+    world.hold("b");
+    let actions = |plan: String| -> Vec<String> {
+        let rows = plan.lines().skip_while(|line| !line.starts_with("NAME")).skip(1);
+        rows.map(|row| Vec::from_iter(row.split_whitespace().step_by(2).take(2)).join(" ")).collect()
+    };
+    let gates = format!("gates={}", world.gates.display());
+    let planned = world.user.done(&["request", "start", "r", &gates, "--dry-run"]).await;
+    assert_eq!(actions(planned), ["copy run", "clean run"]);
+    let first = world.user.json(&["request", "start", "r", &gates]).await["id"].as_str().unwrap().to_owned();
+    assert_eq!(world.ended(&first).await.state, "FAIL");
+
+    world.open("b");
+    let preview = world.user.done(&["request", "retry", &first, "--preview"]).await;
+    assert_eq!(actions(preview), ["copy[a] keep", "copy[b] run", "copy[c] keep", "clean run"]);
+    let second = world.user.json(&["request", "retry", &first]).await["id"].as_str().unwrap().to_owned();
+    assert_eq!(world.ended(&second).await.state, "COMPLETE");
+    let ran = fs::read_to_string(world.gates.join("ran")).unwrap();
+    assert_eq!(ran, format!("{first} a\n{first} b\n{first} c\n{second} b\n"));
     world.cluster.end().await;
 }
 

@@ -60,7 +60,7 @@ impl SchedulesFireOnce {
                     *open.entry(&fire.trigger).or_default() += count;
                     scheduled.extend(fire.request.as_ref().ok().map(|request| request.create.id));
                 }
-                TriggerCommand::Pause { .. } => {}
+                TriggerCommand::Pause { .. } | TriggerCommand::NoteDelivery { .. } => {}
             }
         }
         for event in &committed.events {

@@ -53,8 +53,13 @@ pub(crate) async fn retry(
     let committed = loop {
         let (retry, acl) = plan_retry(api, head, &finished, &given, started).await?;
         if preview {
-            return Ok(response::json(StatusCode::OK, &plan::of_retry(&finished, &retry)));
+            let view = api.parts.cluster.view();
+            let specs = api.specs_in_use(view.state()).await?.specs;
+            let plan =
+                read_archive(view, move |view| plan::of_retry(view, &specs, &finished, &retry)).await?;
+            return Ok(response::json(StatusCode::OK, &plan));
         }
+        let retry = retry.for_cluster(api.parts.cluster.view().state());
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
         let id =
@@ -65,8 +70,10 @@ pub(crate) async fn retry(
             break committed;
         }
     };
-    if let Err(Rejection::NotFinished { request }) = committed.reply {
-        return Err(InputError::from(Refusal::NotEnded { request }).into());
+    if let Err(Rejection::NotFinished { request: running }) = committed.reply {
+        let refusal =
+            if running == request { Refusal::NotEnded { request } } else { Refusal::Overlap { running } };
+        return Err(InputError::from(refusal).into());
     }
     super::created(api, committed).await
 }

@@ -6,7 +6,7 @@ use capstan_model::{
     auth::Acl,
     spec::{Finding, JobTypes, Specs, lint_ad_hoc},
     spec_store::{self, SpecFile},
-    steps::Action,
+    steps::{Action, Step},
     workflow::graph::{BuildError, Built},
 };
 use capstan_raft_store::runtime;
@@ -83,18 +83,16 @@ async fn lint(spec: String, files: Vec<SpecFile>) -> Result<Result<Specs, Vec<Fi
 
 /// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
 async fn allow_children(api: &Context, head: &Head<'_>, built: &mut Built) -> Result<(), ApiError> {
-    let frame = built.terms.frame.clone();
-    for step in frame.iter().flat_map(|frame| frame.all_steps()) {
-        let Action::Request { request_type, .. } = &step.action else { continue };
-        let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
-        if auth::requests::may_start(api, head, &in_use.specs, request_type)?.is_none() {
-            let reason = format!(
-                "step {}: the cluster has no request type {request_type}; push its spec first",
-                step.name
-            );
-            return Err(InputError::from(BuildError::Invalid(reason)).into());
-        }
-        built.specs = in_use.version;
+    let is_request = |step: &Step| matches!(step.action, Action::Request { .. });
+    let Some(frame) = built.terms.frame.as_ref().filter(|frame| frame.all_steps().any(is_request)) else {
+        return Ok(());
+    };
+    let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
+    if let Some((step, request_type)) = auth::requests::may_start_children(api, head, &in_use.specs, frame)? {
+        let reason =
+            format!("step {step}: the cluster has no request type {request_type}; push its spec first");
+        return Err(InputError::from(BuildError::Invalid(reason)).into());
     }
+    built.specs = in_use.version;
     Ok(())
 }

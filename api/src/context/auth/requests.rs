@@ -6,6 +6,7 @@ use capstan_model::{
     auth::{Acl, AuthPolicy, Operation, authorise},
     ids::RequestId,
     spec::Specs,
+    steps::{Action, Frame},
     workflow::terms::Terms,
 };
 use capstan_raft_store::handle::{Consistency, View};
@@ -35,6 +36,28 @@ pub(crate) fn may_start(
     }
 }
 
+/// Checks that the caller may start the `request` steps of a file that comes with its request, and so has no ACL of its
+/// own. Returns the first such step whose type has no spec, and that type.
+///
+/// # Errors
+/// [`InputError::Denied`].
+pub(crate) fn may_start_children<'a>(
+    api: &Context,
+    head: &Head<'_>,
+    specs: &Specs,
+    frame: &'a Frame,
+) -> Result<Option<(&'a str, &'a str)>, InputError> {
+    let mut unknown = None;
+    for step in frame.all_steps() {
+        if let Action::Request { request_type, .. } = &step.action
+            && may_start(api, head, specs, request_type)?.is_none()
+        {
+            unknown.get_or_insert((&*step.name, &**request_type));
+        }
+    }
+    Ok(unknown)
+}
+
 /// Checks that the caller may change an existing request. Skips the look-up where every caller may.
 ///
 /// # Errors
@@ -59,10 +82,14 @@ pub(crate) async fn may_change(
         // This node may not have applied the request yet.
         None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
     };
-    let (request_type, is_ad_hoc) =
+    let (request_type, ad_hoc) =
         request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
-    let acl = if is_ad_hoc { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
-    Ok(decide(api, head, operation, acl)?)
+    let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
+    let acl = decide(api, head, operation, acl)?;
+    if let Some(frame) = ad_hoc.filter(|_| operation == Operation::Start) {
+        may_start_children(api, head, &specs, &frame)?;
+    }
+    Ok(acl)
 }
 
 fn decide(
@@ -82,10 +109,10 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
     spec.map(|spec| Acl::of_request(spec, policy))
 }
 
-/// The type of a request, and whether it came with its file. A child has the rights of its root.
-async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, bool)>, ApiError> {
+/// The type of a request, and its steps if it came with its file. A child has the rights of its root.
+async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Option<Arc<Frame>>)>, ApiError> {
     let of = |request_type: &Arc<str>, terms: &Terms| {
-        (request_type.clone(), terms.frame.as_ref().is_some_and(|frame| frame.is_ad_hoc))
+        (request_type.clone(), terms.frame.clone().filter(|frame| frame.is_ad_hoc))
     };
     let requests = &view.state().requests;
     if let Some(root) = requests.get(&request).and_then(|live| requests.get(&live.root())) {

@@ -11,6 +11,10 @@ pub(crate) enum Refusal {
     Ended { request: RequestId, state: RequestState },
     #[error("request {request} has not ended: wait for it, or stop it, then retry")]
     NotEnded { request: RequestId },
+    #[error(
+        "request {running} of the same schedule has not ended, and its 'overlap' allows no second one: wait for it, or stop it, then retry"
+    )]
+    Overlap { running: RequestId },
     #[error("job {job} of request {request} does not wait for a decision; {}", waiting(.awaiting))]
     NotAwaiting {
         request: RequestId,

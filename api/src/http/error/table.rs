@@ -127,7 +127,7 @@ impl ApiError {
                     RequestRefusal::Child { .. } => (S::CONFLICT, "child_request"),
                     RequestRefusal::NeedsVersion { .. } => (S::CONFLICT, "version_held"),
                     RequestRefusal::Ended { .. } => (S::CONFLICT, "ended"),
-                    RequestRefusal::NotEnded { .. } => NOT_ENDED,
+                    RequestRefusal::NotEnded { .. } | RequestRefusal::Overlap { .. } => NOT_ENDED,
                     RequestRefusal::NotAwaiting { .. } => NOT_AWAITING,
                     RequestRefusal::StaleTry { .. } => STALE_TRY,
                     RequestRefusal::NoSuchTry { .. } => (S::NOT_FOUND, "no_such_try"),

@@ -51,7 +51,7 @@ pub(crate) fn shown(recorded: &Recorded) -> Option<Frame> {
 fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
     let bare = |id: &RequestId| {
         let (request_type, user, state, by, node) = (None, None, None, None, None);
-        RequestEvent { at, id: id.to_string(), request_type, user, state, by, node }
+        RequestEvent { at, id: id.to_string(), request_type, user, state, by, node, reason: None }
     };
     let event = |id: &RequestId, state: RequestState| RequestEvent {
         state: Some(state.name().to_owned()),
@@ -71,7 +71,10 @@ fn of_request(at: UtcTime, news: &RequestNews) -> Frame {
         RequestNews::Suspended { request } => {
             frame("request_changed", &event(request, RequestState::Suspended))
         }
-        RequestNews::Ended { request, state } => frame("request_ended", &event(request, *state)),
+        RequestNews::Ended { request, state, error } => {
+            let reason = error.as_deref().map(str::to_owned);
+            frame("request_ended", &RequestEvent { reason, ..event(request, *state) })
+        }
         RequestNews::Paused { request, by: who } => frame("request_paused", &by(request, who)),
         RequestNews::Resumed { request, by: who } => frame("request_resumed", &by(request, who)),
         RequestNews::TimedOut { request } => frame("request_timed_out", &bare(request)),
@@ -87,10 +90,14 @@ fn of_job(at: UtcTime, news: &JobNews) -> Frame {
         try_no: job.try_no.0,
         state: state.name().to_owned(),
         decision: None,
+        reason: None,
     };
     match news {
         JobNews::Started(job) => frame("job_started", &event(job, JobState::Running)),
-        JobNews::Ended { job, state } => frame("job_ended", &event(job, *state)),
+        JobNews::Ended { job, state, error } => {
+            let reason = error.as_deref().map(str::to_owned);
+            frame("job_ended", &JobEvent { reason, ..event(job, *state) })
+        }
         JobNews::Decided { job, approved, by, comment } => {
             let (by, comment) = (by.to_string(), comment.to_string());
             let decision = Some(JobDecision { approved: *approved, by, comment });

@@ -126,12 +126,7 @@ impl Items<'_> {
         let (kind, state, try_no) = match step.kind {
             StepKind::Job => {
                 let job = self.job(step.first);
-                let state = match job.mark {
-                    Some(Mark::Failed) => JobState::Failed,
-                    Some(Mark::Stopped) => JobState::Stopped,
-                    Some(Mark::Skipped) | None => job.state,
-                };
-                (OutlineKind::Job, state.name(), job.try_no.0)
+                (OutlineKind::Job, job.real_state().name(), job.try_no.0)
             }
             StepKind::Sequence => (OutlineKind::Sequence, self.group_state(step, &counts), 0),
             StepKind::Repeat => (OutlineKind::Repeat, self.group_state(step, &counts), 0),

@@ -7,7 +7,12 @@ use capstan_model::{
     ids::RequestId,
     rows::LoadError,
     steps::{Frame, Shape, Step},
-    workflow::{ChildRow, chain::JobPlace, job::JobState, terms::Terms},
+    workflow::{
+        ChildRow,
+        chain::JobPlace,
+        job::{JobState, Mark},
+        terms::{StepEnds, Terms},
+    },
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::{OutlineItem, OutlineKind, RequestOutline};
@@ -26,7 +31,7 @@ pub(super) fn outline(view: &View, request: RequestId, terms: &Terms) -> Result<
 /// `outline` is that of the frame's chain.
 pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutline {
     for (place, item) in (1..).map(JobPlace).zip(&mut outline.items) {
-        frame.step(place).into_iter().for_each(|step| describe(item, step));
+        frame.step(place).into_iter().for_each(|step| describe(item, step, &StepEnds::new()));
     }
     counted(unguarded(frame, outline.items))
 }
@@ -43,7 +48,8 @@ fn items(
     let mut replaced = BTreeMap::new();
     for (place, item) in (1..).map(JobPlace).zip(&mut items) {
         let Some(step) = frame.step(place) else { continue };
-        describe(item, step);
+        let ends = terms.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
+        describe(item, step, ends.unwrap_or(&StepEnds::new()));
         if let (Shape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
             item.element
                 .insert("item".to_owned(), element.to_plain().chars().take(100).collect::<String>().into());
@@ -73,14 +79,19 @@ fn items(
 }
 
 /// Gives an item the words of the file. The steps of a group have no jobs before its child starts, so they get
-/// ids of their own, such as `0003.1`.
-fn describe(item: &mut OutlineItem, step: &Step) {
+/// ids of their own, such as `0003.1`. `ends` is empty unless a retry has kept the step.
+fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
     step.called().clone_into(&mut item.called);
+    if let Some(end) = ends.get(&step.name) {
+        end.real_state().name().clone_into(&mut item.state);
+        (item.skipped, item.continued) = (end.mark == Some(Mark::Skipped), end.mark > Some(Mark::Skipped));
+    }
     if step.inner().is_empty() || step.each.is_some() {
         return;
     }
     let id = |number: u32| format!("{}.{number}", item.id);
-    let is_done = item.state == JobState::Complete.name();
+    let is_done = item.state == JobState::Complete.name()
+        || step.inner().iter().any(|step| ends.contains_key(&step.name));
     let inner = (0..).zip(step.inner()).map(|(number, step)| {
         let mut inner = OutlineItem {
             id: id(number),
@@ -95,7 +106,7 @@ fn describe(item: &mut OutlineItem, step: &Step) {
             items: Vec::new(),
             ..item.clone()
         };
-        describe(&mut inner, step);
+        describe(&mut inner, step, ends);
         inner
     });
     (item.kind, item.items) = (OutlineKind::Sequence, inner.collect());

@@ -22,7 +22,9 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     if options.output == Output::Json {
         return Ok(console.json(plan)?);
     }
-    let jobs: Vec<&PlannedJob> = plan.jobs.iter().filter(|job| !job.added).collect();
+    let rows = with_inner(&plan.jobs);
+    let jobs: Vec<&PlannedJob> =
+        rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
     let mut types = BTreeMap::<&str, usize>::new();
     jobs.iter().filter(|job| !job.kept).for_each(|job| *types.entry(&job.kind).or_default() += 1);
     let (all, run) = (jobs.len(), types.values().sum::<usize>());
@@ -37,11 +39,18 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
         console.line(format!("  {}={}", escape::line(&arg.name), escape::line(&plain(&arg.value))))?;
     }
     let mut table = Table::new(&["NAME", "TYPE", "ACTION", "TRIES", "TIMEOUT", "ARGS"]);
-    for job in plan.jobs.iter().filter(|job| job.kind != "noop") {
+    // A group only adds something to its steps if it has retries or a timeout of its own.
+    let is_shown = |job: &&PlannedJob| job.steps.is_empty() || job.retry > 0 || job.timeout.is_some();
+    for job in rows.into_iter().filter(|job| job.kind != "noop").filter(is_shown) {
         table.row(row(job));
     }
     console.line(format!("\n{}", table.draw(console)))?;
     Ok(())
+}
+
+/// Each job, followed by those inside it.
+fn with_inner(jobs: &[PlannedJob]) -> Vec<&PlannedJob> {
+    jobs.iter().flat_map(|job| [job].into_iter().chain(with_inner(&job.steps))).collect()
 }
 
 fn row(job: &PlannedJob) -> [Cell; 6] {

@@ -38,14 +38,16 @@ const RETRIED_BY_MAX: usize = 100;
 
 /// Empty for an unknown request.
 pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extras, LoadError> {
-    let (terms, control) = match state.requests.get(&id) {
-        Some(live) => (live.terms.clone(), live.control.clone()),
-        None => {
-            let row: FinishedTermsRow = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
-            (row.terms, row.control)
-        }
+    let read = |id| match state.requests.get(&id) {
+        Some(live) => Ok(FinishedTermsRow { terms: live.terms.clone(), control: live.control.clone() }),
+        None => get(rows, Table::FinishedTerms, id).map(Option::unwrap_or_default),
     };
+    let FinishedTermsRow { terms, mut control } = read(id)?;
     let members = if terms.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
+    // With `finally`, the first child has the timeout.
+    if let Some(guarded) = members.get(1).filter(|_| terms.request_timeout() != terms.timeout.as_ref()) {
+        control.timed_out_at = read(*guarded)?.control.timed_out_at;
+    }
     let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
     Ok(Extras { terms, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
 }
@@ -85,7 +87,8 @@ pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<
     let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
     let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
     let data = data.map_or_else(|| FinishedData::Kept(JobData::default()), FinishedData::from);
-    Ok(Some(Finished { detail, terms, data }))
+    let ends = super::family::ends(rows, &detail, &terms)?;
+    Ok(Some(Finished { detail, terms, data, ends }))
 }
 
 /// The terms of a request, live or finished; empty for an unknown one.

@@ -1,12 +1,23 @@
 //! Finds the children of a request, live or finished. Users name only the root of a family.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use bytes::Bytes;
 
-use super::{Scan, finished_for_retry};
+use super::{Scan, finished_for_retry, finished_request, get};
 use crate::{
     ids::{JobId, RequestId},
     rows::{self, LoadError, RowReader, Table},
-    workflow::{ChildRow, chain::JobPlace, finished_key, request_retry::Finished},
+    workflow::{
+        ChildRow, FinishedTermsRow,
+        chain::JobPlace,
+        finished_key,
+        graph::Built,
+        job::JobState,
+        request_retry::{Finished, RequestRetry},
+        terms::{StepEnds, Terms},
+        view::RequestDetail,
+    },
 };
 
 /// The rows of a finished request beside its index rows. Without the first, readers see none of them.
@@ -39,22 +50,97 @@ pub fn holder(rows: &dyn RowReader, root: RequestId, job: JobId) -> Result<Reque
     last.first().map_or(Ok(root), |(key, value)| Ok(child(key, value)?.id))
 }
 
-/// The child that last ran for a job of a request that is retried, or of one that this one retried.
-pub fn earlier_child(
-    rows: &dyn RowReader,
-    mut retried: RequestId,
-    job: JobPlace,
-) -> Result<Option<Finished>, LoadError> {
-    while let Some(parent) = finished_for_retry(rows, retried)? {
-        let children = descendants(rows, parent.terms.parent.map_or(retried, |parent| parent.root))?;
-        let id = parent.detail.created.chain.jobs().get(job.0 as usize).map(|job| job.id);
-        match (children.iter().rfind(|child| Some(child.job) == id), &parent.terms.retry_of) {
-            (Some(child), _) => return finished_for_retry(rows, child.id),
-            (None, Some(earlier)) => retried = earlier.request,
-            (None, None) => break,
-        }
+/// The children that last ran for the jobs of a request that is retried, or for those of the requests that it retried.
+pub struct EarlierChildren<'a> {
+    rows: &'a dyn RowReader,
+    found: BTreeMap<JobPlace, RequestId>,
+    /// The next request to read.
+    retried: Option<RequestId>,
+}
+
+impl<'a> EarlierChildren<'a> {
+    pub fn of(rows: &'a dyn RowReader, retried: RequestId) -> Self {
+        Self { rows, found: BTreeMap::new(), retried: Some(retried) }
     }
-    Ok(None)
+
+    pub fn get(&mut self, job: JobPlace) -> Result<Option<Finished>, LoadError> {
+        while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
+            let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else { break };
+            let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
+            older.append(&mut self.found);
+            (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));
+        }
+        self.found.get(&job).map_or(Ok(None), |child| finished_for_retry(self.rows, *child))
+    }
+}
+
+/// Continues the child that ran for a job of the retried request. `None` if `built` has to run from its beginning.
+pub fn retry_of_child(
+    rows: &dyn RowReader,
+    (retried, job): (RequestId, JobPlace),
+    built: &Built,
+) -> Result<Option<RequestRetry>, LoadError> {
+    Ok(EarlierChildren::of(rows, retried).get(job)?.and_then(|earlier| earlier.retry_as(built)))
+}
+
+/// The ends of the complete steps of a finished request, and of the steps in their groups.
+pub(super) fn ends(
+    rows: &dyn RowReader,
+    detail: &RequestDetail,
+    terms: &Terms,
+) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
+    let has_groups = terms.frame.iter().flat_map(|frame| &frame.steps).any(|step| !step.inner().is_empty());
+    let newest = if has_groups { newest_children(rows, detail.summary.id, terms)? } else { BTreeMap::new() };
+    all_ends(rows, detail, terms, &newest, |state| state == JobState::Complete)
+}
+
+fn all_ends(
+    rows: &dyn RowReader,
+    detail: &RequestDetail,
+    terms: &Terms,
+    newest: &BTreeMap<JobId, RequestId>,
+    is_wanted: fn(JobState) -> bool,
+) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
+    let mut ends = terms.retry_of.as_ref().map(|of| of.ends.clone()).unwrap_or_default();
+    let Some(frame) = &terms.frame else { return Ok(ends) };
+    let (chain, children) = (&detail.created.chain, children(detail, newest));
+    for (place, job) in chain.places().zip(&detail.jobs).filter(|(_, job)| is_wanted(job.state)) {
+        let Some(step) = frame.step(place) else { continue };
+        let mut own = StepEnds::new();
+        own.extend(
+            (job.state != JobState::Complete || job.mark.is_some()).then(|| (step.name.clone(), *job)),
+        );
+        if let Some(child) = children.get(&place).filter(|_| step.each.is_none() && !step.inner().is_empty())
+            && let Some((detail, terms)) = finished_with_terms(rows, *child)?
+        {
+            own.extend(all_ends(rows, &detail, &terms, newest, |_| true)?.into_values().flatten());
+        }
+        ends.extend((!own.is_empty()).then_some((place, own)));
+    }
+    Ok(ends)
+}
+
+/// The newest child of each job in the family of a request.
+fn newest_children(
+    rows: &dyn RowReader,
+    request: RequestId,
+    terms: &Terms,
+) -> Result<BTreeMap<JobId, RequestId>, LoadError> {
+    let all = descendants(rows, terms.parent.map_or(request, |parent| parent.root))?;
+    Ok(all.into_iter().map(|child| (child.job, child.id)).collect())
+}
+
+fn children(parent: &RequestDetail, newest: &BTreeMap<JobId, RequestId>) -> BTreeMap<JobPlace, RequestId> {
+    let chain = &parent.created.chain;
+    chain.places().filter_map(|job| Some((job, *newest.get(&chain.job(job).id)?))).collect()
+}
+
+fn finished_with_terms(
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Option<(RequestDetail, Arc<Terms>)>, LoadError> {
+    let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
+    Ok(finished_request(rows, id)?.map(|detail| (detail, terms)))
 }
 
 /// The keys of at most `limit` rows of a root's descendants, in an order in which they can be removed.

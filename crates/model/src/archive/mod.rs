@@ -28,7 +28,7 @@ pub(crate) use self::trim::trim;
 pub use self::{
     by_id::{is_retried, requests_by_id},
     extras::{Extras, extras, finished_for_retry, terms},
-    family::{descendants, earlier_child, holder},
+    family::{EarlierChildren, descendants, holder, retry_of_child},
     filter::Filter,
     find::{FIND_ROWS_MAX, Found, Page, find, requests},
     place::{ArchiveCursor, InvalidPlace},

@@ -135,6 +135,7 @@ impl Operation {
             Command::Volume(VolumeCommand::Move { .. }) => Self::WriteCluster,
             Command::Volume(VolumeCommand::Remove { .. }) => Self::Administer,
             Command::FoundCluster { .. }
+            | Command::Trigger(TriggerCommand::NoteDelivery { .. })
             | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
             | Command::NodeJoined(_)
             | Command::FinishTry(_)

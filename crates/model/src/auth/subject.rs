@@ -66,6 +66,7 @@ pub(crate) fn subject(command: &Command) -> String {
         }
         Command::Volume(VolumeCommand::Remove { name }) => format!("removed volume {name}"),
         Command::FoundCluster { .. }
+        | Command::Trigger(TriggerCommand::NoteDelivery { .. })
         | Command::Volume(VolumeCommand::MarkUsed { .. } | VolumeCommand::Removed { .. })
         | Command::StartChild(_)
         | Command::Trigger(TriggerCommand::Declare { .. })

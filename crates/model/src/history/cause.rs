@@ -75,7 +75,7 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
             NodeStep::Joined | NodeStep::Lost | NodeStep::Leaving | NodeStep::Left => return None,
         },
         // If jobs were running, the request ended in a later entry, for which the audit names no caller.
-        PublicEvent::Request(RequestNews::Ended { request, state: RequestState::Stopped }) => {
+        PublicEvent::Request(RequestNews::Ended { request, state: RequestState::Stopped, .. }) => {
             Command::StopRequest(StopRequest { request: *request, force: false })
         }
         PublicEvent::Lrp(event) => Command::Lrp(of_lrp(event)?),

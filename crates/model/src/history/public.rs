@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    encoding::added,
     event::Event,
     ids::{Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
     lrp::{event::LrpEvent, guid::Guid},
@@ -12,7 +13,8 @@ use crate::{
     state::State,
     task::{Phase, Task, TaskEvent},
     triggers::{Missed, TriggerEvent},
-    workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState},
+    versions,
+    workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState, shortened},
 };
 
 #[derive(Debug, Clone, PartialEq)]
@@ -70,17 +72,15 @@ pub enum RequestNews {
         user: Arc<str>,
     },
     /// It got this owner, its first or another one.
-    Owned {
-        request: RequestId,
-        owner: NodeId,
-    },
+    Owned { request: RequestId, owner: NodeId },
     /// It waits for a node that can continue it.
-    Suspended {
-        request: RequestId,
-    },
+    Suspended { request: RequestId },
     Ended {
         request: RequestId,
         state: RequestState,
+        /// Why it has failed. Since version 5.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        error: Option<Arc<str>>,
     },
     /// None of its jobs starts until it is resumed.
     Paused {
@@ -94,9 +94,7 @@ pub enum RequestNews {
         by: Arc<str>,
     },
     /// It reached its timeout, and is being stopped.
-    TimedOut {
-        request: RequestId,
-    },
+    TimedOut { request: RequestId },
 }
 
 /// An event of a job. A released variant must never change; new ones go at the end.
@@ -108,6 +106,9 @@ pub enum JobNews {
         job: JobTry,
         /// The state of the try, as in its log. Later events show the further course of the job.
         state: JobState,
+        /// Why it has failed. Since version 5.
+        #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+        error: Option<Arc<str>>,
     },
     /// An approval was decided. The event of its end follows.
     Decided {
@@ -281,8 +282,12 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         WorkflowEvent::RequestSuspended { request, .. } => {
             PublicEvent::Request(RequestNews::Suspended { request: *request })
         }
-        WorkflowEvent::RequestEnded { request, state, .. } => {
-            PublicEvent::Request(RequestNews::Ended { request: *request, state: *state })
+        WorkflowEvent::RequestEnded { request, state, error, .. } => {
+            PublicEvent::Request(RequestNews::Ended {
+                request: *request,
+                state: *state,
+                error: error.clone(),
+            })
         }
         WorkflowEvent::TryStarted { request, job, try_no, .. } => {
             PublicEvent::Job(JobNews::Started(JobTry::of(state, *request, *job, *try_no)))
@@ -290,6 +295,8 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         WorkflowEvent::TryEnded(ended) => PublicEvent::Job(JobNews::Ended {
             job: JobTry::of(state, ended.request, ended.job, ended.try_no),
             state: ended.report.end.state(),
+            error: (ended.report.end.state() == JobState::Failed && state.allows(versions::V5))
+                .then(|| shortened(&ended.report.reason())),
         }),
         WorkflowEvent::RequestPaused { request, by, .. } => {
             PublicEvent::Request(RequestNews::Paused { request: *request, by: by.clone() })
@@ -316,6 +323,8 @@ fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
         | WorkflowEvent::FamilyGrew { .. }
         | WorkflowEvent::ChildRejected { .. }
         | WorkflowEvent::HostChanged { .. }
+        | WorkflowEvent::PauseLimited { .. }
+        | WorkflowEvent::FailureNoted { .. }
         | WorkflowEvent::TryOverdue { .. }
         | WorkflowEvent::ExpansionsAdmitted { .. }
         | WorkflowEvent::ParallelClosed { .. }

@@ -40,7 +40,7 @@ pub use self::{
     expression::{Expression, ExpressionError, Scope, WITHHELD},
     run::{ARG_EXPORTED_BYTES_MAX, JobImage, Process, StepRun},
     template::{Data, Template},
-    work::{StepTry, Work, url_of_request},
+    work::{REQUEST_ID, StepTry, Work, url_of_request},
 };
 use crate::{
     encoding::added,
@@ -75,7 +75,8 @@ pub struct Frame {
     pub files: BTreeMap<Arc<str>, Arc<str>>,
     /// The item of the innermost `each` around the frame.
     pub item: Option<JsonText>,
-    /// The outputs of steps outside the frame, as `STEP.OUTPUT`; only those that it reads.
+    /// The outputs of steps outside the frame, as `STEP.OUTPUT`; only those that it reads. Empty since version 5,
+    /// where its steps find them in its ancestors.
     pub outputs: JsonMap,
     /// Whether a caller sent the file with the request.
     pub is_ad_hoc: bool,
@@ -226,8 +227,24 @@ impl Frame {
     }
 
     /// Whether a job is for a machine that `skip_down` leaves out.
-    fn skips(&self, job: JobPlace) -> bool {
+    pub(crate) fn skips(&self, job: JobPlace) -> bool {
         matches!(&self.shape, Shape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
+    }
+
+    /// Whether both have the same steps, as their authors wrote them.
+    pub fn has_steps_of(&self, other: &Self) -> bool {
+        let written = |frame: &Self| {
+            let mut steps = frame.steps.clone();
+            // The builder adds what job types say of themselves.
+            steps.iter_mut().for_each(|step| step.change_all(&mut |step| step.idempotent = false));
+            // A `request` step may shorten this timeout.
+            steps
+                .iter_mut()
+                .take(usize::from(frame.shape == Shape::Guarded))
+                .for_each(|all| all.timeout = None);
+            (steps, frame.workspace == Workspace::None)
+        };
+        written(self) == written(other)
     }
 
     /// Whether any step runs in an image.

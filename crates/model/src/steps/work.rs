@@ -13,6 +13,7 @@ use crate::{
     ids::RequestId,
     spec::Wait,
     state::State,
+    versions,
     workflow::{
         chain::JobPlace,
         command::RequestArg,
@@ -22,6 +23,9 @@ use crate::{
         request::LiveRequest,
     },
 };
+
+/// The variable with the id of the request that users see.
+pub const REQUEST_ID: &str = "CAPSTAN_REQUEST_ID";
 
 /// A step whose turn has come.
 pub struct StepTry<'a> {
@@ -55,20 +59,16 @@ impl<'a> StepTry<'a> {
         let frame = live.terms.frame.as_deref()?;
         let step = frame.step(job)?;
         let base = frame.base.map_or(Some(live), |base| state.requests.get(&base))?;
-        let mut scope = Scope {
-            args: RequestArg::by_name(&base.created.args),
-            outputs: frame.outputs.clone(),
-            ..Scope::default()
-        };
-        scope.outputs.extend(live.job_at(job).data.iter().map(|(name, value)| (name.clone(), value.clone())));
+        let (args, outputs) = (RequestArg::by_name(&base.created.args), outputs_before(state, live, job));
+        let mut scope = Scope { args, outputs, ..Scope::default() };
         scope.others.extend(frame.item(job).map(|item| ("item".into(), item.clone())));
-        let scheduled_at = base.terms.origin.as_ref().and_then(|origin| origin.due).or(base.terms.not_before);
+        let root = state.requests.get(&live.root())?;
         let request = json!({
             "id": live.root().to_string(),
             "type": base.created.request_type,
             "user": base.created.user,
             "url": url_of_request(state, live.root()),
-            "scheduled_at": crate::triggers::rfc3339(scheduled_at.unwrap_or(base.progress.created_at)),
+            "scheduled_at": crate::triggers::rfc3339(root.terms.scheduled_at(root.progress.created_at)),
         });
         scope.others.insert("request".into(), (&request).into());
         let environment = frame.environment.overridden_by(&step.environment);
@@ -139,7 +139,10 @@ impl<'a> StepTry<'a> {
         let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let Step { name, action, outputs, .. } = self.step.clone();
-        let step = Step { outputs, environment: self.environment, ..Step::new(name, action) };
+        let mut step = Step { outputs, environment: self.environment, ..Step::new(name, action) };
+        if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
+            step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
+        }
         let scope = self.scope.read_by(&step, has_process);
         StepRun { step, skipped, scope, files, workspace }
     }
@@ -167,6 +170,17 @@ impl<'a> StepTry<'a> {
             workspace_types: self.frame.workspace_types.clone(),
             ..Frame::default()
         };
+        if !self.state.allows(versions::V5) {
+            frame.outputs = self.outputs_read_by(&frame);
+        }
+        let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
+        terms.timeout = self.step.timeout.clone().filter(|_| is_group);
+        let request_type = self.base.created.request_type.clone();
+        Ok(Work::Child(Box::new(Built { request_type, args: Vec::new(), chain, terms, specs: None })))
+    }
+
+    /// Nodes of version 4 need a copy of these in the frame.
+    fn outputs_read_by(&self, frame: &Frame) -> JsonMap {
         let expressions = frame.all_steps().flat_map(Step::expressions);
         let read = expressions.flat_map(Expression::references).filter_map(|path| match path[..] {
             ["steps", step, output, ..] => Some((step, output)),
@@ -174,11 +188,7 @@ impl<'a> StepTry<'a> {
         });
         let inherited =
             read.filter_map(|(step, output)| self.scope.outputs.get_key_value(&*format!("{step}.{output}")));
-        frame.outputs = inherited.map(|(name, value)| (name.clone(), value.clone())).collect();
-        let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
-        terms.timeout = self.step.timeout.clone().filter(|_| is_group);
-        let request_type = self.base.created.request_type.clone();
-        Ok(Work::Child(Box::new(Built { request_type, args: Vec::new(), chain, terms, specs: None })))
+        inherited.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
@@ -201,6 +211,16 @@ impl<'a> StepTry<'a> {
             .workspace_holder()
             .filter(|_| self.live.host(self.job).is_some_and(|host| host.has_workspace))
     }
+}
+
+/// The outputs that have reached a job, and those that have reached the groups and lists around it.
+fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
+    let parent =
+        live.terms.parent.filter(|_| live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
+    let around = parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
+    let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
+    outputs.extend(live.job_at(job).data.iter().map(|(name, value)| (name.clone(), value.clone())));
+    outputs
 }
 
 /// The items of an `each`.

@@ -1,11 +1,13 @@
 //! Commands and events about triggers.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Missed, Pending, Trigger, When};
-use crate::{ids::RequestId, spec_store::SpecsId, time::Timestamp, workflow::command::CreateWithTerms};
+use crate::{
+    ids::RequestId, spec_store::SpecsId, time::Timestamp, versions, workflow::command::CreateWithTerms,
+};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +27,13 @@ pub enum TriggerCommand {
     Resume {
         trigger: Arc<str>,
         next: Option<Timestamp>,
+    },
+    /// Records a call of a webhook that has started no request.
+    NoteDelivery {
+        trigger: Arc<str>,
+        /// That of the response.
+        status: u16,
+        reason: Arc<str>,
     },
 }
 
@@ -79,6 +88,8 @@ pub enum TriggerEvent {
     /// It gets the next number.
     Queued(Arc<Pending>),
     Served(u64),
+    /// The new counts of all cascades.
+    Counted(Arc<BTreeMap<u64, u32>>),
     Fired {
         name: Arc<str>,
         request: RequestId,
@@ -88,6 +99,7 @@ pub enum TriggerEvent {
         name: Arc<str>,
         missed: Missed,
         earlier: Vec<Arc<str>>,
+        cascade: Option<u64>,
     },
 }
 
@@ -96,7 +108,11 @@ impl TriggerCommand {
         match self {
             Self::Declare { .. } => true,
             Self::Fire(fire) => matches!(fire.cause, Cause::Due { .. } | Cause::End(_)),
-            Self::Pause { .. } | Self::Resume { .. } => false,
+            Self::Pause { .. } | Self::Resume { .. } | Self::NoteDelivery { .. } => false,
         }
+    }
+
+    pub(crate) fn since(&self) -> u32 {
+        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::BUDGETS }
     }
 }

@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 
-use super::{LastRun, Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, handle::changed};
+use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
 use crate::{
     event::Event,
-    lrp::{event::LrpEvent, rollout::UpdateStep},
+    lrp::{
+        actual::{Actual, ActualKey},
+        crash::FORGOTTEN_AFTER,
+        event::LrpEvent,
+        rollout::UpdateStep,
+    },
     state::State,
     steps::ARG_EXPORTED_BYTES_MAX,
-    time::Timestamp,
+    versions,
     workflow::{
         event::WorkflowEvent,
         json::{JsonMap, JsonText},
-        request::{LiveRequest, RequestState},
+        request::LiveRequest,
     },
 };
 
@@ -24,6 +29,7 @@ struct End<'a> {
     request: Option<&'a LiveRequest>,
     /// The triggers that led to it.
     earlier: Vec<Arc<str>>,
+    cascade: Option<u64>,
 }
 
 /// The events that an event causes for triggers. `state` does not include the event yet.
@@ -31,35 +37,49 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     if state.triggers.is_empty() {
         return Vec::new();
     }
-    let mut events = Vec::new();
-    if let Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, at, .. }) = event {
-        events.extend(state.requests.get(request).and_then(|live| note_end(state, live, (*ended, *at))));
-    }
+    let mut events = Vec::from_iter(overlap::follow(state, event));
     let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
     let subjects = [format!("{}/{}", end.kind, end.name), format!("{}/*", end.kind)].map(Arc::<str>::from);
     let waiting = subjects.iter().flat_map(|subject| {
         let from = (subject.clone(), Arc::default());
         state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
     });
-    let queued: Vec<Pending> =
+    let mut queued: Vec<Pending> =
         waiting.filter_map(|name| end.pending_for(name, state.triggers.get(name)?)).collect();
+    if !queued.is_empty() && state.allows(versions::V5) {
+        if is_repeated_crash(state, event) {
+            return events;
+        }
+        events.extend(cascade::admit(state, end.cascade, &mut queued));
+    }
     let too_many = (state.triggers.pending.len() + queued.len()).saturating_sub(PENDING_MAX);
     for (number, dropped) in state.triggers.pending().take(too_many) {
         let reason = format!("more than {PENDING_MAX} ends waited for their requests").into();
         let missed = Missed { at: state.log_time(), count: 1, reason };
-        let missed = TriggerEvent::Missed { name: dropped.trigger.clone(), missed, earlier: Vec::new() };
+        let missed = TriggerEvent::Missed {
+            name: dropped.trigger.clone(),
+            missed,
+            earlier: Vec::new(),
+            cascade: None,
+        };
         events.extend([TriggerEvent::Served(number), missed].map(Event::Trigger));
     }
     events.extend(queued.into_iter().map(|pending| Event::Trigger(TriggerEvent::Queued(Arc::new(pending)))));
     events
 }
 
-/// Records the end of a trigger's last request.
-fn note_end(state: &State, live: &LiveRequest, ended: (RequestState, Timestamp)) -> Option<Event> {
-    let name = live.terms.origin.as_ref()?.triggers.last()?;
-    let trigger = state.triggers.get(name)?;
-    let last = LastRun { ended: Some(ended), ..trigger.last.filter(|last| last.request == live.id())? };
-    Some(changed(name, Trigger { last: Some(last), ..(**trigger).clone() }))
+/// Whether a crash continues a crash loop: the same or another instance of the LRP has crashed for the same reason, and
+/// has not recovered.
+fn is_repeated_crash(state: &State, event: &Event) -> bool {
+    let Event::Lrp(LrpEvent::ActualChanged { key: ActualKey { guid, .. }, after, .. }) = event else {
+        return false;
+    };
+    let has_recovered =
+        |actual: &Actual| actual.is_running() && after.since.since(actual.since) > FORGOTTEN_AFTER;
+    let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
+    all.any(|actual| {
+        actual.crash_count > 0 && actual.crash_reason == after.crash_reason && !has_recovered(actual)
+    })
 }
 
 impl<'a> End<'a> {
@@ -71,9 +91,10 @@ impl<'a> End<'a> {
             reason,
             request: None,
             earlier: Vec::new(),
+            cascade: None,
         };
         Some(match event {
-            Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, .. }) => {
+            Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, error, .. }) => {
                 let live = state.requests.get(request)?;
                 if live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc) {
                     return None;
@@ -86,7 +107,13 @@ impl<'a> End<'a> {
                         .as_ref()
                         .map(|origin| origin.triggers.clone())
                         .unwrap_or_default(),
-                    ..end("request", &live.created.request_type, ended.name(), "")
+                    cascade: live.terms.origin.as_ref().and_then(|origin| origin.cascade),
+                    ..end(
+                        "request",
+                        &live.created.request_type,
+                        ended.name(),
+                        error.as_deref().unwrap_or_default(),
+                    )
                 }
             }
             Event::Lrp(LrpEvent::Updated(news)) => match &news.step {
@@ -102,7 +129,8 @@ impl<'a> End<'a> {
             Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
                 end("node", &incarnation.node, "LOST", "")
             }
-            Event::Trigger(TriggerEvent::Missed { name, missed, earlier }) => Self {
+            Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
+                cascade: *cascade,
                 earlier: earlier.iter().chain([name]).cloned().collect(),
                 ..end("trigger", name, "MISSED", &missed.reason)
             },
@@ -133,6 +161,7 @@ impl<'a> End<'a> {
             event: fields.into_iter().map(|(field, text)| (field.into(), JsonText::string(text))).collect(),
             args: read.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
             earlier: self.earlier.clone(),
+            cascade: self.cascade,
         })
     }
 }

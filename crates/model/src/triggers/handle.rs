@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Cause, Declared, Fire, LastRun, Missed, Origin, Overlap, TRIGGERS_MAX, Trigger, TriggerCommand,
+    Cause, Declared, Delivery, Fire, LastRun, Missed, Origin, Overlap, TRIGGERS_MAX, Trigger, TriggerCommand,
     TriggerEvent, WEBHOOK_CALLS_MAX, When,
 };
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
     spec_store::{self, SpecsId},
     state::State,
     time::Timestamp,
+    versions,
     workflow::{self, command::CreateWithTerms, control::Pause, shortened, terms::Terms},
 };
 
@@ -34,6 +35,11 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &TriggerCommand) -> 
                 // A sender whose clock is behind must not bring back a time that was served.
                 trigger.next = trigger.next.max(*next);
             }
+            (name, trigger)
+        }
+        TriggerCommand::NoteDelivery { trigger: name, status, reason } => {
+            let mut trigger = find(state, name)?;
+            trigger.note(Delivery { at, status: *status, request: None, reason: shortened(reason) });
             (name, trigger)
         }
     };
@@ -66,7 +72,10 @@ fn declare(state: &State, specs: SpecsId, declared: &[Declared]) -> Decision {
         let trigger = match triggers.get(&name) {
             Some(old) if old.when == when => continue,
             Some(old) => Trigger { when, next, ..(**old).clone() },
-            None => Trigger { when, next, paused: None, last: None, missed: None, calls: (0, 0) },
+            None => {
+                let (paused, last, missed, calls, deliveries) = Default::default();
+                Trigger { when, next, paused, last, missed, calls, deliveries }
+            }
         };
         events.push(changed(&name, trigger));
     }
@@ -79,7 +88,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     }
     let mut trigger = find(state, name)?;
     let mut request = request.as_ref().map_err(shortened);
-    let mut origin = Origin { triggers: Vec::new(), due: None };
+    let mut origin = Origin { triggers: Vec::new(), due: None, cascade: None };
     let (mut events, mut missed) = (Vec::new(), Vec::new());
     match *cause {
         Cause::Due { first, newest, passed, next } => {
@@ -106,8 +115,8 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }
         Cause::End(number) => {
             let pending = state.triggers.pending.get(&number).filter(|pending| pending.trigger == *name);
-            origin.triggers =
-                pending.ok_or_else(|| Rejection::TriggerNotDue { name: name.clone() })?.earlier.clone();
+            let pending = pending.ok_or_else(|| Rejection::TriggerNotDue { name: name.clone() })?;
+            (origin.triggers, origin.cascade) = (pending.earlier.clone(), pending.cascade);
             events.push(Event::Trigger(TriggerEvent::Served(number)));
         }
         Cause::Webhook if trigger.paused.is_some() => {
@@ -122,7 +131,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }
         Cause::Caller => {}
     }
-    let earlier = origin.triggers.clone();
+    let (earlier, cascade) = (origin.triggers.clone(), origin.cascade);
     let (mut reply, mut created) = (CommandOutput::Done, Vec::new());
     match request {
         Ok(request) => {
@@ -134,6 +143,9 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
                 &CreateWithTerms { terms, ..request.clone() },
             )?;
             trigger.last = Some(LastRun { request: request.create.id, at, ended: None });
+            if *cause == Cause::Webhook && state.allows(versions::V5) {
+                trigger.note(Delivery::started(at, request.create.id));
+            }
             events
                 .push(Event::Trigger(TriggerEvent::Fired { name: name.clone(), request: request.create.id }));
         }
@@ -145,6 +157,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             name: name.clone(),
             missed,
             earlier: earlier.clone(),
+            cascade,
         }));
     }
     // First the trigger, because the request may end in this entry.

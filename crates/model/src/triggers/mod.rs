@@ -6,13 +6,17 @@
 //!
 //! * `schedule`: the times of a cron expression. Apply never calls it.
 //! * `command`, `handle`: the commands and the decisions on them. `ends`: the causes of `after`.
+//! * `cascade`: bounds what one end leads to. `overlap`: the running request of a schedule. `webhook`: its calls.
 
+mod cascade;
 mod command;
 mod ends;
 mod handle;
+mod overlap;
 mod schedule;
+mod webhook;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -20,9 +24,11 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     command::{Cause, Declared, Fire, TriggerCommand, TriggerEvent},
     schedule::{Schedule, rfc3339},
+    webhook::Delivery,
 };
-pub(crate) use self::{ends::follow, handle::handle};
+pub(crate) use self::{ends::follow, handle::handle, overlap::overlapped_by_retry};
 use crate::{
+    encoding::added,
     ids::RequestId,
     rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     secrets::SecretName,
@@ -74,7 +80,7 @@ pub enum When {
     },
 }
 
-/// What a schedule does while its last request has not ended.
+/// What a schedule does while one of its requests has not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overlap {
     Skip,
@@ -95,9 +101,12 @@ pub struct Trigger {
     pub missed: Option<Missed>,
     /// The minute of the last webhook call since 1970, and the calls in it.
     pub calls: (u64, u32),
+    /// The last calls of a webhook, the newest first. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub deliveries: Vec<Delivery>,
 }
 
-/// The newest request of a trigger.
+/// The newest request of a trigger. A schedule that must not overlap prefers one that still runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
     pub request: RequestId,
@@ -123,6 +132,9 @@ pub struct Pending {
     pub args: JsonMap,
     /// The triggers that led to the end.
     pub earlier: Vec<Arc<str>>,
+    /// As in [`Origin`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cascade: Option<u64>,
 }
 
 /// The triggers that led to a request.
@@ -132,6 +144,9 @@ pub struct Origin {
     pub triggers: Vec<Arc<str>>,
     /// The time of the schedule that it serves.
     pub due: Option<Timestamp>,
+    /// Equal for all requests that one end has led to: the number of their first [`Pending`]. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub cascade: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -146,11 +161,14 @@ pub struct Triggers {
 }
 
 /// One row, absent until it differs from the default.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     specs: Option<SpecsId>,
     /// The number of the next [`Pending`].
     next_pending: u64,
+    /// The starts of each cascade after those of its first end. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    cascades: Arc<BTreeMap<u64, u32>>,
 }
 
 impl When {
@@ -228,7 +246,7 @@ impl Triggers {
     }
 
     pub(crate) fn evolve(&mut self, event: &TriggerEvent, sink: &mut RowSink) {
-        let head = self.head;
+        let head = self.head.clone();
         match event {
             TriggerEvent::Declared { specs } => self.head.specs = Some(*specs),
             TriggerEvent::Changed { name, trigger } => {
@@ -243,6 +261,7 @@ impl Triggers {
             TriggerEvent::Served(number) => {
                 sink.replace(&pending_key(*number), self.pending.remove(number).as_ref(), None);
             }
+            TriggerEvent::Counted(cascades) => self.head.cascades = cascades.clone(),
             TriggerEvent::Fired { .. } | TriggerEvent::Missed { .. } => {}
         }
         sink.replace(&Key::new(Table::Triggers), head.row(), self.head.row());

@@ -63,6 +63,15 @@ impl FinishedJob {
     pub(super) fn of(job: &Job) -> Self {
         Self { state: job.state(), try_no: job.try_no, mark: job.mark }
     }
+
+    /// Its state, also if it counts as complete so that later steps run.
+    pub fn real_state(&self) -> JobState {
+        match self.mark {
+            Some(Mark::Failed) => JobState::Failed,
+            Some(Mark::Stopped) => JobState::Stopped,
+            Some(Mark::Skipped) | None => self.state,
+        }
+    }
 }
 
 /// A descendant of a root. Its key has the root and the id of its first job.

@@ -156,7 +156,7 @@ impl ValidChain {
     }
 
     /// In order.
-    pub fn places(&self) -> impl Iterator<Item = JobPlace> + use<> {
+    pub fn places(&self) -> impl DoubleEndedIterator<Item = JobPlace> + use<> {
         (0..u32::try_from(self.jobs.len()).expect("a chain is bounded")).map(JobPlace)
     }
 
@@ -243,6 +243,17 @@ impl ValidChain {
         let mut chain = self.clone();
         (first..).zip(&mut chain.jobs).for_each(|(number, job)| job.id = JobId::numbered(number));
         chain
+    }
+
+    /// The same chain, in which the expansions that begin with these jobs do not count against their limit.
+    pub(super) fn without_expansions(&self, jobs: &BTreeSet<JobPlace>) -> Self {
+        let mut parallels = self.parallel_specs().to_vec();
+        parallels.retain_mut(|parallel| {
+            parallel.expansions.retain(|expansion| !jobs.contains(&expansion.first));
+            !parallel.expansions.is_empty()
+        });
+        let parts = ChainParts { jobs: self.jobs.clone(), sequences: self.sequences.clone(), parallels };
+        parts.try_into().expect("fewer expansions still run side by side")
     }
 
     /// The one job that depends on none.

@@ -30,6 +30,7 @@ use crate::{
     state::State,
     steps::{STATE, Shape, Step},
     time::Timestamp,
+    versions,
 };
 
 /// The deepest nesting of requests. A group, an `each` and a `request` take one level each.
@@ -57,28 +58,34 @@ impl LiveRequest {
         self.terms.parent.map_or(self.id(), |parent| parent.root)
     }
 
-    /// The report for the try of its parent, once it has ended.
-    fn report(&self, state: RequestState, at: Timestamp) -> TryReport {
-        let has_failed_item = self.terms.frame.as_ref().is_some_and(|frame| {
+    /// Whether its only step, or an item of it, has failed and counts as complete.
+    pub(super) fn has_failed_item(&self) -> bool {
+        self.terms.frame.as_ref().is_some_and(|frame| {
             matches!(frame.shape, Shape::Each { .. } | Shape::Single)
                 && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
-        });
+        })
+    }
+
+    /// Why it has failed.
+    fn error(&self) -> Arc<str> {
+        match self.terms.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
+            Some(timeout) => format!("timed out after {timeout}").into(),
+            None => self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
+        }
+    }
+
+    /// The report for the try of its parent, once it has ended.
+    fn report(&self, state: RequestState, at: Timestamp) -> TryReport {
         let (job_data, too_large) =
             self.outputs().map_or_else(|| (JsonMap::new(), true), |outputs| (outputs, false));
-        let (end, error) = match (state, &self.terms.timeout) {
-            (RequestState::Stopped, _) => (TryEnd::Stopped, Arc::default()),
-            (RequestState::Complete, _) if too_large => (
+        let (end, error) = match state {
+            RequestState::Stopped => (TryEnd::Stopped, Arc::default()),
+            RequestState::Complete if too_large => (
                 TryEnd::Failed,
                 format!("the outputs of its steps have more than {JOB_DATA_BYTES_MAX} bytes").into(),
             ),
-            (RequestState::Complete, _) if !has_failed_item => (TryEnd::Complete, Arc::default()),
-            (_, Some(timeout)) if self.control.timed_out_at.is_some() => {
-                (TryEnd::Failed, format!("timed out after {timeout}").into())
-            }
-            _ => (
-                TryEnd::Failed,
-                self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
-            ),
+            RequestState::Complete if !self.has_failed_item() => (TryEnd::Complete, Arc::default()),
+            _ => (TryEnd::Failed, self.error()),
         };
         TryReport { job_data, ..TryReport::without_output(end, error, self.progress.created_at, at) }
     }
@@ -213,13 +220,14 @@ impl Draft<'_> {
             .terms
             .parent
             .map(|parent| (parent, live.report(state, self.at), !live.control.rejected.is_empty()));
-        self.record(WorkflowEvent::RequestEnded {
-            request,
-            state,
-            at: self.at,
-            is_child: delegated.is_some(),
-        });
+        let (is_child, is_v5) = (delegated.is_some(), self.machines.allows(versions::V5));
+        let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
+        let deadline = live.control.timed_out_at.or(live.deadline()).filter(|_| is_v5);
+        self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
         let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = delegated else { return };
+        if let Some(until) = deadline.filter(|_| self.request(request).holds_back_finally(job)) {
+            self.record(WorkflowEvent::PauseLimited { request, until });
+        }
         let is_rejected = is_rejected && report.end == TryEnd::Failed;
         if is_rejected {
             self.record(WorkflowEvent::ChildRejected { request, job });

@@ -104,6 +104,11 @@ pub struct TryReport {
 }
 
 impl TryReport {
+    /// Why the try has failed.
+    pub(crate) fn reason(&self) -> Arc<str> {
+        if self.error.is_empty() { format!("exit status {}", self.exit).into() } else { self.error.clone() }
+    }
+
     /// The report of a try that apply itself ends: it has no output.
     pub(super) fn without_output(
         end: TryEnd,

@@ -14,13 +14,14 @@ use super::{
     indexes::Turn,
     job::{Job, Phase, is_noop, takes_slot},
     ownership,
-    request::LiveRequest,
+    request::{LiveRequest, RequestState},
     retry::{self, Cause},
 };
 use crate::{
     ids::{Incarnation, JobId, RequestId, TryNo},
     state::State,
     time::Timestamp,
+    versions,
 };
 
 pub(super) struct Draft<'a> {
@@ -101,7 +102,9 @@ impl<'a> Draft<'a> {
         let then = live.conclude_step(job, &mut report, then);
         let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
         self.offers.extend(freed.map(|runner| (runner, true)));
+        let error = (report.end != TryEnd::Complete).then(|| report.reason());
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
+        error.into_iter().for_each(|error| self.note_failure(request, job, &error));
         match then {
             AfterTry::Complete => {
                 self.queue_successors(request, job);
@@ -169,7 +172,14 @@ impl<'a> Draft<'a> {
 
     /// Ends a request that has no job left to run.
     pub(super) fn end(&mut self, request: RequestId) {
-        let state = self.request(request).end_state();
+        let live = self.request(request);
+        let state = match live.end_state() {
+            // Only such a request keeps the outputs of its complete items for a retry.
+            RequestState::Complete if self.machines.allows(versions::V5) && live.has_failed_item() => {
+                RequestState::Failed
+            }
+            state => state,
+        };
         self.end_as(request, state);
     }
 

@@ -123,6 +123,8 @@ pub enum WorkflowEvent {
         state: RequestState,
         at: Timestamp,
         is_child: bool,
+        /// Why it has failed. Since version 5.
+        error: Option<Arc<str>>,
     },
     /// The time for which a request waited has come.
     RequestDue {
@@ -156,6 +158,17 @@ pub enum WorkflowEvent {
         request: RequestId,
         of: HostOf,
         host: Option<Host>,
+    },
+    /// Only `finally` is left of a paused request. The pause ends at the timeout of the request.
+    PauseLimited {
+        request: RequestId,
+        until: Timestamp,
+    },
+    /// A job of a root has failed for good.
+    FailureNoted {
+        request: RequestId,
+        /// With the name of the job.
+        error: Arc<str>,
     },
 }
 
@@ -217,6 +230,8 @@ impl WorkflowEvent {
             | Self::FamilyGrew { request, .. }
             | Self::ChildRejected { request, .. }
             | Self::HostChanged { request, .. }
+            | Self::PauseLimited { request, .. }
+            | Self::FailureNoted { request, .. }
             | Self::RequestEnded { request, .. } => *request,
             Self::TryEnded(ended) => ended.request,
         }

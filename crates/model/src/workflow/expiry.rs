@@ -9,10 +9,12 @@ use super::{
     event::WorkflowEvent,
     handle::{self, Decision},
     job::Phase,
+    request::LiveRequest,
 };
 use crate::{ids::TryNo, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
 
-/// Stops a try or a request whose timeout has passed, or starts a request whose time has come.
+/// Stops a try or a request whose timeout has passed, or starts a request whose time has come. The timeout also ends a
+/// pause that holds back `finally`.
 pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision {
     let request = expire.request;
     let live = handle::find(state, request)?;
@@ -22,6 +24,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> Decision 
             draft.record(WorkflowEvent::RequestDue { request });
             draft.begin(request);
         }
+        None if is_over(live.control.pause_ends_at, at) => draft.resume(request, &"".into()),
         None => {
             if !is_over(live.deadline(), at) {
                 return Err(Rejection::NotOverdue { request });
@@ -73,6 +76,11 @@ impl Draft<'_> {
 }
 
 impl LiveRequests {
+    /// When a request times out, as its users see it.
+    pub fn deadline_of(&self, live: &LiveRequest) -> Option<Timestamp> {
+        if live.is_guarded() { self.guarded_child(live.id())?.deadline() } else { live.deadline() }
+    }
+
     /// The earliest timeout, or start of a request that waits for its time.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.indexes.deadlines.get_min().map(|(deadline, ..)| *deadline)

@@ -22,6 +22,7 @@ use crate::{
     spec_store,
     state::State,
     time::Timestamp,
+    triggers,
 };
 
 pub(super) type Decision = Result<(CommandOutput, Vec<WorkflowEvent>), Rejection>;
@@ -38,6 +39,9 @@ pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWit
     if let Some(RetryOf { request, .. }) = terms.retry_of
         && state.requests.get(&request).is_some()
     {
+        return Err(Rejection::NotFinished { request });
+    }
+    if let Some(request) = triggers::overlapped_by_retry(state, terms) {
         return Err(Rejection::NotFinished { request });
     }
     if terms.parent.is_some() {

@@ -44,6 +44,8 @@ pub(super) struct Indexes {
     pub(super) limits: Queues,
     /// Child requests, by parent.
     pub(super) children: OrdSet<(RequestId, RequestId)>,
+    /// Roots, by the trigger that they belong to.
+    pub(super) by_trigger: OrdSet<(Arc<str>, RequestId)>,
     /// Jobs between two tries, by owner and the end of their wait; without those of paused requests.
     pub(super) retries: OrdSet<(Incarnation, Timestamp, RequestId, JobId)>,
     /// Approvals that wait for a decision, the oldest first.
@@ -103,7 +105,8 @@ struct PartKey {
 impl Indexes {
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
         let (progress, id) = (&live.progress, live.id());
-        self.deadlines.extend(live.deadline().or(live.starts_at()).map(|deadline| (deadline, id, None)));
+        self.deadlines.extend(live.expires_at().map(|deadline| (deadline, id, None)));
+        self.by_trigger.extend(live.trigger().map(|trigger| (trigger.clone(), id)));
         self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
         if let Some(limit) = live.awaited_limit() {
             self.limits.wait(limit, live.claim(None));
@@ -123,8 +126,11 @@ impl Indexes {
 
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
         let (progress, id) = (&live.progress, live.id());
-        if let Some(deadline) = live.deadline().or(live.starts_at()) {
+        if let Some(deadline) = live.expires_at() {
             self.deadlines.remove(&(deadline, id, None));
+        }
+        if let Some(trigger) = live.trigger() {
+            self.by_trigger.remove(&(trigger.clone(), id));
         }
         if let Some(parent) = live.terms.parent {
             self.children.remove(&(parent.request, id));
@@ -296,6 +302,16 @@ impl Indexes {
 }
 
 impl LiveRequest {
+    /// The trigger that has started this root, or the request that it retries.
+    pub(crate) fn trigger(&self) -> Option<&Arc<str>> {
+        self.terms.origin.as_ref().filter(|_| self.terms.parent.is_none())?.triggers.last()
+    }
+
+    /// When the leader has to propose [`super::command::Expire`] for it.
+    fn expires_at(&self) -> Option<Timestamp> {
+        self.deadline().or(self.starts_at()).or(self.control.pause_ends_at)
+    }
+
     /// The parts of a request on which the indexes of its jobs depend: its owner, and whether it is paused or
     /// being stopped.
     fn keys_of_jobs(&self) -> (Option<Incarnation>, bool, bool) {

@@ -154,6 +154,13 @@ pub(crate) fn pick<'a>(json: &'a str, names: &[&str]) -> BTreeMap<String, &'a st
     serde_json::Deserializer::from_str(json).deserialize_map(FieldsVisitor(Some(names))).unwrap_or_default()
 }
 
+/// An object with only these fields of another.
+pub(crate) fn picked(whole: &JsonText, names: &[&str]) -> JsonText {
+    let fields =
+        pick(whole.as_str(), names).into_iter().map(|(name, field)| (name.into(), JsonText(field.into())));
+    JsonText(object(&fields.collect()).into())
+}
+
 /// Reads the fields with these names, or all.
 struct FieldsVisitor<'a>(Option<&'a [&'a str]>);
 

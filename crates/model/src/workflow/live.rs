@@ -92,6 +92,12 @@ impl LiveRequests {
             .filter_map(|(_, id)| self.get(id))
     }
 
+    /// The roots that belong to a trigger, by id.
+    pub(crate) fn of_trigger<'a>(&'a self, trigger: &'a Arc<str>) -> impl Iterator<Item = &'a LiveRequest> {
+        let from = self.indexes.by_trigger.range((trigger.clone(), FIRST_REQUEST)..);
+        from.take_while(move |(of, _)| of == trigger).filter_map(|(_, id)| self.get(id))
+    }
+
     /// Newest first, then by id.
     pub fn newest_first(&self) -> impl Iterator<Item = &LiveRequest> {
         self.indexes.by_creation.iter().filter_map(|(_, id)| self.get(id))
@@ -175,7 +181,15 @@ impl LiveRequests {
                 });
             }
             WorkflowEvent::RequestResumed { request, .. } => {
-                self.change_request(*request, |live| live.control.paused = None);
+                self.change_request(*request, |live| {
+                    (live.control.paused, live.control.pause_ends_at) = (None, None);
+                });
+            }
+            WorkflowEvent::PauseLimited { request, until } => {
+                self.change_request(*request, |live| live.control.pause_ends_at = Some(*until));
+            }
+            WorkflowEvent::FailureNoted { request, error } => {
+                self.live_mut(*request).control.error = Some(error.clone());
             }
             WorkflowEvent::TryOverdue { request, job } => {
                 self.change_job(*request, *job, |job, kind| {
@@ -331,10 +345,9 @@ impl LiveRequests {
                 job.data.merge(&Arc::new(report.job_data.clone()).into());
             }
         });
-        let has_failed =
-            |live: &&LiveRequest| *then == AfterTry::Failed || live.job_at(*place).mark == Some(Mark::Failed);
-        let child = self.get(request).filter(|live| live.terms.parent.is_some());
-        if let Some(error) = child.filter(has_failed).and_then(|live| live.error_for_parent(*place, report)) {
+        let child =
+            self.get(request).filter(|live| live.terms.parent.is_some() && live.control.error.is_none());
+        if let Some(error) = child.and_then(|live| live.failure(*place, &report.error)) {
             self.live_mut(*request).control.error = Some(error);
         }
         let live = self.get(request).expect("events are about live requests");

@@ -1,5 +1,7 @@
 //! The rules that only steps have at the end of a try: outputs, `continue_on_error` and `finally`.
 
+use std::sync::Arc;
+
 use super::{
     chain::JobPlace,
     command::{TryEnd, TryReport},
@@ -14,6 +16,7 @@ use super::{
 use crate::{
     ids::{RequestId, TryNo},
     steps::{STATE, Shape, Step},
+    versions,
 };
 
 impl LiveRequest {
@@ -88,14 +91,15 @@ impl LiveRequest {
             && self.job_at(job).try_no == TryNo(0)
     }
 
-    /// The text for the parent about a job that has failed for good; `None` if it is not the reason of a failure.
-    pub(super) fn error_for_parent(&self, job: JobPlace, report: &TryReport) -> Option<std::sync::Arc<str>> {
-        let is_first = self.terms.parent.is_some() && self.control.error.is_none();
+    /// The error of a job's last try as that of its request; `None` if the job does not make the request fail.
+    pub(super) fn failure(&self, job: JobPlace, error: &str) -> Option<Arc<str>> {
+        let has_failed =
+            self.job_at(job).phase == Phase::Failed || self.job_at(job).mark == Some(Mark::Failed);
         let is_item = matches!(self.shape(), Some(Shape::Each { .. } | Shape::Single));
-        if !is_first || !is_item && self.step(job).is_some_and(|step| step.continue_on_error) {
+        if !has_failed || !is_item && self.step(job).is_some_and(|step| step.continue_on_error) {
             return None;
         }
-        let (name, error) = (&self.chain().job(job).name, &report.error);
+        let name = &self.chain().job(job).name;
         let item = self.terms.frame.as_ref().and_then(|frame| frame.item(job));
         let text = match (self.shape(), item) {
             (Some(Shape::Single), _) => error.to_string(),
@@ -110,6 +114,19 @@ impl LiveRequest {
 }
 
 impl Draft<'_> {
+    /// Records why a root fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
+    /// the retry of a sequence undoes earlier ones.
+    pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
+        let live = self.request(request);
+        let is_open =
+            live.terms.parent.is_none() && (live.control.error.is_none() || live.terms.frame.is_none());
+        if let Some(error) =
+            live.failure(job, error).filter(|_| is_open && self.machines.allows(versions::V5))
+        {
+            self.record(WorkflowEvent::FailureNoted { request, error });
+        }
+    }
+
     /// Withdraws the items that wait for a slot or a lock, after the first one has failed.
     pub(super) fn abandon_items(&mut self, request: RequestId) {
         let live = self.request(request);

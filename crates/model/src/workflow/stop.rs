@@ -1,6 +1,7 @@
 //! Stops of requests. A stop reaches all children, and lets the steps of `finally` run.
 
 use super::{
+    LiveRequests,
     chain::JobPlace,
     command::StopRequest,
     draft::Draft,
@@ -19,9 +20,22 @@ impl LiveRequest {
         self.terms.frame.as_ref().is_some_and(|frame| frame.shape == Shape::Guarded)
     }
 
+    /// Whether it is paused, and `finally` comes after this job.
+    pub(super) fn holds_back_finally(&self, job: JobPlace) -> bool {
+        self.is_guarded() && job == GUARDED_JOB && self.control.paused.is_some()
+    }
+
     /// Whether a stop has ended the steps of this job, while the request itself continues for `finally`.
     pub(super) fn closes(&self, job: JobPlace) -> bool {
         self.control.is_closing && job == GUARDED_JOB
+    }
+}
+
+impl LiveRequests {
+    /// The child with all steps of a request that has `finally`.
+    pub(super) fn guarded_child(&self, request: RequestId) -> Option<&LiveRequest> {
+        self.children(request)
+            .find(|child| child.terms.parent.is_some_and(|parent| parent.job == GUARDED_JOB))
     }
 }
 
@@ -72,9 +86,7 @@ impl Draft<'_> {
         if !self.request(request).control.is_closing {
             self.record(WorkflowEvent::RequestClosing { request });
         }
-        let is_guarded =
-            |child: &&LiveRequest| child.terms.parent.is_some_and(|parent| parent.job == GUARDED_JOB);
-        let guarded = self.live.children(request).find(is_guarded).map(LiveRequest::id);
+        let guarded = self.live.guarded_child(request).map(LiveRequest::id);
         guarded.into_iter().for_each(|child| self.stop(child, false));
         self.resume(request, &"".into());
     }

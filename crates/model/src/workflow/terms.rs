@@ -13,6 +13,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
+    FinishedJob,
     chain::{JobPlace, SequencePlace, ValidChain},
     children::Parent,
     job::{JOB_DATA_BYTES_MAX, Phase, takes_slot},
@@ -27,7 +28,7 @@ use crate::{
     ids::RequestId,
     secrets::JobSecrets,
     spec::{Backoff, Wait},
-    steps::Frame,
+    steps::{Frame, Shape},
     time::Timestamp,
     triggers::Origin,
 };
@@ -58,7 +59,7 @@ pub struct Terms {
     /// It stays pending until this log time.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub not_before: Option<Timestamp>,
-    /// Only if a trigger led to it. Apply sets it.
+    /// Apply sets it if a trigger led to the request. A retry has that of the request that it retries.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub origin: Option<Origin>,
     /// The hosts that its placed jobs need.
@@ -92,7 +93,13 @@ pub struct RetryOf {
     pub request: RequestId,
     /// The jobs that are complete from the start, with all jobs that they depend on.
     pub kept: BTreeSet<JobPlace>,
+    /// For readers only; apply ignores it. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub ends: BTreeMap<JobPlace, StepEnds>,
 }
+
+/// Of a kept step and the steps of its group, those that were skipped or did not complete, by name.
+pub type StepEnds = BTreeMap<Arc<str>, FinishedJob>;
 
 /// The reason why terms do not fit a chain. Replies store these texts, so released ones must never change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -130,6 +137,22 @@ impl Terms {
 
     pub(super) fn row(&self) -> Option<&Self> {
         (!self.is_empty()).then_some(self)
+    }
+
+    /// The time limit in its spec. With `finally`, that is the limit of the child with all other steps.
+    pub fn request_timeout(&self) -> Option<&Wait> {
+        let guarded = self.frame.as_ref().filter(|frame| frame.shape == Shape::Guarded);
+        guarded.map_or(self.timeout.as_ref(), |frame| frame.steps[0].timeout.as_ref())
+    }
+
+    /// The value of `request.scheduled_at`, for a request that was created at this time.
+    pub(crate) fn scheduled_at(&self, created_at: Timestamp) -> Timestamp {
+        self.origin.as_ref().and_then(|origin| origin.due).or(self.not_before).unwrap_or(created_at)
+    }
+
+    /// Whether it has a field of cluster version 5.
+    pub(crate) fn needs_v5(&self) -> bool {
+        self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
     }
 
     /// The time limit of each try of a job.
@@ -174,6 +197,10 @@ impl Terms {
 }
 
 impl RetryOf {
+    pub fn new(request: RequestId, kept: BTreeSet<JobPlace>) -> Self {
+        Self { request, kept, ends: BTreeMap::new() }
+    }
+
     fn check(&self, chain: &ValidChain) -> Result<(), InvalidTerms> {
         if self.kept.len() == chain.len() {
             return Err(InvalidTerms::NothingLeft);
@@ -355,7 +382,7 @@ mod tests {
 
     fn keeping(kept: &[u32]) -> Terms {
         let kept = kept.iter().copied().map(JobPlace).collect();
-        Terms { retry_of: Some(RetryOf { request: RequestId([1; 12]), kept }), ..Terms::default() }
+        Terms { retry_of: Some(RetryOf::new(RequestId([1; 12]), kept)), ..Terms::default() }
     }
 
     #[test]

@@ -248,7 +248,7 @@ impl World {
         let mut command = built.into_command(request, "".into());
         let Command::CreateWithTerms(create) = &mut command else { unreachable!("it has a timeout") };
         let kept = BTreeSet::new();
-        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf { request: numbered(retry_of), kept });
+        Arc::make_mut(&mut create.terms).retry_of = Some(RetryOf::new(numbered(retry_of), kept));
         let data = Arc::new(JsonMap::from([("k".into(), JsonText::string("v"))]));
         create.data = Arc::new(JobData::new([(JobPlace(0), data)]));
         self.apply(command).0.unwrap();

@@ -161,7 +161,7 @@ impl Known {
             RequestNews::Suspended { request } => {
                 assert!(self.requests.insert(request, RequestState::Suspended).is_some());
             }
-            RequestNews::Ended { request, state } => {
+            RequestNews::Ended { request, state, .. } => {
                 assert!(state.is_end(), "{state:?}");
                 assert!(self.requests.remove(&request).is_some());
                 self.paused.remove(&request);

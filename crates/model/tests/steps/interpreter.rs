@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use capstan_model::{
     archive,
     steps::Work,
+    versions,
     workflow::{
         command::TryEnd,
         json::{JsonMap, JsonText},
@@ -141,8 +142,9 @@ fn run_once(step: &Step, item: u8, outputs: &mut Outputs, runs: &mut Vec<String>
 }
 
 /// The runs of a file in the state machine, and the state of its request.
-fn run_file(text: &str) -> (Vec<String>, &'static str) {
+fn run_file(text: &str, version: u32) -> (Vec<String>, &'static str) {
     let (mut world, mut runs) = (World::new(), Vec::new());
+    world.raise(version);
     world.join(2, 1);
     world.join(3, 1);
     world.push(&[("r.yaml".to_owned(), text.to_owned())].into()).unwrap();
@@ -171,6 +173,9 @@ proptest! {
         }
         let (mut outputs, mut runs) = (Outputs::new(), Vec::new());
         let is_complete = run_group(&main, false, 0, &mut outputs, &mut runs) & run_group(&last, true, 0, &mut outputs, &mut runs);
-        prop_assert_eq!(run_file(&text), (runs, if is_complete { "COMPLETE" } else { "FAIL" }), "{}", text);
+        let expected = (runs, if is_complete { "COMPLETE" } else { "FAIL" });
+        for version in [versions::BUDGETS, versions::NEWEST] {
+            prop_assert_eq!(&run_file(&text, version), &expected, "version {}: {}", version, text);
+        }
     }
 }

@@ -61,6 +61,8 @@ enum Command {
         #[arg(key)]
         images: Option<bool>,
     },
+    /// Raises the cluster version.
+    Version(u32),
     Lose(u64),
     Drain(u64),
     Undrain(u64),
@@ -167,6 +169,10 @@ impl goldenscript::Runner for Runner {
             }
             Command::Join { node, slots, images } => {
                 self.world.join_with(*node, slots.unwrap_or(9), images.map(|_| CONTAINER));
+                return Ok(String::new());
+            }
+            Command::Version(to) => {
+                self.world.raise(*to);
                 return Ok(String::new());
             }
             Command::Eval { text, args } => {

@@ -8,10 +8,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use capstan_model::{
     archive,
     auction::parts,
-    command::{Command, Entry, NodeJoined, Settled},
+    command::{Act, Command, Entry, NodeJoined, Settled},
     event::Event,
-    ids::{NodeId, RequestId},
+    ids::{ClusterId, NodeId, RequestId},
+    members::{KeyHash, Raise},
     reply::Reply,
+    settings::PlainHttp,
     spec::{Finding, JobTypes, Specs, lint},
     spec_store::{PushSpecs, SpecFile},
     state::State,
@@ -61,6 +63,16 @@ impl World {
         (node.slots, node.job_types) = (0, Vec::new());
         world.apply(Command::NodeJoined(node)).unwrap();
         world
+    }
+
+    /// Bootstraps the cluster at a version. Without this, apply follows the rules of version 4.
+    pub(crate) fn raise(&mut self, to: u32) {
+        self.apply(Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
+        let keys = (1..=5).map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).collect();
+        let raise = Raise { to, keys, authority: None, plain_http: PlainHttp::Loopback };
+        let entry = Entry::V2 { time: self.now(), act: Act::Raise(Box::new(raise)) };
+        self.replica.apply(self.state().index() + 1, &entry);
+        self.log.push(entry);
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -228,8 +240,8 @@ impl World {
             Work::Run(..) | Work::Job(..) => unreachable!("it has no child"),
         };
         let retried = live.terms.retry_of.as_ref().filter(|_| job.tries_failed == 0);
-        let earlier = retried.and_then(|of| archive::earlier_child(&self.rows(), of.request, place).unwrap());
-        let retry = earlier.and_then(|earlier| earlier.retry_as(&built));
+        let retry = retried
+            .and_then(|of| archive::retry_of_child(&self.rows(), (of.request, place), &built).unwrap());
         let mut propose = || {
             self.children += 1;
             let mut child = [1; 12];

@@ -36,6 +36,10 @@ impl Runner {
                 format!("{} rejected in its child", job(*place))
             }
             WorkflowEvent::HostChanged { of, host, .. } => format!("{request} has {host:?} for {of:?}"),
+            WorkflowEvent::PauseLimited { until, .. } => {
+                format!("{request} paused until {} s", until.as_secs())
+            }
+            WorkflowEvent::FailureNoted { error, .. } => format!("{request} fails with {error}"),
             WorkflowEvent::RequestSuspended { .. } => format!("{request} suspended"),
             WorkflowEvent::JobReady { job: place, .. } => format!("{} waits for a slot", job(*place)),
             WorkflowEvent::TryStarted { job: place, try_no, .. } => {

@@ -41,7 +41,7 @@ pub fn page(shown: &Named<ListedTrigger>, now: UtcTime) -> Page {
             td { b { (name) } }
             td { code { (entry.when) } }
             td { (next(entry, now)) }
-            td { (last(entry)) }
+            td { (last(entry)) (deliveries(entry)) }
             td { div.actions { (buttons(listed, &name)) } }
         };
         (name, cells)
@@ -79,6 +79,26 @@ fn last(entry: &TriggerEntry) -> Markup {
     }
 }
 
+/// The last calls of a webhook. The summary has the newest one.
+fn deliveries(entry: &TriggerEntry) -> Markup {
+    html! {
+        @if let Some(newest) = entry.deliveries.first() {
+            details {
+                summary.bad[newest.status >= 400] { "last delivery: " (newest.status) " at " (at(newest.at)) }
+                @for delivery in &entry.deliveries {
+                    p.bad[delivery.status >= 400] {
+                        (at(delivery.at)) " " b { (delivery.status) } " "
+                        @if let Some(id) = &delivery.request_id {
+                            a href={ "/ui/requests/" (id) } { "started a request" }
+                        }
+                        (delivery.reason.as_deref().unwrap_or_default())
+                    }
+                }
+            }
+        }
+    }
+}
+
 fn buttons(ListedTrigger { entry, refused }: &ListedTrigger, name: &str) -> Markup {
     let action = |label: &str, verb: &str, ask: String| {
         let path =
@@ -98,6 +118,7 @@ fn buttons(ListedTrigger { entry, refused }: &ListedTrigger, name: &str) -> Mark
 
 #[cfg(test)]
 mod tests {
+    use capstan_types::cluster::HookDelivery;
     use serde_json::{Value, json};
 
     use super::*;
@@ -116,8 +137,12 @@ mod tests {
     #[test]
     fn a_missed_start_shows_until_the_next_request() {
         let pause = json!({ "by": ODD, "since": at(7) });
-        let first =
+        let mut first =
             vec![trigger("nightly", &Value::Null, 0, None), trigger(ODD, &pause, 6, Some("needs a role"))];
+        first[1].entry.deliveries = vec![
+            HookDelivery::new(at(9), 400, Err(ODD.to_owned())),
+            HookDelivery::new(at(5), 201, Ok("dc05ckj8di16o61bq710".to_owned())),
+        ];
         let page = page(&Named { name: String::new(), first, more: 3 }, at(60));
         let markup = page.content().into_string();
         assert_eq!(markup.matches("missed 2 starts").count(), 1, "{markup}");

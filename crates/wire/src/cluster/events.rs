@@ -37,6 +37,9 @@ pub struct RequestEvent {
     /// The node that now runs the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
+    /// Why the request has failed, such as `dump: exit status 42`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// The data of `job_started`, `job_decided` and `job_ended`, each about one try of a job. A `noop` has only
@@ -60,6 +63,9 @@ pub struct JobEvent {
     /// The decision about an approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<JobDecision>,
+    /// Why the try has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// A user's decision about an approval.

@@ -70,7 +70,9 @@ pub use specs::{
 };
 pub use status::{ClusterStatus, NodeDrain, NodeStatus, Role, StateChecksum, is_loopback};
 pub use support::{ClusterRelease, NodeBundle};
-pub use triggers::{DueTime, HookAccepted, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun};
+pub use triggers::{
+    DueTime, HookAccepted, HookDelivery, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun,
+};
 pub use updates::{
     FailedVersion, InstanceMove, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions,
     RESOLVE_TIME_MAX, Rebalance, Rebalanced, UpdateStage,

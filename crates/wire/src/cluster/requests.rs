@@ -162,7 +162,7 @@ pub struct RequestPlan {
 }
 
 /// A job of a plan.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct PlannedJob {
     /// The job's id within this plan.
@@ -193,6 +193,10 @@ pub struct PlannedJob {
     /// Whether it is a noop that Capstan adds around a sequence or a list; omitted for jobs of the spec.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub added: bool,
+    /// The steps of a group, or the jobs of a list or a child request that a retry continues. Their ids are unique only
+    /// among them, and the counts of the plan leave them out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<PlannedJob>,
 }
 
 /// The body of `POST /cluster/v1/requests/{id}/retry`. It may be empty.

@@ -33,6 +33,31 @@ pub struct TriggerEntry {
     pub last: Option<TriggerRun>,
     /// The newest starts that did not happen.
     pub missed: Option<TriggerMiss>,
+    /// The last calls of a webhook, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deliveries: Vec<HookDelivery>,
+}
+
+/// A call of a webhook, and its result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct HookDelivery {
+    /// When the cluster recorded it.
+    pub at: UtcTime,
+    /// The status code of the response.
+    pub status: u16,
+    /// The request that it started.
+    pub request_id: Option<String>,
+    /// Why it started none.
+    pub reason: Option<String>,
+}
+
+impl HookDelivery {
+    /// `result` is the id of the request that it started, or why it started none.
+    pub fn new(at: UtcTime, status: u16, result: Result<String, String>) -> Self {
+        Self { at, status, request_id: result.clone().ok(), reason: result.err() }
+    }
 }
 
 /// A time at which a schedule starts.
@@ -75,7 +100,7 @@ pub struct TriggerMiss {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
 pub struct HookAccepted {
-    /// The id of the request; null if the trigger's `if` is false, and for GitHub's `ping`.
+    /// The id of the request; null if the trigger's `if` does not hold, and for a ping.
     pub id: Option<String>,
 }
 

@@ -181,7 +181,7 @@ fn time(data: &str) -> Option<UtcTime> {
 }
 
 fn request(news: &str, event: RequestEvent) -> Option<Told> {
-    let RequestEvent { id, request_type, state, node, .. } = event;
+    let RequestEvent { id, request_type, state, node, reason, .. } = event;
     let (effect, verb) = match news {
         "created" => (Effect::Other, "was created"),
         "paused" => (Effect::Waits, "was paused"),
@@ -194,6 +194,7 @@ fn request(news: &str, event: RequestEvent) -> Option<Told> {
     };
     let mut parts = vec![Part::Request { id, request_type }, text(format!(" {verb}"))];
     parts.extend(node.map(Part::Node));
+    parts.extend(reason.map(|reason| text(format!(": {reason}"))));
     Some((effect, parts))
 }
 
@@ -208,7 +209,7 @@ fn end(state: &str) -> (Effect, &'static str) {
 }
 
 fn job(news: &str, event: JobEvent) -> Option<Told> {
-    let JobEvent { request_id: request, id, name, try_no, state, decision, .. } = event;
+    let JobEvent { request_id: request, id, name, try_no, state, decision, reason, .. } = event;
     let (effect, verb) = match (news, &decision) {
         ("started", _) => (Effect::Runs, "started"),
         ("ended", _) => end(&state),
@@ -220,8 +221,8 @@ fn job(news: &str, event: JobEvent) -> Option<Told> {
     if try_no > 1 {
         words = format!("{words}, try {try_no}");
     }
-    if let Some(JobDecision { comment, .. }) = decision.filter(|decision| !decision.comment.is_empty()) {
-        words = format!("{words}: {comment}");
+    if let Some(why) = reason.or(decision.map(|decision| decision.comment)).filter(|why| !why.is_empty()) {
+        words = format!("{words}: {why}");
     }
     let of = Part::Request { id: request.clone(), request_type: None };
     Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of, text(words)]))
@@ -318,7 +319,7 @@ fn lrp(name: &str, data: &str) -> Option<Told> {
             read(data, |event: ActualLrpEvent| Some(instance(event.actual_lrp, None)))
         }
         receptor::ACTUAL_LRP_CHANGED => read(data, |event: ActualLrpChange| {
-            Some(instance(event.actual_lrp_after, Some(event.actual_lrp_before.state)))
+            Some(instance(event.actual_lrp_after, Some(&event.actual_lrp_before)))
         }),
         receptor::ACTUAL_LRP_REMOVED => read(data, |event: ActualLrpEvent| {
             let mut parts = subject(&event.actual_lrp);
@@ -383,8 +384,14 @@ fn subject(lrp: &ActualLrp) -> Vec<Part> {
     if lrp.evacuating { vec![instance, text(" (evacuating)")] } else { vec![instance] }
 }
 
-fn instance(lrp: ActualLrp, before: Option<ActualLrpState>) -> Told {
-    let (effect, words, reason) = match lrp.state {
+fn instance(lrp: ActualLrp, before: Option<&ActualLrp>) -> Told {
+    // After its first crashes an instance waits for a cell at once.
+    let has_crashed = lrp.crash_count > 0
+        && before.is_some_and(|before| {
+            (before.crash_count, &before.crash_reason) != (lrp.crash_count, &lrp.crash_reason)
+        });
+    let before = before.map(|before| before.state);
+    let (effect, words, reason) = match if has_crashed { ActualLrpState::Crashed } else { lrp.state } {
         ActualLrpState::Unclaimed if lrp.placement_error.is_empty() => {
             (Effect::Waits, " waits for a cell".to_owned(), "")
         }

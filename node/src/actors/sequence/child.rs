@@ -1,5 +1,7 @@
 //! Prepares the child request of a step. That needs State, the specs and the archive, so only an owner can do it.
 
+use std::{sync::Arc, time::Duration};
+
 use capstan_api::{build_request, draw_request_id};
 use capstan_model::{
     archive,
@@ -12,30 +14,50 @@ use capstan_model::{
     },
 };
 use capstan_raft_store::{handle::View, runtime};
+use tokio::{sync::OwnedSemaphorePermit, time::sleep};
 
-use super::prepare::{Obstacle, Prepared};
+use super::{
+    Source,
+    prepare::{Obstacle, Prepared},
+};
 use crate::actors::Tools;
 
+/// The most children that a node builds and proposes at a time. Each may have megabytes.
+pub(in crate::actors) const CHILDREN_STARTING_MAX: usize = 16;
+/// The time between two polls of a full state.
+const ROOM_POLL: Duration = Duration::from_secs(1);
+
 /// `None` if the state no longer wants the try.
-pub(super) async fn prepare(owner: Option<&Tools>, id: TryId) -> Option<Result<Prepared, Obstacle>> {
-    let Some(tools) = owner else {
+pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepared, Obstacle>> {
+    let Source::Owner(tools, starting) = source else {
         return Some(Err(Obstacle::Lasting("only the owner of the request can run this step".to_owned())));
     };
-    let view = tools.cluster.view();
-    let running =
-        view.state().running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
-    let step = StepTry::of(view.state(), running.live, running.place)?;
-    Some(Delegation { tools, view: &view, running }.run(step).await)
+    loop {
+        let permit = Arc::clone(starting).acquire_owned().await.ok()?;
+        let view = tools.cluster.view();
+        let state = view.state();
+        let running =
+            state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
+        // A request may always have one child. So it continues, however full the state is.
+        if !state.is_full() || state.requests.children(id.request).next().is_none() {
+            let step = StepTry::of(state, running.live, running.place)?;
+            return Some(Delegation { tools, view: &view, running, permit }.run(step).await);
+        }
+        drop(permit);
+        drop(view);
+        sleep(ROOM_POLL).await;
+    }
 }
 
 struct Delegation<'a> {
+    permit: OwnedSemaphorePermit,
     tools: &'a Tools,
     view: &'a View,
     running: RunningTry<'a>,
 }
 
 impl Delegation<'_> {
-    async fn run(&self, step: StepTry<'_>) -> Result<Prepared, Obstacle> {
+    async fn run(self, step: StepTry<'_>) -> Result<Prepared, Obstacle> {
         if step.is_skipped()? {
             return Ok(Prepared::skipped(self.tools.clock.wall()));
         }
@@ -71,25 +93,26 @@ impl Delegation<'_> {
     }
 
     /// In a retried request, the first child of a job continues the one that ran for it before.
-    async fn child(&self, built: Built) -> Result<Prepared, Obstacle> {
+    async fn child(self, mut built: Built) -> Result<Prepared, Obstacle> {
         let (live, job) = (self.running.live, self.running.place);
         let mut retry = None;
         if let Some(retried) =
             live.terms.retry_of.as_ref().map(|of| of.request).filter(|_| self.running.job.tries_failed == 0)
         {
             let view = self.view.clone();
-            let earlier = runtime::spawn_blocking(move || archive::earlier_child(&view, retried, job)).await;
-            let earlier = earlier
-                .map_err(|error| Obstacle::Passing(error.to_string()))?
-                .map_err(|error| error.to_string())?;
-            retry = earlier.and_then(|earlier| earlier.retry_as(&built));
+            let read = runtime::spawn_blocking(move || {
+                (archive::retry_of_child(&view, (retried, job), &built), built)
+            });
+            let found;
+            (found, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;
+            retry = found.map_err(|error| error.to_string())?;
         }
         let (id, user) =
             (draw_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
         let child = match retry {
-            Some(retry) => retry.with_terms(id, user),
+            Some(retry) => retry.for_cluster(self.view.state()).with_terms(id, user),
             None => built.with_terms(id, user),
         };
-        Ok(Prepared::Child(Box::new(StartChild { id: self.running.id, child })))
+        Ok(Prepared::Child(Box::new(StartChild { id: self.running.id, child }), self.permit))
     }
 }

@@ -16,7 +16,10 @@ use capstan_model::{
         json::{JsonMap, JsonText},
     },
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, sleep},
+};
 
 use super::{TRY_AGAIN, TryTools, child};
 use crate::{
@@ -32,7 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub enum Prepared {
     Run(Run),
-    Child(Box<StartChild>),
+    /// With its place among the children that are starting.
+    Child(Box<StartChild>, OwnedSemaphorePermit),
 }
 
 pub(super) enum Obstacle {
@@ -61,7 +65,7 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>)
                 preparation.job(bytes, data, args, secrets.as_deref()).await
             }
             JobInput::Step(step) => preparation.step(step).await,
-            JobInput::Child => child::prepare(tools.owner(), id).await?,
+            JobInput::Child => child::prepare(&tools.source, id).await?,
         };
         match prepared {
             Ok(prepared) => return Some(prepared),

@@ -13,6 +13,7 @@ use capstan_model::{
     workflow::{command::StartChild, output::STREAM_BYTES_LEFT},
 };
 use capstan_raft_store::handle::{ProposeError, ProposeOptions};
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
@@ -69,13 +70,19 @@ impl Sequence {
     }
 
     /// Proposes the child of a try until that is committed. If the child is too large, the try fails.
-    pub(super) fn delegate(&mut self, key: TryKey, start: Box<StartChild>, ctx: &mut Context<Self>) {
+    pub(super) fn delegate(
+        &mut self,
+        key: TryKey,
+        start: Box<StartChild>,
+        permit: OwnedSemaphorePermit,
+        ctx: &mut Context<Self>,
+    ) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
         let cluster = self.tools.owner().expect("only an owner starts children").cluster.clone();
         let (actor, alarm) = (ctx.address(), self.alarm.clone());
         let delegate = async move {
-            let _alarm = alarm;
+            let _held = (alarm, permit);
             failpoint!("child: built, not started");
             let refusal = loop {
                 match cluster.propose(Command::StartChild(start.clone()), ProposeOptions::progress()).await {

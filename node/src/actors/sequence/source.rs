@@ -8,6 +8,7 @@ use capstan_model::{
     workflow::{command::TryId, output::STREAM_BYTES_MAX},
 };
 use capstan_raft_store::handle::View;
+use tokio::sync::Semaphore;
 
 use crate::{
     actors::{Tools, host::HostTools},
@@ -22,8 +23,8 @@ pub(in crate::actors) struct TryTools {
 }
 
 pub(in crate::actors) enum Source {
-    /// The tries that are not placed, and the waits before all retries.
-    Owner(Box<Tools>),
+    /// The tries that are not placed, and the waits before all retries. The semaphore bounds the children that start.
+    Owner(Box<Tools>, Arc<Semaphore>),
     /// The placed tries.
     Host(Rc<RefCell<Arc<Assignment>>>),
 }
@@ -47,14 +48,14 @@ impl TryTools {
     /// Only an owner has retries and children.
     pub(super) fn owner(&self) -> Option<&Tools> {
         match &self.source {
-            Source::Owner(tools) => Some(tools),
+            Source::Owner(tools, _) => Some(tools),
             Source::Host(_) => None,
         }
     }
 
     pub(super) fn snapshot(&self) -> Snapshot {
         match &self.source {
-            Source::Owner(tools) => Snapshot::Owner(tools.cluster.view()),
+            Source::Owner(tools, _) => Snapshot::Owner(tools.cluster.view()),
             Source::Host(assignment) => Snapshot::Host(Arc::clone(&assignment.borrow())),
         }
     }

@@ -102,6 +102,8 @@ impl Claims {
             }
             WorkflowEvent::RequestSuspended { .. }
             | WorkflowEvent::HostChanged { .. }
+            | WorkflowEvent::PauseLimited { .. }
+            | WorkflowEvent::FailureNoted { .. }
             | WorkflowEvent::RequestDue { .. }
             | WorkflowEvent::RequestAdmitted { .. }
             | WorkflowEvent::RequestClosing { .. }

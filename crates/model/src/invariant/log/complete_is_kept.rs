@@ -1,5 +1,5 @@
 //! A retry of a finished request keeps the jobs that were complete, and runs the rest. With other args, each
-//! approval needs a new decision. The steps of a workspace and of `finally` always run again.
+//! approval needs a new decision. The steps of a workspace and of `finally` always run again, and so do failed items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +59,11 @@ impl CompleteIsKept {
                 let runs_again = frame.is_some_and(|frame| match frame.shape {
                     _ if frame.workspace != Workspace::None => ended.job.0 > 0,
                     Shape::Guarded => ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete,
+                    Shape::Each { .. } if ended.job.0 > 0 => {
+                        frame.item(ended.job).is_none()
+                            || frame.skips(ended.job)
+                            || self.claims.real_end(ended) != AfterTry::Complete
+                    }
                     _ => false,
                 });
                 complete.extend((!runs_again).then_some(ended.job));
@@ -79,14 +84,21 @@ impl CompleteIsKept {
     }
 
     fn created(&self, chain: &ValidChain, terms: &Terms) -> Result<(), String> {
-        let Some(RetryOf { request: of, kept }) = &terms.retry_of else { return Ok(()) };
+        let Some(RetryOf { request: of, kept, .. }) = &terms.retry_of else { return Ok(()) };
         let (ended, complete) = (self.ended.get(of), &self.complete[of]);
-        if ended.is_none_or(|state| *state == RequestState::Complete) {
+        let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());
+        let of_items = of_items.filter(|(old, _)| matches!(old.shape, Shape::Each { .. }));
+        // Before version 5, a list was complete although items had failed.
+        if ended.is_none_or(|state| *state == RequestState::Complete && of_items.is_none()) {
             return Err(format!("request {of} has ended as {ended:?}"));
         }
         let old = &self.claims.created(*of).chain;
         // The jobs of a child have other ids each time, but the same places.
-        let is_same = if chain == old || terms.parent.is_some() {
+        let is_same = if let Some((old, new)) = of_items.filter(|(old, new)| old.shape != new.shape) {
+            let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
+            let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
+            items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
+        } else if chain == old || terms.parent.is_some() {
             kept == complete
         } else {
             keeps_same_names(chain, kept, old, complete)

@@ -81,16 +81,21 @@ fn first_data(
     chain: &ValidChain,
     terms: &Terms,
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
-    let RetryOf { request, kept } = terms.retry_of.as_ref()?;
+    let RetryOf { request, kept, .. } = terms.retry_of.as_ref()?;
     let (old, had) = (&claims.created(*request).chain, last.get(request)?);
     // The jobs of a child have other ids each time, but the same places.
     let is_same = chain == old || terms.parent.is_some();
     if is_same && terms.frame.is_none() {
         return Some(had.clone());
     }
-    let find = |job: JobPlace| match is_same {
-        true => Some(job),
-        false => old.places().find(|place| names(old, *place) == names(chain, job)),
+    let frames = claims.terms(*request).frame.as_ref().zip(terms.frame.as_ref());
+    let find = |job: JobPlace| match frames {
+        // The machines of `everywhere` have changed.
+        Some((then, now)) if then.shape != now.shape => {
+            old.places().find(|place| then.item(*place) == now.item(job))
+        }
+        _ if is_same => Some(job),
+        _ => old.places().find(|place| names(old, *place) == names(chain, job)),
     };
     let mut data: BTreeMap<JobPlace, JsonMap> =
         kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();

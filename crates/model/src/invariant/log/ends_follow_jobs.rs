@@ -6,6 +6,7 @@ use super::{Committed, Invariant, claims::Claims};
 use crate::{
     ids::RequestId,
     steps::Shape,
+    versions,
     workflow::{
         chain::JobPlace,
         command::TryEnd,
@@ -15,7 +16,7 @@ use crate::{
 };
 
 /// Complete if every job is; stopped if a user stopped it and no job failed; otherwise failed. Steps
-/// before `finally` and in it let later ones run, but their ends still count.
+/// before `finally` and in it let later ones run, but their ends still count. Since version 5, so do those of items.
 #[derive(Default)]
 pub(crate) struct EndsFollowJobs {
     claims: Claims,
@@ -51,8 +52,10 @@ impl Invariant for EndsFollowJobs {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
                     let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
-                        matches!(frame.shape, Shape::Guarded | Shape::Finally)
-                            && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
+                        let is_item = matches!(frame.shape, Shape::Each { .. } | Shape::Single);
+                        is_item && committed.after.allows(versions::V5)
+                            || matches!(frame.shape, Shape::Guarded | Shape::Finally)
+                                && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
                     });
                     jobs.passed_over.extend((counts && real_end != ended.then).then_some(real_end));
                     match ended.then {

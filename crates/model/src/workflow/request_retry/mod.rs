@@ -3,12 +3,16 @@
 //! With the same args, the chain is the old one. With other args, the graph is built again from the current
 //! specs, and must contain each complete job: at the same place, with the same type and args. So the retry
 //! keeps only jobs that the new request would have run in the same way. Each approval then needs a new
-//! decision.
+//! decision. `child` continues the child requests of steps.
 
 mod approvals;
+mod child;
 mod matching;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use self::matching::{Matching, Mismatch};
 use super::{
@@ -19,14 +23,17 @@ use super::{
     job::{JobState, Mark},
     json::JsonMap,
     request::RequestState,
-    terms::{InvalidTerms, JobData, RetryOf, Terms},
+    terms::{InvalidTerms, JobData, RetryOf, StepEnds, Terms},
     view::RequestDetail,
 };
 use crate::{
     command::Command,
     ids::RequestId,
     spec_store::SpecsId,
-    steps::{Frame, Shape, Workspace},
+    state::State,
+    steps::{Shape, Workspace},
+    triggers::Origin,
+    versions,
 };
 
 /// A finished request, as the archive has it.
@@ -37,6 +44,8 @@ pub struct Finished {
     /// The parts that Spin Cycle does not have.
     pub terms: Arc<Terms>,
     pub data: FinishedData,
+    /// By the job of each complete step.
+    pub ends: BTreeMap<JobPlace, StepEnds>,
 }
 
 /// The job data of a finished request.
@@ -154,8 +163,14 @@ impl Finished {
         let (kept, data) = (self.complete()?, self.kept_data()?);
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
         let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
-        let retry_of = Some(RetryOf { request: self.detail.summary.id, kept });
-        let terms = Terms { retry_of, parent: None, not_before: None, origin: None, ..(*self.terms).clone() };
+        let retry_of = Some(self.retry_of(&kept.into_iter().map(|job| (job, job)).collect()));
+        let terms = Terms {
+            retry_of,
+            parent: None,
+            not_before: None,
+            origin: self.origin(),
+            ..(*self.terms).clone()
+        };
         terms.check(&chain)?;
         // A step that runs again must not see its own earlier outputs.
         let of_kept = || {
@@ -165,27 +180,6 @@ impl Finished {
         };
         let data = if terms.frame.is_some() { of_kept() } else { data.clone() };
         Ok(RequestRetry { request_type, args, chain, terms, data, specs: None })
-    }
-
-    /// Continues a child request as `built`, which its step has built again: keeps the jobs that were complete.
-    /// `None` if its steps, items or values differ now, or nothing can be kept.
-    pub fn retry_as(&self, built: &Built) -> Option<RequestRetry> {
-        let begins_anew =
-            |frame: &Arc<Frame>| frame.shape == Shape::Finally || frame.workspace != Workspace::None;
-        let mut retry = self.retry().ok().filter(|_| !built.terms.frame.as_ref().is_some_and(begins_anew))?;
-        let of_frame = |terms: &Terms| {
-            terms
-                .frame
-                .as_ref()
-                .map(|frame| (frame.shape.clone(), frame.steps.clone(), frame.outputs.clone()))
-        };
-        if retry.args != built.args || of_frame(&retry.terms) != of_frame(&built.terms) {
-            return None;
-        }
-        if built.terms.frame.is_some() {
-            retry.terms = Terms { retry_of: retry.terms.retry_of, ..built.terms.clone() };
-        }
-        Some(retry)
     }
 
     /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
@@ -217,11 +211,24 @@ impl Finished {
         }
         let data =
             JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
-        let retry_of = Some(RetryOf { request: self.detail.summary.id, kept: found.into_values().collect() });
-        let terms = Terms { retry_of, ..built.terms };
+        let terms = Terms { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
         terms.check(&built.chain)?;
         let Built { request_type, args, chain, specs, .. } = built;
         Ok(RequestRetry { request_type, args, chain, terms, data, specs })
+    }
+
+    /// `kept` has the old and the new place of each job.
+    fn retry_of(&self, kept: &BTreeMap<JobPlace, JobPlace>) -> RetryOf {
+        let ends = self.ends.iter().filter_map(|(job, ends)| Some((*kept.get(job)?, ends.clone()))).collect();
+        RetryOf { request: self.detail.summary.id, kept: kept.values().copied().collect(), ends }
+    }
+
+    /// A retry belongs to the same trigger, and its steps read the same `request.scheduled_at`.
+    fn origin(&self) -> Option<Origin> {
+        let triggers = self.terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let due = Some(self.terms.scheduled_at(self.detail.summary.created_at));
+        let is_needed = self.terms.frame.is_some() || !triggers.is_empty();
+        is_needed.then_some(Origin { triggers, due, cascade: None })
     }
 
     fn complete(&self) -> Result<BTreeSet<JobPlace>, Refused> {
@@ -250,6 +257,14 @@ impl Finished {
 }
 
 impl RequestRetry {
+    /// Leaves out what the nodes of a cluster could not read.
+    pub fn for_cluster(mut self, state: &State) -> Self {
+        if !state.allows(versions::V5) {
+            self.terms.retry_of.iter_mut().for_each(|retry_of| retry_of.ends.clear());
+        }
+        self
+    }
+
     pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
         Command::CreateWithTerms(self.with_terms(id, user))
     }

@@ -169,6 +169,12 @@ fn processes_and_their_instances_have_sentences() {
             Effect::Bad,
         ),
         (
+            "actual_lrp_changed",
+            changed(actual("UNCLAIMED", json!({ "crash_count": 2, "crash_reason": "exit 42" }))),
+            "web/1 crashed 2 times in a row: exit 42",
+            Effect::Bad,
+        ),
+        (
             "actual_lrp_removed",
             json!({ "actual_lrp": actual("RUNNING", evacuating) }),
             "web/1 (evacuating) ended on cell-2",
