@@ -104,7 +104,6 @@ impl<'a> Draft<'a> {
         self.offers.extend(freed.map(|runner| (runner, true)));
         let error = (report.end != TryEnd::Complete).then(|| report.reason());
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
-        error.into_iter().for_each(|error| self.note_failure(request, job, &error));
         match then {
             AfterTry::Complete => {
                 self.queue_successors(request, job);
@@ -115,6 +114,7 @@ impl<'a> Draft<'a> {
             AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
             AfterTry::Stopped | AfterTry::RetryAt(_) => {}
         }
+        error.into_iter().for_each(|error| self.note_failure(request, job, &error));
         if then == AfterTry::Failed {
             self.abandon_items(request);
         }
