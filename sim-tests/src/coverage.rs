@@ -174,6 +174,7 @@ const OF_WORKERS: &[&str] = &[
     "a part continues on another host",
     "a part fails because no machine matches",
     "a placed try is lost with its host",
+    "an open offer moves",
     "a rebalance moves an instance",
     "a server calls a worker",
     "a system LRP follows a new cell",

@@ -464,6 +464,8 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("worker-token-admits-member", "The token of a worker admits a server."),
         ("labels-not-rechecked", "An instance is placed although its cell has lost a label since the auction."),
         ("part-labels-not-rechecked", "A part starts on a machine without its labels."),
+        ("offer-started-unaccepted", "A host starts a try without accepting its offer."),
+        ("offer-not-withdrawn", "A try fails with a machine that has never accepted it."),
         ("slots-counted-on-owner", "A placed try takes a slot of its request's owner, and none of its host."),
         ("per-cell-ignored", "A cell gets more instances of an LRP than per_cell allows."),
         ("relabelled-not-evacuated", "An instance stays on a cell that no longer has its labels."),

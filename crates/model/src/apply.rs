@@ -28,7 +28,7 @@ use crate::{
     state::State,
     task,
     time::Timestamp,
-    triggers, variables, volumes, workers, workflow,
+    triggers, variables, versions, volumes, workers, workflow,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -108,6 +108,7 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
             Ok(of_workflow((CommandOutput::Done, workflow::placing::place_parts(state, at, placements))))
         }
         Command::FailUnmatched(fail) => workflow::placing::fail_unmatched(state, at, fail).map(of_workflow),
+        Command::AcceptTry(id) => workflow::offers::accept_try(state, at, id).map(of_workflow),
         Command::StartChild(start) => workflow::children::start_child(state, at, start).map(of_workflow),
         Command::Secrets(command) => done(
             secrets::handle(&state.secrets, at, command)
@@ -152,6 +153,9 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         Event::NodeJoined(joined) => follow(joined.node()),
         Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => follow(incarnation.node),
         Event::NodeDrained { node, draining: true } | Event::LabelsChanged { node, .. } => follow(*node),
+        Event::Lrp(lrp::event::LrpEvent::CellChanged(cell)) if cell.silent && state.allows(versions::V5) => {
+            follow(cell.incarnation.node)
+        }
         Event::Released { .. } => {
             workflow::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
         }

@@ -26,7 +26,7 @@ use crate::{
     workers::WorkersCommand,
     workflow::command::{
         CreateRequest, CreateWithTerms, DecideApproval, Expire, FailUnmatched, FinishTry, PartPlacement,
-        PauseRequest, ResumeRequest, StartChild, StartRetry, StopRequest,
+        PauseRequest, ResumeRequest, StartChild, StartRetry, StopRequest, TryId,
     },
 };
 
@@ -146,6 +146,8 @@ pub enum Command {
     PlaceParts(Vec<PartPlacement>),
     /// Fails jobs that no machine has matched for too long. Proposed by the leader; repeats change nothing.
     FailUnmatched(FailUnmatched),
+    /// Lets a host start the try that it was offered. Repeats change nothing.
+    AcceptTry(TryId),
 }
 
 /// A condition that a variable must meet for a write.
@@ -355,6 +357,7 @@ impl Command {
             | Self::StartChild(_)
             | Self::PlaceParts(_)
             | Self::FailUnmatched(_)
+            | Self::AcceptTry(_)
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -430,6 +433,7 @@ impl Command {
             | Self::Secrets(_)
             | Self::Workers(_)
             | Self::Volume(_) => versions::BUDGETS,
+            Self::AcceptTry(_) => versions::V5,
         }
     }
 }

@@ -104,6 +104,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::StartChild(_)
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
+        | Command::AcceptTry(_)
         | Command::Secrets(_)
         | Command::Trigger(_)
         | Command::Volume(_)

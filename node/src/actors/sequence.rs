@@ -185,7 +185,9 @@ impl Sequence {
         let span = held.span.clone();
         self.held.insert(key, held);
         match &job.input {
-            JobInput::Job { bytes, data, secrets: None, .. } if *job.job_type != *container::NAME => {
+            JobInput::Job { bytes, data, secrets: None, .. }
+                if *job.job_type != *container::NAME && !job.is_offer =>
+            {
                 let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data: Arc::clone(data) });
                 self.run(key, run, ctx);
             }

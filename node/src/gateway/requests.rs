@@ -161,12 +161,16 @@ impl Shared {
         Ok(Response::Reported(reported, index))
     }
 
-    /// Keeps the end of a try that the worker does not run out of the log. Returns the refusal with its log index.
+    /// Keeps a report on a try that the worker does not run out of the log. Returns the refusal with its log index.
     ///
     /// A session takes requests only after this server has reached the index of the worker's assignment. So even a
     /// server that lags has the start of every try that the worker knows, and a missing try is over.
     fn refuse_stale_try(&self, from: Incarnation, report: &Report) -> Option<(Reported, u64)> {
-        let Report::TryEnded { request, job, try_no, epoch, .. } = *report else { return None };
+        let (Report::TryEnded { request, job, try_no, epoch, .. }
+        | Report::TryAccepted { request, job, try_no, epoch }) = *report
+        else {
+            return None;
+        };
         let (id, view) =
             (TryId { request, job, try_no, epoch, incarnation: from }, self.parts.cluster.view());
         let runs = view.state().placed_under(from).any(|running| running.id == id);

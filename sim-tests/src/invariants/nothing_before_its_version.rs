@@ -10,7 +10,7 @@ use capstan_model::{
     lrp::command::LrpCommand,
     rows::{RowChange, Table},
     settings::Setting,
-    versions::{BUDGETS, FIRST, MEMBERS, UPDATES},
+    versions::{BUDGETS, FIRST, MEMBERS, UPDATES, V5},
 };
 
 use super::Invariant;
@@ -146,6 +146,7 @@ fn since(command: &Command) -> u32 {
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
         Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
+        Command::AcceptTry(_) => V5,
         _ => FIRST,
     }
 }

@@ -64,8 +64,9 @@ impl Invariant for TriesAreAccounted {
                         _ => None,
                     });
                     match reported {
-                        // It has found no host, so it never ran.
-                        None if self.claims.of(&name).is_none() && !self.processes.contains_key(&name) => {}
+                        // No host has taken it, so it never ran.
+                        None if self.claims.of(&name).is_none_or(|claim| claim.is_offered)
+                            && !self.processes.contains_key(&name) => {}
                         None => first = first.and(self.lost(&name, committed.index, &committed.after)),
                         Some(report)
                             if matches!(kind, "shell-command" | repeatable::NAME) && has_run(report) =>

@@ -1,4 +1,5 @@
-//! J1: a try starts at most once, on the incarnation that claimed it, after that node has applied the claim.
+//! J1: a try starts at most once, on the incarnation that claimed it, after that node has applied the claim. An
+//! offer starts only after its acceptance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,7 @@ impl Invariant for TriesStartClaimed {
                 let is_claimed = claim.is_some_and(|claim| {
                     (claim.owner, claim.epoch) == (process.incarnation, key.epoch)
                         && claim.index <= applied
+                        && !claim.is_offered
                         && claim.ended.is_none_or(|ended| ended > applied)
                 });
                 if !is_claimed {

@@ -93,6 +93,13 @@ pub enum Report {
     Away,
     /// The node shuts down.
     Leaving,
+    /// The machine is about to start a try that it was [offered](crate::workflow::offers).
+    TryAccepted {
+        request: RequestId,
+        job: JobId,
+        try_no: TryNo,
+        epoch: Epoch,
+    },
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
@@ -165,6 +172,9 @@ impl Report {
             }
             Self::TryEnded { request, job, try_no, epoch, report } => {
                 try_ended(state, TryId { request, job, try_no, epoch, incarnation: from }, *report)?
+            }
+            Self::TryAccepted { request, job, try_no, epoch } => {
+                Command::AcceptTry(TryId { request, job, try_no, epoch, incarnation: from })
             }
             Self::VolumeUsed { name, revision } => {
                 Command::Volume(VolumeCommand::MarkUsed { name: volume(&name)?, revision })

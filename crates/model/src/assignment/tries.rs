@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    encoding::added,
     secrets::{JobSecrets, SecretRefs},
     state::State,
     steps::{StepRun, StepTry, check_network},
@@ -36,6 +37,9 @@ pub struct GivenJob {
     /// The network that its container joins.
     pub network: Option<Arc<str>>,
     pub input: JobInput,
+    /// Whether the machine has to [accept](crate::workflow::offers) the try first.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_offer: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +91,7 @@ impl GivenJob {
             trace_parent: running.trace_parent,
             network: network.filter(|name| check_network(name).is_ok()).map(Arc::from),
             input,
+            is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
         }
     }
 

@@ -149,6 +149,7 @@ impl Operation {
             | Command::EndSuspended { .. }
             | Command::PlaceParts(_)
             | Command::FailUnmatched(_)
+            | Command::AcceptTry(_)
             | Command::Expire(_)
             | Command::TrimEvents { .. }
             | Command::TrimRequests(_) => return None,

@@ -80,6 +80,7 @@ pub(crate) fn subject(command: &Command) -> String {
         | Command::EndSuspended { .. }
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
+        | Command::AcceptTry(_)
         | Command::Expire(_)
         | Command::TrimEvents { .. }
         | Command::TrimRequests(_) => String::new(),

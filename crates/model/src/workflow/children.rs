@@ -192,7 +192,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
         origin: live.terms.origin.clone(),
         ..(**terms).clone()
     });
-    let mut draft = Draft::new(state, at);
+    let mut draft = Draft::of_report(state, at, id.incarnation);
     if is_running {
         draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
     }

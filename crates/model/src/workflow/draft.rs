@@ -29,11 +29,13 @@ pub(super) struct Draft<'a> {
     pub(super) machines: &'a State,
     pub(super) live: LiveRequests,
     pub(super) at: Timestamp,
+    /// The machine whose report this command is.
+    pub(super) proposer: Option<Incarnation>,
     events: Vec<WorkflowEvent>,
     /// Jobs whose parents are complete, in the order in which they became so.
     runnable: VecDeque<(RequestId, JobPlace)>,
     /// Incarnations that may have a slot for a waiting job, each with whether a try has just freed it.
-    pub(super) offers: Vec<(Incarnation, bool)>,
+    pub(super) vacancies: Vec<(Incarnation, bool)>,
     /// Jobs that have just begun to wait for a host.
     pub(super) queued: Vec<(RequestId, JobPlace)>,
 }
@@ -54,8 +56,13 @@ impl EndOfTry {
 impl<'a> Draft<'a> {
     pub(super) fn new(state: &'a State, at: Timestamp) -> Self {
         let live = state.requests.clone();
-        let (events, runnable, offers, queued) = Default::default();
-        Self { machines: state, live, at, events, runnable, offers, queued }
+        let (events, runnable, vacancies, queued) = Default::default();
+        Self { machines: state, live, at, proposer: None, events, runnable, vacancies, queued }
+    }
+
+    /// A draft for the report of an owner or a host.
+    pub(super) fn of_report(state: &'a State, at: Timestamp, proposer: Incarnation) -> Self {
+        Self { proposer: Some(proposer), ..Self::new(state, at) }
     }
 
     /// Adds an event to the answer, and applies it to the copy.
@@ -101,7 +108,7 @@ impl<'a> Draft<'a> {
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
         let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
-        self.offers.extend(freed.map(|runner| (runner, true)));
+        self.vacancies.extend(freed.map(|runner| (runner, true)));
         let error = (report.end != TryEnd::Complete).then(|| report.reason());
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
         match then {
@@ -138,7 +145,7 @@ impl<'a> Draft<'a> {
         while let Some((request, job)) = self.runnable.pop_front() {
             self.launch(request, job);
         }
-        self.make_offers();
+        self.fill_vacancies();
         // The end of a child may have ended it.
         let Some(live) = self.live.get(&request) else { return };
         if let Some(owner) = live.progress.owner {
@@ -233,6 +240,7 @@ impl<'a> Draft<'a> {
 
     /// Starts the next try of a job on the owner, or on its host.
     pub(super) fn start(&mut self, request: RequestId, job: JobPlace) {
+        self.offer(request, job);
         let try_no = TryNo(self.job(request, job).1.try_no.0 + 1);
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
     }

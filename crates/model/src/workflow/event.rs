@@ -196,8 +196,8 @@ pub enum AfterTry {
     RetryAt(Timestamp),
     /// It is retried at once.
     RetryNow,
-    /// It was stopped only because its node is being drained. It runs again on another node, and this try
-    /// does not count.
+    /// It was stopped only because its node is being drained, or had not accepted it. It runs again on another
+    /// node, and this try does not count.
     Resumed,
     /// It was lost with its node, and runs again because that is safe. This counts as a lost try, not as a
     /// retry.

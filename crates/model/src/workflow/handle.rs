@@ -88,7 +88,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> De
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }
     check_size(live, report)?;
-    let mut draft = Draft::new(state, at);
+    let mut draft = Draft::of_report(state, at, id.incarnation);
     let stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
     let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !stopped;
@@ -133,7 +133,7 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> D
     let may_start = may_start && live.control.paused.is_none();
     match live.job_at(place).phase {
         Phase::RetryWait { until } if until <= at && may_start => {
-            let mut draft = Draft::new(state, at);
+            let mut draft = Draft::of_report(state, at, start.id.incarnation);
             draft.make_runnable(start.id.request, place);
             draft.settle(start.id.request);
             Ok((CommandOutput::Done, draft.into_events()))
@@ -153,8 +153,8 @@ pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     draft.into_events()
 }
 
-/// After a node was lost, restarted, drained or relabelled: frees it of the parts that it can no longer host,
-/// and takes over requests.
+/// After a node became unreachable, or was lost, restarted, drained or relabelled: frees it of the parts that it can
+/// no longer host, and takes over requests.
 pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
     let mut draft = Draft::new(state, at);
     draft.vacate(node);
@@ -162,9 +162,10 @@ pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<Wor
     draft.into_events()
 }
 
-/// As [`follow_node`], after a change of all nodes.
+/// As [`follow_node`], for all nodes of a new cluster. The old one may have accepted the open offers since.
 pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     let mut draft = Draft::new(state, at);
+    state.requests.hosts().into_iter().for_each(|node| draft.accept_all(node));
     state.requests.hosts().into_iter().for_each(|node| draft.vacate(node));
     draft.take_over_some();
     draft.into_events()

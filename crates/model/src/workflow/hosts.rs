@@ -15,11 +15,13 @@ use super::{
     draft::Draft,
     event::WorkflowEvent,
     indexes::{FIRST_JOB, FIRST_REQUEST, JobKey, OwnedJob},
+    offers::Offer,
     ownership,
     parts::PartPlace,
     request::LiveRequest,
 };
 use crate::{
+    encoding::added,
     ids::{Epoch, Incarnation, NodeId, RequestId},
     state::State,
     steps::Workspace,
@@ -33,6 +35,9 @@ pub struct Host {
     pub epoch: Epoch,
     /// Whether the tries run in the directory of a workspace.
     pub has_workspace: bool,
+    /// `None` if the host starts without an acceptance.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub offer: Option<Offer>,
 }
 
 /// The key of a [`Host`] in its request.
@@ -194,7 +199,7 @@ impl Draft<'_> {
         self.live.get(&holder)?.hosts.get(&of).copied()
     }
 
-    /// Lets a job that does not run wait for a host, or for none in particular.
+    /// Sets the host of a job. Without one, it waits for none in particular.
     pub(super) fn assign(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
         if self.request(request).host(job) != host {
             self.record(WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host });
@@ -204,7 +209,7 @@ impl Draft<'_> {
     /// After a change of a node: ends the placed tries of its ended incarnations, and finds other hosts for
     /// the jobs that may no longer wait there.
     pub(super) fn vacate(&mut self, node: NodeId) {
-        let mut changed = BTreeSet::new();
+        let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
         for (_, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
             if !matches!(self.binding(request, job), Binding::To(host) if host.incarnation.node == node) {

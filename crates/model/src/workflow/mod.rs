@@ -5,7 +5,7 @@
 //!
 //! * `draft`: the consequences of a command
 //! * `ownership`: the node that runs a request
-//! * [`parts`], [`hosts`], `placing`: jobs that run on other machines than the owner
+//! * [`parts`], [`hosts`], `placing`, [`offers`]: jobs that run on other machines than the owner
 //! * `retry`: the end of a try, and the next one
 //! * `sequence`: the sequences around a failed job
 //! * `pacing`: the limit on expansions that run at a time
@@ -33,6 +33,7 @@ mod label;
 mod live;
 mod live_rows;
 mod nesting;
+pub mod offers;
 mod ownership;
 mod pacing;
 pub(crate) mod pause;

@@ -1,6 +1,6 @@
 //! Gives waiting [parts](super::parts) their hosts, and fails those that no machine matches.
 //!
-//! Apply never searches the machines. It checks the choice of the leader's auction, or offers one slot of a
+//! Apply never searches the machines. It checks the choice of the leader's auction, or hands out one slot of a
 //! machine that it has at hand: the slot that a try has just freed, or one of the owner for a lone job. So a
 //! sequence of steps costs one commit a step, and so does each item of a list that keeps the cluster full.
 
@@ -32,7 +32,7 @@ use crate::{
 
 /// A part fails after no machine could host it for this long.
 pub const UNMATCHED_WAIT_MAX: Duration = Duration::from_secs(600);
-/// An offered slot is compared with this many queues that name no machine. The auction serves the others.
+/// A free slot is compared with this many queues that name no machine. The auction serves the others.
 const QUEUES_COMPARED: usize = 32;
 
 /// A job that waits only for a host.
@@ -88,6 +88,12 @@ impl LiveRequests {
         let claim = live.claim(Some(job));
         let has_turn = live.terms.lock(place).is_none_or(|lock| self.indexes.locks.is_next(lock, claim));
         Some((self.waiter((claim.rank, request, job)).filter(|_| has_turn)?, place))
+    }
+
+    /// The shapes of the frames of a request and of its ancestors.
+    pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &Shape> {
+        let family = std::iter::successors(self.get(&request), |live| self.get(&live.terms.parent?.request));
+        family.filter_map(|live| Some(&live.terms.frame.as_ref()?.shape))
     }
 
     fn find(&self, request: RequestId, job: JobId) -> Option<(&LiveRequest, JobPlace)> {
@@ -169,7 +175,7 @@ impl Draft<'_> {
                 if phase != Phase::Ready && !has_lock && self.has_slot(host) {
                     return self.start(request, job);
                 }
-                self.offers.push((host, false));
+                self.vacancies.push((host, false));
             }
         }
         if phase != Phase::Ready {
@@ -177,9 +183,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Hands out the slots that this command has freed, and offers one of its owner to a lone job.
-    pub(super) fn make_offers(&mut self) {
-        for (host, is_freed) in std::mem::take(&mut self.offers) {
+    /// Hands out the slots that this command has freed, and one of its owner to a lone job.
+    pub(super) fn fill_vacancies(&mut self) {
+        for (host, is_freed) in std::mem::take(&mut self.vacancies) {
             self.hand_out_slots(host, is_freed);
         }
         let [(request, job)] = std::mem::take(&mut self.queued)[..] else { return };
@@ -187,10 +193,7 @@ impl Draft<'_> {
             return;
         };
         // Owners are servers, and a list should use all machines.
-        let mut family = std::iter::successors(Some(live), |live| self.live.get(&live.terms.parent?.request));
-        let is_item = family.any(|live| {
-            live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, Shape::Each { .. }))
-        });
+        let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, Shape::Each { .. }));
         if let Some(owner) = live.progress.owner.filter(|_| !is_item) {
             self.hand_out_slots(owner, true);
         }
@@ -231,14 +234,15 @@ impl Draft<'_> {
         // A workspace never moves.
         let moves = earlier.is_none_or(|host| !host.has_workspace);
         let shared = live.shared_host(job).filter(|(holder, _)| moves && self.live.get(holder).is_some());
+        let offer = self.new_offer(request, incarnation);
         let Some((holder, of)) = shared else {
             let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());
-            self.assign(request, job, Some(Host { incarnation, epoch, has_workspace: false }));
+            self.assign(request, job, Some(Host { incarnation, epoch, has_workspace: false, offer }));
             return self.start(request, job);
         };
         sometimes!("a part continues on another host", earlier.is_some());
         let epoch = Epoch(earlier.map_or(0, |host| host.epoch.0) + 1);
-        let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace });
+        let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace, offer });
         self.record(WorkflowEvent::HostChanged { request: holder, of, host });
         self.assign(request, job, host);
         self.start(request, job);

@@ -23,7 +23,7 @@ const RUNS_AGAIN_MAX: u32 = 3;
 pub(super) enum Cause {
     /// It ended by itself, or because its request was stopped.
     Reported,
-    /// It ended while its node was being drained, probably because of that.
+    /// It ended while its node was being drained, probably because of that; or its offer was withdrawn.
     Drained,
     Lost,
     /// It timed out.

@@ -257,10 +257,10 @@ impl LiveRequest {
         try_deadline(self.job_at(job).phase, self.countdown(job))
     }
 
-    /// The time limit of each try of a job; `None` while the request is being stopped.
+    /// The time limit of each try of a job; `None` while the try is only offered, or the request is being stopped.
     pub(super) fn countdown(&self, job: JobPlace) -> Option<Duration> {
         let timeout = self.terms.try_timeout(job)?;
-        self.progress.stopped_at.is_none().then(|| timeout.duration())
+        (self.progress.stopped_at.is_none() && !self.is_offered(job)).then(|| timeout.duration())
     }
 }
 

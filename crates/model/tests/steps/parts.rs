@@ -74,6 +74,7 @@ enum Happening {
     Start(Index),
     End(Index, TryEnd),
     Place,
+    Accept,
     StartChildren,
     Wait,
     FailUnmatched,
@@ -94,6 +95,7 @@ fn any_happening() -> impl Strategy<Value = Happening> {
         3 => index().prop_map(Happening::Start),
         12 => (index(), end).prop_map(|(running, end)| Happening::End(running, end)),
         5 => Just(Happening::Place),
+        3 => Just(Happening::Accept),
         5 => Just(Happening::StartChildren),
         2 => Just(Happening::Wait),
         1 => Just(Happening::FailUnmatched),
@@ -147,6 +149,7 @@ fn happen(world: &mut World, started: &mut u8, happening: &Happening) {
             world.place_parts();
             return;
         }
+        Happening::Accept => return world.accept_offers(),
         Happening::StartChildren => return world.start_children(),
         Happening::Wait => return world.wait(3),
         Happening::FailUnmatched => {
@@ -172,12 +175,15 @@ fn happen(world: &mut World, started: &mut u8, happening: &Happening) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(48))]
 
     /// `Replica::apply` checks the state after each entry.
     #[test]
-    fn requests_with_parts_end_once_the_faults_do(happenings in vec(any_happening(), 40..120)) {
+    fn requests_with_parts_end_once_the_faults_do(happenings in vec(any_happening(), 40..120), is_v5: bool) {
         let (mut world, mut started) = (world_with(&SPECS, 2), 0);
+        if is_v5 {
+            world.raise(versions::V5);
+        }
         for happening in &happenings {
             let before = world.state().clone();
             happen(&mut world, &mut started, happening);

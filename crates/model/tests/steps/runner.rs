@@ -63,6 +63,8 @@ enum Command {
     },
     /// Raises the cluster version.
     Version(u32),
+    /// A node dies, and the cluster does not know that yet.
+    Kill(u64),
     Lose(u64),
     Drain(u64),
     Undrain(u64),
@@ -198,6 +200,10 @@ impl Runner {
     fn change(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         let world = &mut self.world;
         let command = match command {
+            Command::Kill(node) => {
+                world.dead.push(NodeId(*node));
+                return Ok(());
+            }
             Command::Lose(node) => {
                 world.apply(ModelCommand::NodeLost { incarnation: incarnation(*node, 1), term: 0 })?;
                 ModelCommand::TakeOver

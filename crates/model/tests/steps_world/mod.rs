@@ -45,6 +45,8 @@ pub(crate) struct World {
     pub(crate) log: Vec<Entry>,
     /// Skips the rows and the checks of each entry, whose cost grows with the history.
     pub(crate) is_unchecked: bool,
+    /// The nodes that accept no offers.
+    pub(crate) dead: Vec<NodeId>,
     seq: u64,
     children: u16,
     /// The requests that triggers have started. They are `r101` and so on.
@@ -192,6 +194,15 @@ impl World {
         self.start_children();
         while self.place_parts() {
             self.start_children();
+        }
+        self.accept_offers();
+    }
+
+    pub(crate) fn accept_offers(&mut self) {
+        let offered =
+            self.running().filter(|running| running.live.is_offered(running.place)).map(|running| running.id);
+        for id in offered.filter(|id| !self.dead.contains(&id.incarnation.node)).collect::<Vec<_>>() {
+            self.apply(Command::AcceptTry(id)).unwrap();
         }
     }
 

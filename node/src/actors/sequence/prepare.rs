@@ -1,12 +1,13 @@
-//! Prepares the try of a step, or of a job with secrets or an image. That takes time: it may fetch a secret or
-//! its key from another node, and call the `create` of a job type.
+//! Prepares the try of a step, or of a job with secrets, an image or an offer. That takes time: it may accept the offer,
+//! fetch a secret or its key from another node, and call the `create` of a job type.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{GivenJob, JobInput},
+    assignment::{GivenJob, JobInput, Report},
+    mutant,
     secrets::{JobSecrets, SecretName},
     steps::{Process, STATE, Scope, StepRun, Work},
     time::Timestamp,
@@ -27,6 +28,7 @@ use crate::{
     executor::{Outcome, StartSpec, TryKey},
     jobs::{JobType, Run, RunInput, container},
     launch::{JobLaunch, SecretValues, StepOutputs},
+    link::Reported,
 };
 
 /// The longest wait for a key, a plugin or a workspace. Then the try fails, and its retries apply.
@@ -57,6 +59,9 @@ impl Prepared {
 
 /// `None` if the cluster no longer wants the try.
 pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>) -> Option<Prepared> {
+    if job.is_offer && !mutant!("offer-started-unaccepted") {
+        accept(tools, id).await?;
+    }
     let (began, began_at) = (Instant::now(), tools.host.clock.wall());
     let outcome = loop {
         let preparation = Preparation { tools: &tools.host, key: TryKey::from(&id), job: &job };
@@ -83,6 +88,17 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>)
         (job, _) = tools.snapshot().job(id)?;
     };
     Some(Prepared::Run(Run::Done(Box::new(outcome))))
+}
+
+/// Returns once the acceptance of an offer is committed; `None` if the offer is withdrawn.
+async fn accept(tools: &TryTools, id @ TryId { request, job, try_no, epoch, .. }: TryId) -> Option<()> {
+    while tools.host.link.report(Report::TryAccepted { request, job, try_no, epoch }).await
+        != Ok(Reported::Accepted)
+    {
+        sleep(TRY_AGAIN).await;
+        tools.snapshot().job(id)?;
+    }
+    Some(())
 }
 
 struct Preparation<'a> {
@@ -138,7 +154,10 @@ impl Preparation<'_> {
             return self.surround(self.program(words), launch, process).await;
         }
         let mut bytes = bytes.clone();
-        if let Some(JobSecrets { templates, .. }) = secrets.filter(|secrets| !secrets.templates.is_empty()) {
+        let Some(JobSecrets { templates, .. }) = secrets else {
+            return Ok(Prepared::Run(self.run(bytes, Arc::clone(data))));
+        };
+        if !templates.is_empty() {
             let others =
                 [("secrets".into(), JsonText::from(&serde_json::json!(launch.secrets.variables)))].into();
             let (scope, mut args) = (Scope { others, ..Scope::default() }, args.clone());

@@ -26,6 +26,8 @@ pub struct Claim {
     pub epoch: Epoch,
     /// The index of the claim.
     pub index: u64,
+    /// Whether its host has yet to accept it.
+    pub is_offered: bool,
     /// The index of its end.
     pub ended: Option<u64>,
 }
@@ -91,6 +93,12 @@ impl Claims {
             }
             WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host } => {
                 self.set_host(*request, *job, *host);
+                let newest = self.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no));
+                if let Some(running) =
+                    newest.and_then(|name| self.tries.get_mut(&name)).filter(|it| it.ended.is_none())
+                {
+                    running.is_offered = host.is_some_and(|host| host.has_open_offer());
+                }
             }
             WorkflowEvent::JobWithdrawn { request, job } => self.set_host(*request, *job, None),
             WorkflowEvent::SequenceFailed { request, sequence } => {
@@ -193,10 +201,16 @@ impl Claims {
     fn new_claim(&self, request: RequestId, job: JobPlace, index: u64) -> Option<Claim> {
         let known = self.requests.get(&request)?;
         if known.terms.part(job).is_some() {
-            let Host { incarnation, epoch, .. } = self.host(request, job)?;
-            return Some(Claim { owner: incarnation, epoch, index, ended: None });
+            let host @ Host { incarnation, epoch, .. } = self.host(request, job)?;
+            return Some(Claim {
+                owner: incarnation,
+                epoch,
+                index,
+                is_offered: host.has_open_offer(),
+                ended: None,
+            });
         }
-        Some(Claim { owner: known.owner?, epoch: known.epoch, index, ended: None })
+        Some(Claim { owner: known.owner?, epoch: known.epoch, index, is_offered: false, ended: None })
     }
 }
 

@@ -1,15 +1,19 @@
 //! A placed try starts on a machine that matches and has a free slot, and ends only by its report or with that
-//! machine. The steps of a workspace have one host.
+//! machine. An open offer may move, but never fails with its machine. The steps of a workspace have one host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Committed, Invariant, claims::Claims, labels_are_kept};
+use super::{
+    Committed, Invariant,
+    claims::{Claim, Claims},
+    labels_are_kept,
+};
 use crate::{
     command::Command,
     event::Event,
     ids::{Incarnation, RequestId},
     state::State,
-    workflow::{chain::JobPlace, event::WorkflowEvent, hosts::HostOf, job::takes_slot},
+    workflow::{chain::JobPlace, command::TryEnd, event::WorkflowEvent, hosts::HostOf, job::takes_slot},
 };
 
 #[derive(Default)]
@@ -17,7 +21,7 @@ pub(crate) struct PartsStayOnHosts {
     claims: Claims,
     /// The running tries that take a slot.
     slots: BTreeMap<Incarnation, BTreeSet<(RequestId, JobPlace)>>,
-    /// The requests whose workspace has got a host.
+    /// The requests whose workspace has a host, and not just an open offer.
     workspaces: BTreeSet<RequestId>,
 }
 
@@ -42,10 +46,10 @@ impl Invariant for PartsStayOnHosts {
 impl PartsStayOnHosts {
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), &'static str> {
         match *event {
-            WorkflowEvent::HostChanged { request, of: HostOf::Workspace, .. }
-                if !self.workspaces.insert(request) =>
-            {
-                Err("a workspace has moved")
+            WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host } => {
+                let has_moved = self.workspaces.contains(&request);
+                self.workspaces.extend(host.filter(|host| !host.has_open_offer()).map(|_| request));
+                if has_moved { Err("a workspace has moved") } else { Ok(()) }
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } => {
                 let claim = self.claims.of(&self.claims.name(request, job, try_no));
@@ -56,12 +60,21 @@ impl PartsStayOnHosts {
             }
             WorkflowEvent::TryEnded(ref ended) => {
                 let name = self.claims.name(ended.request, ended.job, ended.try_no);
-                let Some(host) = self.claims.of(&name).map(|claim| claim.owner) else { return Ok(()) };
+                let Some(&Claim { owner: host, is_offered, .. }) = self.claims.of(&name) else {
+                    return Ok(());
+                };
                 self.slots.entry(host).or_default().remove(&(ended.request, ended.job));
                 let is_reported = committed.commands.iter().any(|(command, _)| {
                     matches!(command, Command::FinishTry(finish)
                         if (finish.id.request, finish.id.job, finish.id.try_no) == name)
                 });
+                if is_offered && !is_reported {
+                    return if ended.report.end == TryEnd::Stopped {
+                        Ok(())
+                    } else {
+                        Err("an open offer has failed")
+                    };
+                }
                 let is_alive = committed
                     .after
                     .record(host.node)

@@ -1,4 +1,4 @@
-//! If a try does not count, its node stopped it because of a drain or a shutdown.
+//! If a try does not count, its node stopped it because of a drain or a shutdown, or has never accepted it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(crate) struct ResumedAfterDrain {
 
 impl Invariant for ResumedAfterDrain {
     fn name(&self) -> &'static str {
-        "a try that does not count was stopped by a drain or a shutdown"
+        "a try that does not count was not accepted, or stopped by a drain or a shutdown"
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
@@ -61,7 +61,7 @@ impl ResumedAfterDrain {
         let name = (ended.request, self.claims.spec(ended.request, ended.job).id, ended.try_no);
         let Some(claim) = self.claims.of(&name) else { return Ok(()) };
         let unavailable_until = self.unavailable_until.get(&claim.owner.node).copied().unwrap_or(0);
-        if unavailable_until >= claim.index {
+        if claim.is_offered || unavailable_until >= claim.index {
             return Ok(());
         }
         Err(format!("index {index} ends {name:?}, claimed as {claim:?}, without a drain: {:?}", ended.report))

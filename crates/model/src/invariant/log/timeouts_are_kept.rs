@@ -11,6 +11,7 @@ use crate::{
         chain::JobPlace,
         command::TryEnd,
         event::{AfterTry, EndedTry, WorkflowEvent},
+        hosts::HostOf,
     },
 };
 
@@ -50,6 +51,8 @@ struct Trying {
     is_approval: bool,
     /// Whether its owner has to stop it.
     is_overdue: bool,
+    /// Whether its host has yet to accept it. Until then it must not time out.
+    is_offered: bool,
 }
 
 /// The time for which one leader has ignored the earliest passed timeout.
@@ -112,11 +115,18 @@ impl Times {
                 if let Some(timeout) = claims.terms(*request).try_timeout(*job) {
                     let due = now.after(timeout.duration());
                     let is_approval = &*claims.spec(*request, *job).job_type == "approval";
-                    self.tries.insert(*job, Trying { due, is_approval, is_overdue: false });
+                    let is_offered = claims.host(*request, *job).is_some_and(|host| host.has_open_offer());
+                    self.tries.insert(*job, Trying { due, is_approval, is_overdue: false, is_offered });
                 }
             }
+            WorkflowEvent::HostChanged { of: HostOf::Job(job), .. } => {
+                self.tries.entry(*job).and_modify(|trying| trying.is_offered = false);
+            }
             WorkflowEvent::TryOverdue { job, .. } => {
-                let trying = self.tries.get_mut(job).filter(|trying| !trying.is_overdue && !self.is_stopped);
+                let trying = self
+                    .tries
+                    .get_mut(job)
+                    .filter(|trying| !trying.is_overdue && !trying.is_offered && !self.is_stopped);
                 let due = trying.map(|trying| {
                     trying.is_overdue = true;
                     trying.due
@@ -163,7 +173,8 @@ impl Times {
 
     /// The earliest timeout of its tries, or of its approvals, that has not been recorded as passed.
     fn earliest(&self, is_approval: bool) -> Option<Timestamp> {
-        let counts = |trying: &&Trying| trying.is_approval == is_approval && !trying.is_overdue;
+        let counts =
+            |trying: &&Trying| trying.is_approval == is_approval && !trying.is_overdue && !trying.is_offered;
         let tries = self.tries.values().filter(counts).filter(|_| !self.is_stopped);
         tries.map(|trying| trying.due).min()
     }

@@ -8,7 +8,7 @@ use crate::{
     event::Event,
     ids::{Incarnation, NodeId, RequestId},
     steps::Workspace,
-    workflow::{event::WorkflowEvent, hosts::HostOf},
+    workflow::{event::WorkflowEvent, hosts::HostOf, offers::Offer},
 };
 
 #[derive(Default)]
@@ -79,13 +79,12 @@ impl Invariant for UnavailableGetNothing {
                         self.given(committed.index, *request, Some(&host.incarnation), host.has_workspace)?;
                     }
                 }
-                Event::Workflow(WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host }) => {
-                    self.given(
-                        committed.index,
-                        *request,
-                        host.as_ref().map(|host| &host.incarnation),
-                        false,
-                    )?;
+                Event::Workflow(WorkflowEvent::HostChanged {
+                    request,
+                    of: HostOf::Workspace,
+                    host: Some(host),
+                }) if host.offer != Some(Offer::Accepted) => {
+                    self.given(committed.index, *request, Some(&host.incarnation), false)?;
                 }
                 _ => {}
             }
