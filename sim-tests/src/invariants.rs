@@ -23,6 +23,7 @@ mod finally_runs_once;
 mod former_lives_run_nothing;
 mod free_of_bugs;
 mod held_runs_nothing;
+mod impaired_are_avoided;
 pub(crate) mod instances_match_desires;
 mod jobs_find_images;
 mod kept_units_continue;
@@ -204,6 +205,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
         Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),
         Box::<jobs_find_images::JobsFindImages>::default(),
+        Box::<impaired_are_avoided::ImpairedAreAvoided>::default(),
         Box::<assignments_are_true::AssignmentsAreTrue>::default(),
         Box::<worker_leases_are_true::WorkerLeasesAreTrue>::default(),
         Box::<workers_see_only_their_work::WorkersSeeOnlyTheirWork>::default(),

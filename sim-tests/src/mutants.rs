@@ -466,6 +466,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
         ("part-labels-not-rechecked", "A part starts on a machine without its labels."),
         ("offer-started-unaccepted", "A host starts a try without accepting its offer."),
         ("offer-not-withdrawn", "A try fails with a machine that has never accepted it."),
+        ("impaired-slot-handed-on", "A machine with a full disk gets the next job whenever one ends there."),
         ("slots-counted-on-owner", "A placed try takes a slot of its request's owner, and none of its host."),
         ("per-cell-ignored", "A cell gets more instances of an LRP than per_cell allows."),
         ("relabelled-not-evacuated", "An instance stays on a cell that no longer has its labels."),

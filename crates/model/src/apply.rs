@@ -118,6 +118,9 @@ fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
         Command::Volume(command) => {
             done(volumes::handle(state, command).map(|event| event.map(Event::Volume).into_iter().collect()))
         }
+        Command::SetImpaired { incarnation, is_impaired } => {
+            done(nodes::set_impaired(state, *incarnation, *is_impaired))
+        }
         Command::Release => Ok(new_cluster::release(state, at)),
         Command::ReportBudget { incarnation, bytes_max } => {
             done(nodes::report_budget(state, *incarnation, *bytes_max))
@@ -169,6 +172,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         Event::NodeDrained { draining: false, .. }
         | Event::ClusterFounded(_)
         | Event::BudgetReported { .. }
+        | Event::NodeImpaired { .. }
         | Event::SessionEnded { .. }
         | Event::VariablePut { .. }
         | Event::VariableDeleted { .. }

@@ -148,6 +148,11 @@ pub enum Command {
     FailUnmatched(FailUnmatched),
     /// Lets a host start the try that it was offered. Repeats change nothing.
     AcceptTry(TryId),
+    /// Records whether jobs should avoid a machine. A server proposes it for itself, and the leader for workers.
+    SetImpaired {
+        incarnation: Incarnation,
+        is_impaired: bool,
+    },
 }
 
 /// A condition that a variable must meet for a write.
@@ -358,6 +363,7 @@ impl Command {
             | Self::PlaceParts(_)
             | Self::FailUnmatched(_)
             | Self::AcceptTry(_)
+            | Self::SetImpaired { .. }
             | Self::Expire(_) => true,
             Self::PutVariable { .. }
             | Self::DeleteVariable { .. }
@@ -433,7 +439,7 @@ impl Command {
             | Self::Secrets(_)
             | Self::Workers(_)
             | Self::Volume(_) => versions::BUDGETS,
-            Self::AcceptTry(_) => versions::V5,
+            Self::AcceptTry(_) | Self::SetImpaired { .. } => versions::V5,
         }
     }
 }

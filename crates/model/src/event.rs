@@ -46,6 +46,10 @@ pub enum Event {
         node: NodeId,
         draining: bool,
     },
+    NodeImpaired {
+        node: NodeId,
+        is_impaired: bool,
+    },
     /// A node can hold this many bytes of State.
     BudgetReported {
         node: NodeId,

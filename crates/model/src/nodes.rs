@@ -44,6 +44,10 @@ pub struct NodeRecord {
     /// The most State that it can hold, as it last reported; kept across restarts. See [`crate::budget`].
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub state_bytes_max: Option<u64>,
+    /// Whether it has a problem such as a full disk, and so gets only the jobs that no other machine can run; kept
+    /// across restarts.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_impaired: bool,
 }
 
 impl NodeRecord {
@@ -161,6 +165,17 @@ pub(crate) fn report_budget(
     Ok(if is_change { vec![Event::BudgetReported { node: incarnation.node, bytes_max }] } else { vec![] })
 }
 
+/// Decides on `SetImpaired`. An incarnation that has ended changes nothing.
+pub(crate) fn set_impaired(
+    state: &State,
+    incarnation: Incarnation,
+    is_impaired: bool,
+) -> Result<Vec<Event>, Rejection> {
+    let is_change =
+        newest_record(state, incarnation)?.is_some_and(|record| record.is_impaired != is_impaired);
+    Ok(if is_change { vec![Event::NodeImpaired { node: incarnation.node, is_impaired }] } else { vec![] })
+}
+
 /// The record of the incarnation's node, if it is the newest of that node.
 fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&NodeRecord>, Rejection> {
     let node = incarnation.node;
@@ -182,6 +197,10 @@ pub(crate) fn evolve_drained(state: &mut State, node: NodeId, draining: bool, si
 
 pub(crate) fn evolve_budget(state: &mut State, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
     change(state, node, sink, |record| record.state_bytes_max = Some(bytes_max));
+}
+
+pub(crate) fn evolve_impaired(state: &mut State, node: NodeId, is_impaired: bool, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.is_impaired = is_impaired);
 }
 
 fn change(state: &mut State, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
@@ -213,6 +232,7 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         leaving: false,
         draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
         state_bytes_max: known.and_then(|known| known.state_bytes_max),
+        is_impaired: known.is_some_and(|known| known.is_impaired),
     };
     if mutant!("leave-kept-over-restart") {
         record.leaving = known.is_some_and(|known| known.leaving);

@@ -357,6 +357,9 @@ impl State {
             }
             Event::NodeLost { incarnation } => nodes::evolve_lost(self, *incarnation, sink),
             Event::NodeLeaving { incarnation } => nodes::evolve_leaving(self, *incarnation, sink),
+            Event::NodeImpaired { node, is_impaired } => {
+                nodes::evolve_impaired(self, *node, *is_impaired, sink);
+            }
             Event::BudgetReported { node, bytes_max } => nodes::evolve_budget(self, *node, *bytes_max, sink),
             Event::NodeDrained { node, draining } => nodes::evolve_drained(self, *node, *draining, sink),
             Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),

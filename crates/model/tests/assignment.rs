@@ -209,7 +209,7 @@ impl World {
         let work = work(self.state(), Timestamp(u64::MAX), 256);
         let outcomes = auction::plan(&mut Auction::about(self.state(), &work), work);
         let mut commands = auction::commands(outcomes, || self.draw());
-        commands.push(Command::PlaceParts(parts::plan(self.state(), true)));
+        commands.push(Command::PlaceParts(parts::plan(self.state(), &|_| false)));
         commands.into_iter().for_each(|command| drop(self.steps.apply(command)));
     }
 

@@ -105,6 +105,7 @@ fn command_after(command: &Command) -> Option<Command> {
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
         | Command::AcceptTry(_)
+        | Command::SetImpaired { .. }
         | Command::Secrets(_)
         | Command::Trigger(_)
         | Command::Volume(_)

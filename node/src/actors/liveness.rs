@@ -145,6 +145,7 @@ impl Liveness {
                             StepKey::Admit(_) => failpoint!("admission: committed"),
                             StepKey::End(_)
                             | StepKey::Expire(..)
+                            | StepKey::SetImpaired(_)
                             | StepKey::Silence(_)
                             | StepKey::EndSilence(_) => {}
                         }

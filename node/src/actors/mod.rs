@@ -5,7 +5,7 @@
 //!   has a [`sequence`] actor for each request with tries here.
 //! * On every server: [`owner`] has a [`request`] actor for each request with work for its owner. A request actor
 //!   has a [`sequence`] actor for each sequence with running tries or waiting retries. `budget` reports how much
-//!   state the node can hold, and `name` its name.
+//!   state the node can hold, `disk` a full disk, and `name` its name.
 //! * On the leader, for one term: [`liveness`], [`auctioneer`], [`converger`], `placer`, [`resolver`], [`scheduler`] and [`steward`],
 //!   started by `leadership`.
 //! * For all of them: `tools`; `alarm`, which ends them together; `mailbox` and `state_changes`, which wake
@@ -16,6 +16,7 @@ pub mod auctioneer;
 mod budget;
 mod cell;
 pub mod converger;
+mod disk;
 pub mod host;
 mod leadership;
 pub mod liveness;
@@ -37,7 +38,7 @@ mod tools;
 use std::sync::Arc;
 
 use actix::Actor;
-use futures::future::{FutureExt, LocalBoxFuture, join, join4, pending};
+use futures::future::{LocalBoxFuture, join3, join4};
 
 pub use self::{
     alarm::Alarm,
@@ -70,7 +71,7 @@ async fn run_all(tools: Tools) {
     let owner = Owner::new(host.clone(), tools.clone(), link.clone()).start();
     let named = name::propose(tools.cluster.clone(), tools.name.clone());
     let reported =
-        join(named, budget::report(tools.cluster.clone(), tools.state_bytes_max)).then(|_| pending::<()>());
+        join3(named, budget::report(tools.cluster.clone(), tools.state_bytes_max), disk::report(&tools));
     let all = join4(
         leading,
         link.follow(),
@@ -79,7 +80,7 @@ async fn run_all(tools: Tools) {
     );
     tokio::select! {
         _ = all => {}
-        () = reported => {}
+        _ = reported => {}
         () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
 }

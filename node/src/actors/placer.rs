@@ -1,11 +1,12 @@
 //! The leader's placer. It proposes hosts for the waiting parts of requests, and fails the parts that no machine
 //! has matched for too long. [`capstan_model::auction::parts`] plans both.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use capstan_model::{
     auction::parts,
     command::Command,
+    ids::Incarnation,
     state::State,
     time::Timestamp,
     workflow::{
@@ -24,7 +25,7 @@ const BATCH: usize = 512;
 const REST_FACTOR: u32 = 4;
 /// The time between two searches for unmatched parts.
 const SEARCH_EVERY: Duration = Duration::from_secs(5);
-/// The wait before a plan that changed nothing is proposed again, and between plans during the brake.
+/// The wait before a plan that changed nothing is proposed again, and between plans while a machine is late.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
 /// Runs for one term.
@@ -39,11 +40,12 @@ async fn place(tools: &Tools) {
     let (mut requests, mut nodes) = (tools.cluster.request_changes(), tools.cluster.watch_nodes());
     let mut last: Vec<PartPlacement> = Vec::new();
     loop {
+        // No log entry announces the heartbeat of a late machine.
+        let mut awaits_heartbeat = false;
         if tools.cluster.view().state().requests.has_waiting_parts() {
             let began = tools.clock.monotonic();
-            // While most workers are unreachable at once, the state does not say which ones.
-            let is_braking = tools.workers.is_braking();
-            let plan = parts::plan(tools.cluster.view().state(), !is_braking);
+            let plan;
+            (plan, awaits_heartbeat) = plan_now(tools);
             let rest = tools.clock.monotonic().saturating_sub(began) * REST_FACTOR;
             if !plan.is_empty() && plan == last {
                 sleep(TRY_AGAIN).await;
@@ -55,21 +57,36 @@ async fn place(tools: &Tools) {
                 sleep(rest).await;
             }
             last = plan;
-            if is_braking {
-                sleep(TRY_AGAIN).await;
-            }
-            if is_braking || !last.is_empty() {
+            if !last.is_empty() {
                 continue;
             }
         }
         let is_open = tokio::select! {
             changed = requests.next() => changed.is_some(),
             changed = nodes.changed() => changed.is_ok(),
+            () = sleep(TRY_AGAIN), if awaits_heartbeat => true,
         };
         if !is_open {
             return;
         }
     }
+}
+
+/// A plan, and whether it has left out a machine with a late heartbeat.
+fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
+    let (view, servers, now) = (tools.cluster.view(), tools.cluster.heartbeats(), tools.clock.monotonic());
+    let has_late = Cell::new(false);
+    let is_late = |host: Incarnation| {
+        let is_punctual = match view.state().is_worker(host.node) {
+            true => tools.workers.is_punctual(host, now),
+            false => servers
+                .iter()
+                .any(|seen| seen.incarnation == host && seen.silence <= tools.cell_silent_after / 2),
+        };
+        has_late.set(has_late.get() || !is_punctual);
+        !is_punctual
+    };
+    (parts::plan(view.state(), &is_late), has_late.get())
 }
 
 async fn fail_unmatched(tools: &Tools) {

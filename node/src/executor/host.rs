@@ -31,7 +31,9 @@ use capstan_model::{
     ids::{Incarnation, NodeId, RequestId},
     workflow::command::TryEnd,
 };
+use capstan_raft_store::engine::Space;
 use futures::future::{BoxFuture, FutureExt};
+use nix::sys::statvfs::statvfs;
 use tokio::{
     sync::{OnceCell, broadcast, oneshot},
     task::spawn_blocking,
@@ -204,6 +206,15 @@ impl Drop for HostExecutor {
     }
 }
 
+/// The room on the file system of a directory; `None` if it cannot be read.
+pub(crate) async fn space_at(directory: PathBuf) -> Option<Space> {
+    let stat = spawn_blocking(move || statvfs(&directory)).await.ok()?.ok()?;
+    Some(Space {
+        free: stat.blocks_available().saturating_mul(stat.fragment_size()),
+        total: stat.blocks().saturating_mul(stat.fragment_size()),
+    })
+}
+
 impl Executor for HostExecutor {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
         let shared = Arc::clone(&self.shared);
@@ -212,6 +223,11 @@ impl Executor for HostExecutor {
 
     fn is_traced(&self) -> bool {
         self.is_traced
+    }
+
+    fn lacks_space(&self) -> BoxFuture<'static, bool> {
+        let Some(work) = self.work_directory() else { return async { false }.boxed() };
+        space_at(work.to_owned()).map(|space| space.is_some_and(Space::is_low)).boxed()
     }
 
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>> {

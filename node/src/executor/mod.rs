@@ -22,6 +22,9 @@ use tokio::sync::broadcast;
 
 pub use self::outcome::Outcome;
 
+/// The time between two calls of [`Executor::lacks_space`].
+pub(crate) const DISK_POLL_EVERY: Duration = Duration::from_secs(1);
+
 /// Starts, stops and remembers processes. Every call is safe to repeat.
 pub trait Executor: Send + Sync {
     /// Begins an incarnation. When this returns, every process of an earlier one is dead, and the register is
@@ -31,6 +34,11 @@ pub trait Executor: Send + Sync {
     /// Whether this node exports traces, so that jobs get the variable `TRACEPARENT`.
     fn is_traced(&self) -> bool {
         false
+    }
+
+    /// Whether a separate work directory is on a disk that is nearly full.
+    fn lacks_space(&self) -> BoxFuture<'static, bool> {
+        Box::pin(async { false })
     }
 
     /// Starts a process, unless its key was registered before in this incarnation. If the program is missing

@@ -85,6 +85,15 @@ impl Roster {
         lock(&self.table).heard(incarnation.node).is_some_and(|heard| heard.incarnation == incarnation)
     }
 
+    /// On the leader: whether this incarnation is connected, and has missed no heartbeat. During the brake none counts.
+    pub(crate) fn is_punctual(&self, incarnation: Incarnation, now: Duration) -> bool {
+        let table = lock(&self.table);
+        let heard =
+            table.heard(incarnation.node).filter(|heard| heard.incarnation == incarnation && !heard.is_gone);
+        !table.summary.brake
+            && heard.is_some_and(|heard| now.saturating_sub(heard.at) <= self.timing.response_max())
+    }
+
     /// The table of a term; `None` if a later term has begun.
     pub(crate) fn of_term(&self, term: u64) -> Option<MutexGuard<'_, Table>> {
         let mut table = lock(&self.table);

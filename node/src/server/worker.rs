@@ -18,11 +18,9 @@ use capstan_raft_store::{
     ports::Entropy,
 };
 use futures::future::{BoxFuture, Fuse, FutureExt, ready};
-use nix::sys::statvfs::statvfs;
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -45,7 +43,11 @@ use crate::{
     config::{Config, Start, directory},
     dns::{DnsServer, Lists},
     entropy::SystemEntropy,
-    executor::{host::HostExecutor, lease},
+    executor::{
+        DISK_POLL_EVERY, Executor,
+        host::{HostExecutor, space_at},
+        lease,
+    },
     images::Images,
     job_output,
     jobs::JobTypes,
@@ -63,7 +65,6 @@ use crate::{
     },
 };
 
-const DISK_POLL_EVERY: Duration = Duration::from_secs(10);
 /// A worker that stops gives up its handover after this time without a server. It outlasts an election.
 const RECONNECT_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -130,7 +131,7 @@ impl WorkerStart {
         let Host { executor, job_types, .. } = host;
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
         tokio::spawn(worker_join::keep_servers(config.data.clone(), identity, link.servers()));
-        tokio::spawn(watch_disk(config.data.clone(), link.clone()));
+        tokio::spawn(watch_disk(config.data.clone(), Arc::clone(&executor), link.clone()));
         let tools = HostTools {
             link: Arc::new(link.clone()),
             executor: Arc::clone(&executor) as _,
@@ -190,20 +191,15 @@ fn link_of(
     })
 }
 
-/// Raises the alarm of this worker while its disk is nearly full.
-async fn watch_disk(data: PathBuf, link: WorkerLink) {
+/// Raises the alarm of this worker while one of its disks is nearly full.
+async fn watch_disk(data: PathBuf, executor: Arc<HostExecutor>, link: WorkerLink) {
     let mut was_low = false;
     loop {
-        let path = data.clone();
-        let stat = spawn_blocking(move || statvfs(&path)).await.ok().and_then(Result::ok);
-        let space = stat.map(|stat| Space {
-            free: stat.blocks_available().saturating_mul(stat.fragment_size()),
-            total: stat.blocks().saturating_mul(stat.fragment_size()),
-        });
-        let is_low = space.is_none_or(Space::is_low);
+        let is_data_low = space_at(data.clone()).await.is_none_or(Space::is_low);
+        let is_low = is_data_low || executor.lacks_space().await;
         if is_low && !was_low {
-            let free_bytes = space.map(|space| space.free);
-            warn!(data = %data.display(), free_bytes, "the disk is nearly full, or cannot be read");
+            let directory = executor.work_directory().filter(|_| !is_data_low).unwrap_or(&data);
+            warn!(directory = %directory.display(), "the disk is nearly full, or cannot be read");
         }
         link.set_alarm(is_low);
         was_low = is_low;

@@ -13,7 +13,7 @@ use nix::{
 
 use crate::{
     cluster::writers::Writers,
-    harness::{Cluster, Plan, until, wire::Wire},
+    harness::{Cluster, Plan, cli::User, until, wire::Wire},
 };
 
 /// The size of the file system of a node. The data of a new node take a quarter of it.
@@ -97,6 +97,29 @@ async fn writes_are_refused_while_every_disk_is_nearly_full() {
     })
     .await;
     println!("freed: writes succeed again");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_with_a_full_disk_gets_only_the_steps_that_name_it() {
+    if !may_mount() {
+        return capstan_testing::skip("filling a disk takes the right to mount a file system");
+    }
+    let mut cluster = Cluster::start_newest(Plan { disk_mib: Some(DISK_MIB), ..Plan::default() }).await;
+    let user = User::of(&cluster.addresses(&[2, 3]));
+    let name = cluster.node(2).client().machine("1").await.unwrap().name;
+    let file = cluster.directory.path().join("list.yaml");
+    fs::write(&file, "steps: {a: {each: [1, 2, 3, 4, 5, 6], run: 'echo on $CAPSTAN_MACHINE_NAME.'}}")
+        .unwrap();
+    let is_used = async || {
+        let ran = user.run(&["run", file.to_str().unwrap()]).await;
+        (ran.code == 0).then(|| ran.out.contains(&format!("on {name}.")))
+    };
+    let ballast = Ballast::leaving(&cluster.node(1).data, RESERVE_BYTES / 2);
+    until("steps to avoid the server", async || is_used().await.filter(|is_used| !is_used)).await;
+    user.done(&["run", "--where", &format!("name={name}"), "--", "true"]).await;
+    drop(ballast);
+    until("steps to use it again", async || is_used().await.filter(|is_used| *is_used)).await;
     cluster.end().await;
 }
 

@@ -214,6 +214,7 @@ impl EventLog {
             | Event::VersionRaised { .. }
             | Event::NewCluster { .. }
             | Event::BudgetReported { .. }
+            | Event::NodeImpaired { .. }
             | Event::Released { .. }
             | Event::WorkerChanged { .. }
             | Event::LabelsChanged { .. }

@@ -59,6 +59,7 @@ mod tests {
             lost: false,
             leaving: false,
             state_bytes_max: None,
+            is_impaired: false,
             draining,
         };
         let mut after = State::default();

@@ -146,7 +146,7 @@ fn since(command: &Command) -> u32 {
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
         Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
-        Command::AcceptTry(_) => V5,
+        Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
         _ => FIRST,
     }
 }

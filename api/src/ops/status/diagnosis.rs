@@ -146,6 +146,7 @@ mod tests {
             draining,
             leaving: false,
             state_bytes_max: None,
+            is_impaired: false,
         };
         (NodeId(id), Arc::new(record))
     }

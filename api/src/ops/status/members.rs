@@ -130,6 +130,7 @@ mod tests {
             draining: false,
             leaving: false,
             state_bytes_max: None,
+            is_impaired: false,
         }
     }
 

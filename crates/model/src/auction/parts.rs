@@ -11,6 +11,7 @@ use std::{
 
 use crate::{
     ids::{Incarnation, RequestId},
+    nodes::NodeRecord,
     state::State,
     workflow::{
         WaitQueue, Waiter,
@@ -25,16 +26,16 @@ type Bids = BinaryHeap<Reverse<(u64, Incarnation, u32)>>;
 
 struct Bidders<'a> {
     state: &'a State,
-    uses_workers: bool,
+    is_late: &'a dyn Fn(Incarnation) -> bool,
     by_needs: BTreeMap<&'a Needs, Bids>,
     /// The slots that this plan has taken.
     planned: BTreeMap<Incarnation, u32>,
 }
 
-/// The hosts for all jobs that can start now, in the order in which they should. Without `uses_workers`, only
-/// servers get any.
-pub fn plan(state: &State, uses_workers: bool) -> Vec<PartPlacement> {
-    let mut bidders = Bidders { state, uses_workers, by_needs: BTreeMap::new(), planned: BTreeMap::new() };
+/// The hosts for all jobs that can start now, in the order in which they should. A machine gets none while its
+/// heartbeat `is_late`.
+pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPlacement> {
+    let mut bidders = Bidders { state, is_late, by_needs: BTreeMap::new(), planned: BTreeMap::new() };
     let mut queues: Vec<_> = state.requests.wait_queues().map(Iterator::peekable).collect();
     let firsts =
         queues.iter_mut().enumerate().filter_map(|(at, queue)| Some(Reverse((queue.peek()?.turn, at))));
@@ -54,15 +55,13 @@ pub fn plan(state: &State, uses_workers: bool) -> Vec<PartPlacement> {
 
 impl<'a> Bidders<'a> {
     fn take_slot(&mut self, needs: &'a Needs) -> Option<Incarnation> {
-        let (state, uses_workers, planned) = (self.state, self.uses_workers, &mut self.planned);
+        let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
         let bid = |planned: &BTreeMap<Incarnation, u32>, host: Incarnation, slots: u32| {
             let taken = state.requests.slots_taken(host) + planned.get(&host).copied().unwrap_or(0);
             (taken < slots).then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
-            let hosts = state
-                .hosts_for(needs)
-                .filter(|record| uses_workers || !state.is_worker(record.incarnation.node));
+            let hosts = candidates(state, needs).filter(|record| !is_late(record.incarnation));
             hosts.filter_map(|record| bid(planned, record.incarnation, record.slots)).collect()
         });
         loop {
@@ -76,6 +75,12 @@ impl<'a> Bidders<'a> {
             }
         }
     }
+}
+
+/// Jobs fail fast on an impaired machine, so it would always have free slots. It counts only if no other matches.
+fn candidates<'a>(state: &'a State, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
+    let are_all_impaired = state.hosts_for(needs).all(|record| record.is_impaired);
+    state.hosts_for(needs).filter(move |record| are_all_impaired || !record.is_impaired)
 }
 
 /// The waiting jobs that no available machine can host, however many slots are free.

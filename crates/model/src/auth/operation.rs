@@ -150,6 +150,7 @@ impl Operation {
             | Command::PlaceParts(_)
             | Command::FailUnmatched(_)
             | Command::AcceptTry(_)
+            | Command::SetImpaired { .. }
             | Command::Expire(_)
             | Command::TrimEvents { .. }
             | Command::TrimRequests(_) => return None,

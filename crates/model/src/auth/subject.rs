@@ -81,6 +81,7 @@ pub(crate) fn subject(command: &Command) -> String {
         | Command::PlaceParts(_)
         | Command::FailUnmatched(_)
         | Command::AcceptTry(_)
+        | Command::SetImpaired { .. }
         | Command::Expire(_)
         | Command::TrimEvents { .. }
         | Command::TrimRequests(_) => String::new(),

@@ -214,7 +214,7 @@ impl PublicEvent {
             | Event::Secrets(_)
             | Event::Volume(_)
             | Event::ClusterFounded(_)
-            | Event::BudgetReported { .. }
+            | Event::BudgetReported { .. } | Event::NodeImpaired { .. }
             | Event::SessionEnded { .. }
             | Event::SettingChanged(_)
             | Event::HistoryTrimmed { .. }

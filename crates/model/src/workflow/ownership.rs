@@ -70,7 +70,7 @@ pub(super) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnati
 }
 
 /// The owner of a request: of the live servers that offer the types of the jobs that it has to run, a
-/// reachable one with the most free slots, then the fewest requests, then the lowest id.
+/// reachable and unimpaired one with the most free slots, then the fewest requests, then the lowest id.
 fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
     let avoids_unreachable = machines.allows(versions::BUDGETS);
     able(machines, request.owner_types())
@@ -78,7 +78,7 @@ fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Optio
             let incarnation = record.incarnation;
             let is_unreachable = avoids_unreachable && machines.is_unreachable(incarnation.node);
             let taken = u32::MAX - free_slots(machines, live, incarnation);
-            (is_unreachable, taken, live.owned_count(incarnation), incarnation.node)
+            (is_unreachable, record.is_impaired, taken, live.owned_count(incarnation), incarnation.node)
         })
         .map(|record| record.incarnation)
 }

@@ -199,9 +199,13 @@ impl Draft<'_> {
         }
     }
 
-    /// The first job without a host that could start on this one.
+    /// The first job without a host that could start on this one. Only the auction gives jobs to an impaired machine.
     pub(super) fn next_unplaced(&self, host: Incarnation) -> Option<Turn> {
-        if !self.live.has_waiting_parts() || !self.has_room(host) {
+        let is_impaired = || {
+            self.machines.record(host.node).is_some_and(|record| record.is_impaired)
+                && !mutant!("impaired-slot-handed-on")
+        };
+        if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
             return None;
         }
         let (queues, name) = (&self.live.indexes.unplaced, Some(self.machines.name(host.node)));

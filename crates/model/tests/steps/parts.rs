@@ -333,7 +333,10 @@ fn everywhere_reaches_as_many_workers_as_a_step_can_have_items() {
     world.apply(world.build("all", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
     let start = world.running().next().map(|running| (running.id, world.work(&running))).unwrap();
     world.start_child(start.0, start.1.unwrap().unwrap()).unwrap();
-    assert!(parts::plan(world.state(), false).is_empty(), "the brake keeps parts from workers");
+    assert!(
+        parts::plan(world.state(), &|host| world.state().is_worker(host.node)).is_empty(),
+        "the brake keeps parts from workers"
+    );
     assert!(world.place_parts() && !world.place_parts());
     assert_eq!(running_by_node(&world).len(), steps::ITEMS_MAX);
     for id in world.running().map(|running| running.id).collect::<Vec<_>>() {

@@ -65,6 +65,9 @@ enum Command {
     Version(u32),
     /// A node dies, and the cluster does not know that yet.
     Kill(u64),
+    /// The nodes whose heartbeats are late from now on.
+    Late(#[arg(optional)] Vec<u64>),
+    Impaired(u64, bool),
     Lose(u64),
     Drain(u64),
     Undrain(u64),
@@ -203,6 +206,13 @@ impl Runner {
             Command::Kill(node) => {
                 world.dead.push(NodeId(*node));
                 return Ok(());
+            }
+            Command::Late(nodes) => {
+                world.late = nodes.iter().copied().map(NodeId).collect();
+                return Ok(());
+            }
+            Command::Impaired(node, is_impaired) => {
+                ModelCommand::SetImpaired { incarnation: incarnation(*node, 1), is_impaired: *is_impaired }
             }
             Command::Lose(node) => {
                 world.apply(ModelCommand::NodeLost { incarnation: incarnation(*node, 1), term: 0 })?;

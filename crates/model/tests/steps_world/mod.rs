@@ -47,6 +47,8 @@ pub(crate) struct World {
     pub(crate) is_unchecked: bool,
     /// The nodes that accept no offers.
     pub(crate) dead: Vec<NodeId>,
+    /// The nodes whose heartbeats are late.
+    pub(crate) late: Vec<NodeId>,
     seq: u64,
     children: u16,
     /// The requests that triggers have started. They are `r101` and so on.
@@ -208,7 +210,7 @@ impl World {
 
     /// One round of the placer. Returns whether it had a plan.
     pub(crate) fn place_parts(&mut self) -> bool {
-        let plan = parts::plan(self.state(), true);
+        let plan = parts::plan(self.state(), &|host| self.late.contains(&host.node));
         if plan.is_empty() {
             return false;
         }

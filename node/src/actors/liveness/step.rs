@@ -29,6 +29,8 @@ pub(super) enum LivenessChange {
     Silence(Incarnation),
     /// The cell of this incarnation reports again.
     EndSilence(Incarnation),
+    /// This worker has raised or ended its alarm.
+    SetImpaired(Incarnation, bool),
 }
 
 /// Identifies a step, so that the actor does not propose it twice at the same time.
@@ -42,6 +44,7 @@ pub enum StepKey {
     Expire(RequestId, Option<(JobId, TryNo)>),
     Silence(Incarnation),
     EndSilence(Incarnation),
+    SetImpaired(Incarnation),
 }
 
 /// For the node's log.
@@ -57,6 +60,7 @@ impl fmt::Display for StepKey {
                 write!(f, "stop try {try_no} of job {job} of request {request} at its deadline")
             }
             Self::Silence(incarnation) => write!(f, "declare the cell of node {incarnation} silent"),
+            Self::SetImpaired(incarnation) => write!(f, "record whether node {incarnation} is impaired"),
             Self::EndSilence(incarnation) => write!(f, "end the silence of the cell of node {incarnation}"),
         }
     }
@@ -71,6 +75,7 @@ impl LivenessChange {
             Self::End(request) => StepKey::End(*request),
             Self::Expire(expire) => StepKey::Expire(expire.request, expire.try_of),
             Self::Silence(incarnation) => StepKey::Silence(*incarnation),
+            Self::SetImpaired(incarnation, _) => StepKey::SetImpaired(*incarnation),
             Self::EndSilence(incarnation) => StepKey::EndSilence(*incarnation),
         }
     }
@@ -86,6 +91,7 @@ impl LivenessChange {
             Self::End(request) => Command::EndSuspended { request },
             Self::Expire(expire) => Command::Expire(expire),
             Self::Silence(incarnation) => Command::Lrp(LrpCommand::CellSilent { incarnation, term }),
+            Self::SetImpaired(incarnation, is_impaired) => Command::SetImpaired { incarnation, is_impaired },
             Self::EndSilence(incarnation) => Command::Lrp(LrpCommand::CellHeard { incarnation }),
         }
     }

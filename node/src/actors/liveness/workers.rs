@@ -1,4 +1,4 @@
-//! Chooses the proposals about workers: new incarnations, silent cells and lost workers.
+//! Chooses the proposals about workers: new incarnations, alarms, silent cells and lost workers.
 //!
 //! Silence never counts from before the term began, which the proof of `docs/design/adr/0005` needs. All other rules
 //! here only make the leader wait longer.
@@ -8,7 +8,7 @@ mod tests;
 
 use std::{collections::BTreeSet, iter, time::Duration};
 
-use capstan_model::{ids::NodeId, mutant, nodes::NodeRecord, state::State};
+use capstan_model::{ids::NodeId, mutant, nodes::NodeRecord, state::State, versions};
 use capstan_raft_store::timing::WorkerTiming;
 use capstan_types::cluster::{WorkerCount, WorkerHealth};
 
@@ -68,7 +68,9 @@ impl WorkerJudge {
             table.prune(state);
             table.summary = self.survey(table, state, now);
             let records = state.workers.iter().filter_map(|(_, worker)| worker.record.as_ref());
-            let judged = records.filter_map(|record| self.judge(table, state, record, now));
+            let judged = records.filter_map(|record| {
+                self.judge(table, state, record, now).or_else(|| alarm(table, state, record))
+            });
             steps.extend(judged.filter(|step| !proposed.contains(&step.key())).take(room));
         }
         for step in &steps {
@@ -143,6 +145,13 @@ impl WorkerJudge {
         };
         (may_judge && silence > patience).then_some(LivenessChange::Silence(incarnation))
     }
+}
+
+fn alarm(table: &Table, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
+    let heard =
+        table.heard(record.incarnation.node).filter(|heard| heard.incarnation == record.incarnation)?;
+    let is_news = heard.has_alarm != record.is_impaired && state.allows(versions::V5);
+    is_news.then_some(LivenessChange::SetImpaired(record.incarnation, heard.has_alarm))
 }
 
 fn count(workers: &mut WorkerCount, state: &State, node: NodeId) {

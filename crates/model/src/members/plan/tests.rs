@@ -64,6 +64,7 @@ impl World {
             draining: false,
             leaving: false,
             state_bytes_max: None,
+            is_impaired: false,
         };
         self.state.nodes.insert(node, Arc::new(record));
         let member = Present {

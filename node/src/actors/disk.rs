@@ -1,0 +1,26 @@
+//! Tells the cluster whether a disk of this server is nearly full, so that jobs avoid it.
+
+use capstan_model::{command::Command, versions};
+use tokio::time::sleep;
+
+use super::{Tools, proposals};
+use crate::executor::DISK_POLL_EVERY;
+
+/// Never returns.
+pub(super) async fn report(Tools { cluster, executor, .. }: &Tools) {
+    let incarnation = cluster.incarnation();
+    loop {
+        sleep(DISK_POLL_EVERY).await;
+        let is_impaired = !cluster.readiness().disk_ok || executor.lacks_space().await;
+        let is_news = {
+            let view = cluster.view();
+            let record = view.state().record(incarnation.node).filter(|_| view.state().allows(versions::V5));
+            record
+                .is_some_and(|record| record.incarnation == incarnation && record.is_impaired != is_impaired)
+        };
+        if is_news {
+            let report = Command::SetImpaired { incarnation, is_impaired };
+            proposals::commit(cluster, vec![report], "the state of this node's disk").await;
+        }
+    }
+}

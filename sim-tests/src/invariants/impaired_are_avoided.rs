@@ -1,0 +1,42 @@
+//! Only the auction gives a new part to an impaired machine, since only it knows whether another one matches.
+
+use capstan_model::{
+    command::Command,
+    event::Event,
+    workflow::{event::WorkflowEvent, hosts::HostOf, offers::Offer, parts::Sharing},
+};
+
+use super::Invariant;
+use crate::oracle::Observation;
+
+#[derive(Default)]
+pub(crate) struct ImpairedAreAvoided;
+
+impl Invariant for ImpairedAreAvoided {
+    fn name(&self) -> &'static str {
+        "an impaired machine gets parts only from the auction"
+    }
+
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Committed(committed) = observation else { return Ok(()) };
+        if committed.commands.iter().any(|(command, _)| matches!(command, Command::PlaceParts(_)))
+            || committed.events.iter().any(|event| matches!(event, Event::NodeImpaired { .. }))
+        {
+            return Ok(());
+        }
+        for event in committed.workflow() {
+            let WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } = event else {
+                continue;
+            };
+            let part = committed.after.requests.get(request).and_then(|live| live.terms.part(*job));
+            let is_new = host.offer != Some(Offer::Accepted)
+                && part.is_some_and(|part| part.sharing == Sharing::Alone);
+            if is_new
+                && committed.after.record(host.incarnation.node).is_some_and(|record| record.is_impaired)
+            {
+                return Err(format!("index {}: {event:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}
