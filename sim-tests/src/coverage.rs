@@ -130,6 +130,7 @@ const OF_PIPELINES: &[&str] = &[
     "a step reads the outputs of several items",
     "finally runs after a stop",
     "work of a higher priority overtakes older work",
+    "a lock passes a waiter that cannot run",
     "a node loses the keys of its secrets",
     "a process gets a secret",
     "a worker receives a secret",

@@ -39,17 +39,28 @@ steps:
   shared: {each: [a, b, c], run: [work, '700', '0'], lock: {name: pool, by: [cmd], max: 2}, idempotent: true}
 ";
 
+/// No machine can run its step, which comes first for the lock.
+const STRANDED: &str =
+    "{priority: 9, timeout: 20s, steps: {a: {run: [work], lock: mutex, where: {role: none}}}}";
+
 pub(crate) fn files() -> Vec<(String, String)> {
     let of_priority = |priority: u8| {
         [("locked", SEQUENCE), ("limited", STEPS)].map(|(name, text)| {
             (format!("{name}-{priority}.yaml"), text.replace("PRIORITY", &priority.to_string()))
         })
     };
-    PRIORITIES.into_iter().flat_map(of_priority).collect()
+    PRIORITIES
+        .into_iter()
+        .flat_map(of_priority)
+        .chain([("stranded.yaml".to_owned(), STRANDED.to_owned())])
+        .collect()
 }
 
 pub(crate) async fn act(client: &mut PipelineClient) {
     let rng = &mut client.rng;
+    if rng.random_bool(0.05) {
+        return client.start("/api/v1/requests", &json!({ "type": "stranded" })).await;
+    }
     let name = if rng.random_bool(0.6) { "locked" } else { "limited" };
     let kind = format!("{name}-{}", PRIORITIES[rng.random_range(0..PRIORITIES.len())]);
     let words = format!("{} {} locked", rng.random_range(50..1_500), rng.random_range(0..3));

@@ -432,6 +432,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
     ]),
     (Area::Lock, &[
         ("lock-kept-by-retry", "A job holds its lock while it waits for its next try."),
+        ("lock-waits-for-first", "A free lock waits for a job that no machine can run."),
         ("limit-leaks", "A stopped request never frees its place in the limit."),
     ]),
     (Area::Secret, &[

@@ -424,6 +424,9 @@ impl Command {
             Self::CreateWithTerms(create) if create.terms.needs_v5() => versions::V5,
             Self::CreateWithTerms(_) => versions::FIRST,
             Self::StartChild(start) if start.child.terms.needs_v5() => versions::V5,
+            Self::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => {
+                versions::V5
+            }
             Self::SetSetting(setting) => setting.since(),
             Self::Lrp(command) => command.since(),
             Self::Task(command) => command.since(),

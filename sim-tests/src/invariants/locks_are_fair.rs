@@ -1,17 +1,21 @@
 //! A lock or a limit has at most `max` holders, nothing waits for a free one, and waiters get it by priority,
-//! then by age. This reads the phases of all jobs after each entry, and none of the product's indexes.
+//! then by age, unless the auction has found that the first cannot run. This reads the phases of all jobs after each
+//! entry, and none of the product's indexes.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use capstan_model::{
+    command::Command,
     ids::{Incarnation, JobId, RequestId, TryNo},
     sometimes,
     state::State,
     time::Timestamp,
+    versions,
     workflow::{
         chain::JobPlace,
         event::WorkflowEvent,
@@ -24,6 +28,11 @@ use capstan_model::{
 use super::Invariant;
 use crate::{ledger::Committed, oracle::Observation};
 
+/// The log time in which one leader must pass a lock on, if no machine matches its first waiters.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+/// The most time between two entries that counts: a suspended leader cannot plan.
+const STEP_MAX: Duration = Duration::from_millis(500);
+
 /// The queues of locks, and of limits, which have `true`.
 type Queues = BTreeMap<(bool, Arc<str>), Queue>;
 /// A try, or a request without one. The first in order goes first.
@@ -35,6 +44,8 @@ struct Queue {
     holders: BTreeSet<Turn>,
     /// Each with whether it lacks nothing else.
     waiters: BTreeMap<Turn, bool>,
+    /// The term in which it has been [idle](Self::is_idle), and for how long.
+    idle: Option<(u64, Duration)>,
 }
 
 /// The queues after the last entry.
@@ -49,7 +60,13 @@ impl Invariant for LocksAreFair {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let before = std::mem::replace(&mut self.0, queues(&committed.after));
-        for (name, queue) in &self.0 {
+        for (name, queue) in &mut self.0 {
+            let step = committed.after.log_time().since(committed.before.log_time()).min(STEP_MAX);
+            let earlier =
+                before.get(name).and_then(|queue| queue.idle).filter(|(term, _)| *term == committed.term);
+            queue.idle = queue
+                .is_idle(&committed.after)
+                .then(|| (committed.term, earlier.map_or(Duration::ZERO, |(_, idle)| idle + step)));
             let checked = queue.check(before.get(name), committed);
             checked.map_err(|found| format!("index {}: {found}: {name:?} is {queue:?}", committed.index))?;
         }
@@ -62,6 +79,18 @@ impl Invariant for LocksAreFair {
 }
 
 impl Queue {
+    /// Whether it has no holder, although its first waiter with a machine could run.
+    fn is_idle(&self, state: &State) -> bool {
+        let why_no_host = |(.., request, of): &Turn| {
+            let live = state.requests.get(request)?;
+            state.why_no_host(live.awaited_host(live.chain().place((*of)?.0)?)?)
+        };
+        let mut matched = self.waiters.iter().filter(|(turn, _)| why_no_host(turn).is_none());
+        state.allows(versions::V5)
+            && self.holders.is_empty()
+            && matched.next().is_some_and(|(_, is_able)| *is_able)
+    }
+
     fn check(&self, before: Option<&Self>, committed: &Committed) -> Result<(), &'static str> {
         if self.holders.len() > self.max {
             return Err("too many hold it");
@@ -70,6 +99,9 @@ impl Queue {
             && self.waiters.first_key_value().is_some_and(|(_, is_able)| *is_able)
         {
             return Err("its first waiter could have it");
+        }
+        if self.idle.is_some_and(|(_, idle)| idle > IDLE_MAX) {
+            return Err("it waits for a job that cannot run");
         }
         let Some(before) = before else { return Ok(()) };
         // Such a request may have been out of the queue in the middle of the entry.
@@ -84,7 +116,8 @@ impl Queue {
             })
         };
         let waited = self.waiters.keys().find(|turn| before.waiters.contains_key(turn) && !has_left(turn.2));
-        let Some((waited, taker)) = waited.zip(self.holders.difference(&before.holders).last()) else {
+        let takers = self.holders.difference(&before.holders).filter(|turn| !overtakes(committed, turn));
+        let Some((waited, taker)) = waited.zip(takers.last()) else {
             return Ok(());
         };
         sometimes!(
@@ -93,6 +126,15 @@ impl Queue {
         );
         if taker < waited { Ok(()) } else { Err("a waiter was passed over") }
     }
+}
+
+fn overtakes(committed: &Committed, (.., request, of): &Turn) -> bool {
+    committed.commands.iter().any(|(command, _)| {
+        let Command::PlaceParts(placements) = command else { return false };
+        placements
+            .iter()
+            .any(|it| it.overtakes && it.request == *request && of.is_some_and(|(job, _)| job == it.job))
+    })
 }
 
 fn queues(state: &State) -> Queues {

@@ -144,6 +144,7 @@ fn since(command: &Command) -> u32 {
             BUDGETS
         }
         Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
+        Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
         Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
         Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,

@@ -2,7 +2,8 @@
 //!
 //! Jobs go by priority, then by the age of their requests. Each gets the matching machine with the largest share
 //! of free slots. A plan reads the machines once for each queue, and leaves a queue at its first job without
-//! room. So a full pool blocks no other, and the jobs behind that one cost nothing.
+//! room. So a full pool blocks no other, and the jobs behind that one cost nothing. Only the queue of a lock
+//! has jobs for different machines: there the plan continues behind those that cannot run.
 
 use std::{
     cmp::Reverse,
@@ -13,9 +14,11 @@ use crate::{
     ids::{Incarnation, RequestId},
     nodes::NodeRecord,
     state::State,
+    versions,
     workflow::{
         WaitQueue, Waiter,
         command::{PartPlacement, WaitingTry},
+        hosts::HostOf,
         parts::Needs,
     },
 };
@@ -30,30 +33,78 @@ struct Bidders<'a> {
     by_needs: BTreeMap<&'a Needs, Bids>,
     /// The slots that this plan has taken.
     planned: BTreeMap<Incarnation, u32>,
+    /// The shared parts that this plan has placed.
+    parts: BTreeSet<(RequestId, HostOf)>,
+    /// The needs that a late machine with a free slot meets.
+    undecided: BTreeSet<&'a Needs>,
+}
+
+/// What a plan has for a waiter.
+enum Award {
+    /// Without a host, apply starts the job by itself: behind the first job of its part, or as the next one for its lock.
+    Start(Option<Incarnation>),
+    NoRoom,
+    /// It keeps its turn until a late machine is back or unreachable.
+    Undecided,
 }
 
 /// The hosts for all jobs that can start now, in the order in which they should. A machine gets none while its
 /// heartbeat `is_late`.
 pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPlacement> {
-    let mut bidders = Bidders { state, is_late, by_needs: BTreeMap::new(), planned: BTreeMap::new() };
-    let mut queues: Vec<_> = state.requests.wait_queues().map(Iterator::peekable).collect();
-    let firsts =
-        queues.iter_mut().enumerate().filter_map(|(at, queue)| Some(Reverse((queue.peek()?.turn, at))));
+    let (by_needs, planned, parts, undecided) = Default::default();
+    let mut bidders = Bidders { state, is_late, by_needs, planned, parts, undecided };
+    // Each with whether one of its waiters cannot run.
+    let mut queues: Vec<_> = state.requests.wait_queues().map(|queue| (queue, false)).collect();
+    let firsts = queues
+        .iter_mut()
+        .enumerate()
+        .filter_map(|(at, (queue, _))| Some(Reverse((queue.waiters.peek()?.turn, at))));
     let mut firsts: BinaryHeap<_> = firsts.collect();
-    let (mut placements, mut placed) = (Vec::new(), BTreeSet::new());
+    let may_overtake = state.allows(versions::V5) && !mutant!("lock-waits-for-first");
+    let mut placements = Vec::new();
     while let Some(Reverse(((_, request, job), at))) = firsts.pop() {
-        let Some(Waiter { needs, shared, .. }) = queues[at].next() else { continue };
-        // Apply lets the other jobs of a part follow the first.
-        if shared.is_none_or(|part| placed.insert(part)) {
-            let Some(host) = bidders.take_slot(needs) else { continue };
-            placements.push(PartPlacement { request, job, host });
+        let (WaitQueue { waiters, holders }, overtakes) = &mut queues[at];
+        let Some(waiter) = waiters.next().filter(|waiter| holders.is_none() || *holders < waiter.holders_max)
+        else {
+            continue;
+        };
+        match bidders.award(waiter, *overtakes) {
+            Award::Start(host) => {
+                placements.extend(host.map(|host| PartPlacement {
+                    request,
+                    job,
+                    host,
+                    overtakes: *overtakes,
+                }));
+                *holders = holders.map(|holders| holders + 1);
+            }
+            Award::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
+            Award::NoRoom | Award::Undecided => continue,
         }
-        firsts.extend(queues[at].peek().map(|next| Reverse((next.turn, at))));
+        firsts.extend(waiters.peek().map(|next| Reverse((next.turn, at))));
     }
     placements
 }
 
 impl<'a> Bidders<'a> {
+    fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> Award {
+        let Some(needs) = needs else {
+            let runner = self.state.requests.free_runner(self.state, turn);
+            return runner.map_or(Award::NoRoom, |runner| Award::Start(overtakes.then_some(runner)));
+        };
+        if shared.is_some_and(|part| self.parts.contains(&part)) {
+            return Award::Start(None);
+        }
+        match self.take_slot(needs) {
+            Some(host) => {
+                self.parts.extend(shared);
+                Award::Start(Some(host))
+            }
+            None if self.undecided.contains(&**needs) => Award::Undecided,
+            None => Award::NoRoom,
+        }
+    }
+
     fn take_slot(&mut self, needs: &'a Needs) -> Option<Incarnation> {
         let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
         let bid = |planned: &BTreeMap<Incarnation, u32>, host: Incarnation, slots: u32| {
@@ -61,8 +112,11 @@ impl<'a> Bidders<'a> {
             (taken < slots).then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
         };
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
-            let hosts = candidates(state, needs).filter(|record| !is_late(record.incarnation));
-            hosts.filter_map(|record| bid(planned, record.incarnation, record.slots)).collect()
+            let bids =
+                candidates(state, needs).filter_map(|record| bid(planned, record.incarnation, record.slots));
+            let (late, punctual): (Vec<_>, Vec<_>) = bids.partition(|Reverse((_, host, _))| is_late(*host));
+            self.undecided.extend(late.first().map(|_| needs));
+            punctual.into()
         });
         loop {
             let best @ Reverse((_, host, slots)) = bids.pop()?;
@@ -85,23 +139,30 @@ fn candidates<'a>(state: &'a State, needs: &'a Needs) -> impl Iterator<Item = &'
 
 /// The waiting jobs that no available machine can host, however many slots are free.
 pub fn unmatched(state: &State) -> impl Iterator<Item = WaitingTry> {
-    let jobs = unmatched_queues(state).flat_map(|(first, others)| {
-        std::iter::once(first).chain(others.take_while(move |other| other.needs == first.needs))
-    });
+    let jobs = state.requests.wait_queues().flat_map(|queue| unmatched_in(state, queue));
     jobs.map(|Waiter { turn: (_, request, job), try_no, .. }| WaitingTry { request, job, after: try_no })
 }
 
-fn unmatched_queues(state: &State) -> impl Iterator<Item = (Waiter<'_>, WaitQueue<'_>)> {
-    let queues = state.requests.wait_queues().filter_map(|mut queue| Some((queue.next()?, queue)));
-    queues.filter(|(first, _)| state.hosts_for(first.needs).next().is_none())
+fn unmatched_in<'a>(
+    state: &'a State,
+    WaitQueue { waiters, holders }: WaitQueue<'a>,
+) -> impl Iterator<Item = Waiter<'a>> {
+    let mut known = BTreeMap::new();
+    let mut lacks_host = move |needs: &'a Needs| {
+        *known.entry(needs).or_insert_with(|| state.hosts_for(needs).next().is_none())
+    };
+    let judged =
+        waiters.map(move |waiter| waiter.needs.is_some_and(|needs| lacks_host(needs)).then_some(waiter));
+    judged.take_while(move |unmatched| holders.is_some() || unmatched.is_some()).flatten()
 }
 
 impl State {
     /// For each queue of jobs that no available machine can host: the root request of its first job, and the
     /// reason.
     pub fn unmatched_parts(&self) -> impl Iterator<Item = (RequestId, String)> {
-        unmatched_queues(self).filter_map(|(first, _)| {
-            Some((self.requests.get(&first.turn.1)?.root(), self.why_no_host(first.needs)?))
+        self.requests.wait_queues().filter_map(|queue| {
+            let first = unmatched_in(self, queue).next()?;
+            Some((self.requests.get(&first.turn.1)?.root(), self.why_no_host(first.needs?)?))
         })
     }
 }

@@ -192,12 +192,15 @@ pub struct StartChild {
     pub child: CreateWithTerms,
 }
 
-/// The host that the auction chose for a waiting job, and so for its part.
+/// The host that the auction chose for a waiting job, and so for its part; or the machine that has it already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartPlacement {
     pub request: RequestId,
     pub job: JobId,
     pub host: Incarnation,
+    /// Whether it gets its lock before earlier waiters, because those cannot run.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub overtakes: bool,
 }
 
 /// Fails jobs that no machine could host for [`super::UNMATCHED_WAIT_MAX`]. Its natural keys are their tries.

@@ -4,6 +4,8 @@
 //! live requests that it has admitted. So the entry that ends a try or a request frees them, and none can
 //! leak. A job has one lock at most, a request one limit, and a running try waits for nothing: there is no
 //! deadlock.
+//!
+//! Apply gives a lock to its first waiter. If that one cannot run, [the auction](crate::auction::parts) finds the next.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -130,18 +132,18 @@ impl Queues {
         self.open.iter().filter_map(|name| Some(self.by_name.get(name)?.waiters.get_min()?.0))
     }
 
-    /// For each lock with room: the waiters that could get it one after the other.
-    pub(super) fn admissible(&self) -> impl Iterator<Item = impl Iterator<Item = Claim>> {
-        self.open.iter().filter_map(|name| self.by_name.get(name)).map(|queue| {
-            let waiters = (queue.holders.len()..).zip(&queue.waiters);
-            waiters.map_while(|(holders, (claim, max))| (holders < *max as usize).then_some(*claim))
-        })
+    /// For each lock with room: the number of its holders, and its waiters.
+    pub(super) fn open(&self) -> impl Iterator<Item = (usize, impl Iterator<Item = Claim>)> {
+        let queues = self.open.iter().filter_map(|name| self.by_name.get(name));
+        queues.map(|queue| (queue.holders.len(), queue.waiters.keys().copied()))
     }
 
-    /// Whether a lock has room, and this is its first waiter.
-    pub(super) fn is_next(&self, lock: &Lock, claim: Claim) -> bool {
-        let first = self.by_name.get(&lock.name).and_then(|queue| queue.waiters.get_min());
-        self.open.contains(&lock.name) && first.is_some_and(|(first, _)| *first == claim)
+    /// Whether a lock has room for a waiter. Unless that `overtakes` others, it must be the first.
+    pub(super) fn admits(&self, lock: &Lock, claim: Claim, overtakes: bool) -> bool {
+        self.by_name.get(&lock.name).is_some_and(|queue| {
+            queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize)
+                && (overtakes || queue.waiters.get_min().is_some_and(|(first, _)| *first == claim))
+        })
     }
 
     pub(super) fn has_next(&self) -> bool {
@@ -194,14 +196,20 @@ impl LiveRequests {
         &'a self,
         machines: &'a State,
     ) -> impl Iterator<Item = (Claim, Incarnation)> {
-        self.indexes.locks.next().filter_map(|claim| {
-            let live = self.get(&claim.request)?;
-            let job = live.chain().place(claim.job?)?;
-            let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
-            let has_slot = !takes_slot(&live.chain().job(job).job_type)
-                || ownership::slots_left(machines, self, runner) > 0;
-            has_slot.then_some((claim, runner))
-        })
+        self.indexes
+            .locks
+            .next()
+            .filter_map(|claim| Some((claim, self.free_runner(machines, claim.turn()?)?)))
+    }
+
+    /// The owner or the host of a waiting job, if it can start the job now.
+    pub(crate) fn free_runner(&self, machines: &State, (_, request, job): Turn) -> Option<Incarnation> {
+        let live = self.get(&request)?;
+        let job = live.chain().place(job)?;
+        let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
+        let has_slot =
+            !takes_slot(&live.chain().job(job).job_type) || ownership::slots_left(machines, self, runner) > 0;
+        has_slot.then_some(runner)
     }
 }
 

@@ -4,7 +4,7 @@
 //! machine that it has at hand: the slot that a try has just freed, or one of the owner for a lone job. So a
 //! sequence of steps costs one commit a step, and so does each item of a list that keeps the cluster full.
 
-use std::{sync::Arc, time::Duration};
+use std::{iter::Peekable, sync::Arc, time::Duration};
 
 use super::{
     LiveRequests,
@@ -35,19 +35,26 @@ pub const UNMATCHED_WAIT_MAX: Duration = Duration::from_secs(600);
 /// A free slot is compared with this many queues that name no machine. The auction serves the others.
 const QUEUES_COMPARED: usize = 32;
 
-/// A job that waits only for a host.
+/// A job that waits for a host, or for a lock that has room.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
     pub(crate) turn: Turn,
-    pub(crate) needs: &'a Arc<Needs>,
+    /// `None` if it has a host, or runs on the owner.
+    pub(crate) needs: Option<&'a Arc<Needs>>,
+    /// The `max` of its lock.
+    pub(crate) holders_max: Option<usize>,
     /// Its newest try.
     pub(crate) try_no: TryNo,
     /// Equal for all jobs that get the same host.
     pub(crate) shared: Option<(RequestId, HostOf)>,
 }
 
-/// Waiters that start in this order. If the first cannot start, neither can the others.
-pub(crate) type WaitQueue<'a> = Box<dyn Iterator<Item = Waiter<'a>> + 'a>;
+/// The jobs with equal needs, or with one lock, in order.
+pub(crate) struct WaitQueue<'a> {
+    pub(crate) waiters: Peekable<Box<dyn Iterator<Item = Waiter<'a>> + 'a>>,
+    /// The number of holders of the lock.
+    pub(crate) holders: Option<usize>,
+}
 
 impl LiveRequest {
     /// The needs of a job that is ready and has no host yet.
@@ -66,27 +73,37 @@ impl LiveRequests {
 
     /// A queue for the jobs with equal needs, and one for each lock with room.
     pub(crate) fn wait_queues(&self) -> impl Iterator<Item = WaitQueue<'_>> {
-        let by_needs = self.indexes.unplaced.values().map(move |turns| self.queue(turns.iter().copied()));
+        let by_needs =
+            self.indexes.unplaced.values().map(move |turns| self.queue(turns.iter().copied(), None));
+        let locks = self.indexes.locks.open();
         by_needs.chain(
-            self.indexes.locks.admissible().map(move |claims| self.queue(claims.filter_map(Claim::turn))),
+            locks.map(move |(holders, claims)| self.queue(claims.filter_map(Claim::turn), Some(holders))),
         )
     }
 
-    fn queue<'a>(&'a self, turns: impl Iterator<Item = Turn> + 'a) -> WaitQueue<'a> {
-        Box::new(turns.map_while(move |turn| self.waiter(turn)))
+    fn queue<'a>(&'a self, turns: impl Iterator<Item = Turn> + 'a, holders: Option<usize>) -> WaitQueue<'a> {
+        let waiters: Box<dyn Iterator<Item = _>> = Box::new(turns.map_while(move |turn| self.waiter(turn)));
+        WaitQueue { waiters: waiters.peekable(), holders }
     }
 
     fn waiter(&self, turn: Turn) -> Option<Waiter<'_>> {
         let (live, job) = self.find(turn.1, turn.2)?;
         let (try_no, shared) = (live.job_at(job).try_no, live.shared_host(job));
-        Some(Waiter { turn, needs: live.awaited_host(job)?, try_no, shared })
+        let holders_max = live.terms.lock(job).map(|lock| lock.max as usize);
+        Some(Waiter { turn, needs: live.awaited_host(job), holders_max, try_no, shared })
     }
 
-    /// The waiter of a job, if neither its lock nor anything else but a host keeps it from starting.
-    fn next_waiter(&self, request: RequestId, job: JobId) -> Option<(Waiter<'_>, JobPlace)> {
+    /// The waiter of a placement, if nothing but a machine keeps it from starting.
+    fn next_waiter(
+        &self,
+        PartPlacement { request, job, overtakes, .. }: PartPlacement,
+    ) -> Option<(Waiter<'_>, JobPlace)> {
         let (live, place) = self.find(request, job)?;
         let claim = live.claim(Some(job));
-        let has_turn = live.terms.lock(place).is_none_or(|lock| self.indexes.locks.is_next(lock, claim));
+        let has_turn = match live.terms.lock(place) {
+            Some(lock) => self.indexes.locks.admits(lock, claim, overtakes),
+            None => live.awaited_host(place).is_some(),
+        };
         Some((self.waiter((claim.rank, request, job)).filter(|_| has_turn)?, place))
     }
 
@@ -105,9 +122,15 @@ impl LiveRequests {
 /// Starts jobs on the hosts that the auction chose. Choices that are out of date are left out.
 pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacement]) -> Vec<WorkflowEvent> {
     let mut draft = Draft::new(state, at);
-    for &PartPlacement { request, job, host } in placements {
-        let Some((waiter, job)) = draft.live.next_waiter(request, job) else { continue };
-        let needs = waiter.needs.clone();
+    for &placement @ PartPlacement { request, host, overtakes, .. } in placements {
+        let Some((waiter, job)) = draft.live.next_waiter(placement) else { continue };
+        sometimes!("a lock passes a waiter that cannot run", overtakes);
+        let Some(needs) = waiter.needs.cloned() else {
+            if overtakes && draft.live.free_runner(state, waiter.turn) == Some(host) {
+                draft.start(request, job);
+            }
+            continue;
+        };
         if draft.binding(request, job) != Binding::Free {
             // The earlier host of its part can be used again.
             draft.make_runnable(request, job);
@@ -215,7 +238,10 @@ impl Draft<'_> {
         let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
         let waiters = firsts.chain(self.live.indexes.locks.next().filter_map(Claim::turn));
         let may_start = |turn: &Turn| {
-            self.live.waiter(*turn).is_some_and(|waiter| self.fits(waiter.needs, host))
+            self.live
+                .waiter(*turn)
+                .and_then(|waiter| waiter.needs)
+                .is_some_and(|needs| self.fits(needs, host))
                 && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
         };
         waiters.filter(may_start).min()

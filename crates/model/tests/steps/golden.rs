@@ -141,7 +141,14 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
     lines.add(&mut world, &[Table::Secret, Table::SecretKeys, Table::Event]);
     let (request, job) = (request(1), JobId(*b"0001"));
     let jobs = vec![WaitingTry { request, job, after: TryNo(2) }];
-    world.apply(Command::PlaceParts(vec![PartPlacement { request, job, host: incarnation(2, 1) }])).unwrap();
+    world
+        .apply(Command::PlaceParts(vec![PartPlacement {
+            request,
+            job,
+            host: incarnation(2, 1),
+            overtakes: false,
+        }]))
+        .unwrap();
     world.wait(600);
     world.apply(Command::FailUnmatched(FailUnmatched { jobs, since: Timestamp(1) })).unwrap();
     lines.add(&mut world, &[]);
