@@ -13,7 +13,7 @@ use crate::{
     cluster::{self, Cluster},
     command::NewCluster,
     event::Event,
-    ids::NodeId,
+    ids::{Incarnation, NodeId},
     lrp::{self, event::LrpEvent, restart},
     members, nodes,
     reply::CommandOutput,
@@ -71,6 +71,13 @@ fn end_nodes(state: &State, _: Timestamp, new: &NewCluster) -> Vec<Event> {
         }
     });
     cells.chain(restart::end_all(&state.lrps)).map(Event::Lrp).chain(ended).collect()
+}
+
+/// Whether a worker, whose assignment has this index, still runs the incarnation that a recovery has marked as
+/// leaving. It is not silent, so it would never be lost, and it takes work only in its next incarnation.
+pub fn has_left_behind(state: &State, worker: Incarnation, index: u64) -> bool {
+    state.index().saturating_sub(index) > RAISED_BY / 2
+        && state.record(worker.node).is_some_and(|record| record.incarnation == worker && record.leaving)
 }
 
 /// Ends a drain of the only member, because no other node can take its work. A held cluster keeps the drain.

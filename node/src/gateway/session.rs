@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, mem, pin::pin, sync::Arc};
 
-use capstan_model::{assignment::Assignment, ids::NodeId, sometimes};
+use capstan_model::{assignment::Assignment, ids::NodeId, new_cluster, sometimes};
 use capstan_raft_store::peer::KnownPeer;
 use tokio::{
     sync::oneshot,
@@ -195,7 +195,7 @@ impl<'a> Session<'a> {
         self.acknowledged.is_some_and(|acknowledged| match end {
             End::Wire(_) => acknowledged.elapsed() < timing.response_max(),
             End::Idle => self.idle_at().elapsed() < timing.heartbeat,
-            End::Closed(_) => false,
+            End::Closed(closure) => *closure == Closure::Lost,
         })
     }
 
@@ -276,6 +276,9 @@ impl<'a> Session<'a> {
         let me = self.hello.incarnation;
         if state.is_gone(me.node) || state.workers.get(me.node).is_some_and(|worker| worker.is_revoked) {
             return Err(End::Closed(Closure::Revoked));
+        }
+        if new_cluster::has_left_behind(&state, me, self.hello.index) {
+            return Err(End::Closed(Closure::Lost));
         }
         if servers != self.servers {
             self.wire.send(&ToWorker::Servers(servers.to_vec()));

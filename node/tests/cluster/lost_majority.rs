@@ -28,6 +28,8 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
         cluster.join(&InvitationCreate::default()).await;
     }
     cluster.voters_are(&[1, 2, 3]).await;
+    let (worker, token) = (cluster.place_worker(""), cluster.invite_workers(1).await);
+    cluster.join_worker(worker, &token).await;
     // A follower has no entries of its own, so the indexes of its log mean the same on all nodes.
     let leader = cluster.leader().await;
     let left = cluster.others(leader)[0];
@@ -94,6 +96,8 @@ async fn the_node_that_is_left_continues_after_its_operator_has_typed_the_number
     if Rounds::or(1).is_proof {
         assert!(took <= SERVES_WITHIN, "{took:?}");
     }
+    cluster.worker_is_up(worker).await;
+    user.done(&["run", "--where", "kind=worker", "--", "true"]).await;
     cluster.end().await;
 }
 

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use capstan_client::{Client, cluster::NodeDrain};
+use capstan_client::{
+    Client,
+    cluster::{MachineState, NodeDrain},
+};
 use capstan_model::{ids::NodeId, lrp::cell::cell_id};
 use tokio::time::{Instant, timeout};
 
@@ -63,7 +66,12 @@ pub(super) async fn undrain(
     let client = options.client()?;
     let node = resolve(&client, &undrain.node).await?;
     let answer = client.drain_node(node, false).await.map_err(about_node)?;
-    print(&answer, options, console, "takes work again")
+    let result = match client.machine(&node.to_string()).await.map(|machine| machine.state) {
+        Ok(MachineState::Up) => "takes work again",
+        Ok(_) => "is undrained, but not up; it takes work once it is back",
+        Err(_) => "is undrained",
+    };
+    print(&answer, options, console, result)
 }
 
 fn print(
