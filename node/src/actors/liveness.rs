@@ -16,6 +16,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{buggify, failpoint, state::State};
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 
+pub(super) use self::plan::misses_server;
 pub use self::step::StepKey;
 use self::{
     plan::{RECEIVING_MIN, Silence, plan},

@@ -28,7 +28,7 @@ use capstan_raft_store::handle::{ProposeError, ProposeOptions, View};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Tools, log_clock::LogClock, proposals};
+use super::{Tools, liveness::misses_server, log_clock::LogClock, proposals};
 
 /// The most starts of each kind that are proposed at a time.
 const BATCH: usize = 256;
@@ -114,6 +114,9 @@ impl Rounds {
         if starts.is_empty() {
             self.failing.retain(|_, (_, again)| Instant::now() < *again);
             return self.rest(&view, now).await;
+        }
+        if misses_server(state, &self.tools.cluster.heartbeats()) {
+            return PROPOSE_AGAIN;
         }
         let specs = self.tools.specs.version(state, None).await;
         let attempts =

@@ -245,7 +245,7 @@ impl State {
     }
 
     /// Whether the leader has marked the cell of a node as unreachable. That happens before the node is lost.
-    pub(super) fn is_unreachable(&self, node: NodeId) -> bool {
+    pub fn is_unreachable(&self, node: NodeId) -> bool {
         let current = self.record(node).map(|record| record.incarnation);
         self.lrps.cell_on(node).is_some_and(|cell| cell.silent && Some(cell.incarnation) == current)
     }

@@ -113,11 +113,22 @@ pub(super) fn plan(silence: &Silence<'_>, state: &State, at: Timestamp) -> Vec<L
     owners.chain(cells).collect()
 }
 
+/// Whether a server that could own a new request has not reported to this leader. After an outage of the whole
+/// cluster, State still has the dead incarnations, and a start that catches up would be lost with one of them.
+pub(in crate::actors) fn misses_server(state: &State, seen: &[SeenNode]) -> bool {
+    let mut owners =
+        state.nodes.values().filter(|record| record.is_available()).map(|record| record.incarnation);
+    owners
+        .any(|owner| !state.is_unreachable(owner.node) && !seen.iter().any(|node| node.incarnation == owner))
+}
+
 /// Whether the owner of a running try reports, so that it can stop the try. After an outage of the whole
 /// cluster, log time jumps. An owner that does not return is lost soon, which ends its tries in another way.
 fn is_owner_reporting(silence: &Silence<'_>, state: &State, expire: &Expire) -> bool {
-    let Some((job, _)) = expire.try_of else { return true };
     let Some(live) = state.requests.get(&expire.request) else { return true };
+    let Some((job, _)) = expire.try_of else {
+        return live.starts_at().is_none() || !misses_server(state, silence.seen);
+    };
     let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };
     live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
 }
@@ -208,6 +219,17 @@ mod tests {
             commit(&mut state, index, step.into_command(0));
         }
         state
+    }
+
+    #[test]
+    fn after_an_outage_starts_wait_until_each_server_is_back_or_lost() {
+        let mut state = joined();
+        let back = [seen(1, 2), seen(2, 2)];
+        for (index, step) in (10..).zip(plan(&old_leader(&back), &state, Timestamp::ZERO)) {
+            assert!(misses_server(&state, &back), "before {step:?}");
+            commit(&mut state, index, step.into_command(0));
+        }
+        assert!(!misses_server(&state, &back));
     }
 
     #[test]
