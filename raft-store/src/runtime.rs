@@ -9,12 +9,13 @@ use std::{
     convert::Infallible,
     fmt,
     future::Future,
-    io, thread,
+    io, panic, thread,
     time::Duration,
 };
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
 use rand::{Rng, SeedableRng, TryRng, rngs::SmallRng};
+use tokio::sync::Semaphore;
 pub use tokio::task::JoinHandle;
 
 pub(crate) use self::limit::ends_by_itself;
@@ -25,6 +26,9 @@ mod limit;
 /// With this nice value, a thread gets about a quarter of a busy core. With a higher one, backups took longer
 /// and cost more writes.
 const PATIENT_NICE: i32 = 5;
+
+/// The turns of [`compute`]. Each may take a core, and tens of megabytes.
+static COMPUTATIONS: Semaphore = Semaphore::const_new(2);
 
 thread_local! {
     /// The simulated node that is being polled; 0 outside the simulator.
@@ -84,6 +88,26 @@ where
     } else {
         tokio::task::yield_now().await;
         Ok(work())
+    }
+}
+
+/// As [`spawn_blocking`], for work whose cost users choose, such as expressions. Few run at a time, in order. A panic
+/// continues in the caller.
+pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    if current() != 0 {
+        tokio::task::yield_now().await;
+        return work();
+    }
+    let turn = COMPUTATIONS.acquire().await;
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    match done.await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops the caller.
+        Err(_) => std::future::pending().await,
     }
 }
 

@@ -10,7 +10,10 @@ use capstan_model::{
     triggers::{Cause, Fire, Trigger, TriggerCommand, request_type},
     workflow::graph::BuildError,
 };
-use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions, View};
+use capstan_raft_store::{
+    handle::{Committed, Consistency, ProposeOptions, View},
+    runtime,
+};
 use http::StatusCode;
 use tokio::time::Instant;
 
@@ -92,7 +95,8 @@ pub(super) async fn fire(
             .specs
             .trigger(trigger)
             .ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
-        let args = spec.args.render_fields(scope).map_err(|reason| {
+        let (args, scope) = (spec.args.clone(), scope.clone());
+        let args = runtime::compute(move || args.render_fields(&scope)).await.map_err(|reason| {
             InputError::from(BuildError::Invalid(format!("trigger {trigger}: {reason}")))
         })?;
         let built =

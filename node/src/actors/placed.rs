@@ -27,7 +27,7 @@ pub(super) struct Placed {
 impl Placed {
     pub(super) fn new(host: HostTools) -> Self {
         let known = Rc::<RefCell<Arc<Assignment>>>::default();
-        let tools = Rc::new(TryTools { host, source: Source::Host(Rc::clone(&known)) });
+        let tools = Rc::new(TryTools::new(host, Source::Host(Rc::clone(&known))));
         Self { tools, known, sequences: BTreeMap::new() }
     }
 

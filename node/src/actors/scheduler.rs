@@ -24,7 +24,10 @@ use capstan_model::{
         json::JsonText,
     },
 };
-use capstan_raft_store::handle::{ProposeError, ProposeOptions, View};
+use capstan_raft_store::{
+    handle::{ProposeError, ProposeOptions, View},
+    runtime,
+};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -237,7 +240,9 @@ impl Rounds {
         let trigger =
             specs.trigger(name).ok_or_else(|| ("the specs no longer have the trigger".to_owned(), true))?;
         let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();
-        let args = trigger.args.render_fields(&scope).map_err(|reason| (reason, false))?;
+        let args = trigger.args.clone();
+        let args =
+            runtime::compute(move || args.render_fields(&scope)).await.map_err(|reason| (reason, false))?;
         let Tools { jobs, entropy, clock, .. } = &self.tools;
         let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), state);
         let built = timeout(BUILD_MAX, built)

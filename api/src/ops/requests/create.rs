@@ -21,6 +21,7 @@ use capstan_model::{
 use capstan_raft_store::{
     handle::{CLIENT_DEADLINE, Committed, ProposeError, ProposeOptions},
     ports::{Clock, Entropy},
+    runtime,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -162,15 +163,20 @@ pub async fn build(
     (kind, args): (&str, &JsonMap),
     state: &State,
 ) -> Result<Built, BuildError> {
-    let entropy = Arc::clone(entropy);
-    let mut builder = Builder::new(specs, kind, args, move || draw_job_id(&*entropy)).with_machines(state);
+    // Each step of their builder evaluates expressions. The other builder takes many small steps.
+    let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
+    let (entropy, kind, args) = (Arc::clone(entropy), kind.to_owned(), args.clone());
+    let begin = move || Builder::new(specs, &kind, &args, move || draw_job_id(&*entropy));
+    let mut builder = if has_steps { runtime::compute(begin).await } else { begin() }.with_machines(state);
     if state.allows(versions::MEMBERS) {
         builder = builder.with_outline();
     }
     let mut created = Vec::new();
     loop {
-        match builder.step(std::mem::take(&mut created)) {
-            BuildProgress::Need(calls) => created = job_types.create(calls).await,
+        let step = move || (builder.step(created), builder);
+        let (progress, advanced) = if has_steps { runtime::compute(step).await } else { step() };
+        match progress {
+            BuildProgress::Need(calls) => (builder, created) = (advanced, job_types.create(calls).await),
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(refusal) => return Err(refusal),
         }

@@ -6,7 +6,10 @@ use capstan_types::Image;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Action, Expression, Scope, Step, Template, Work, request_outputs, work::sleep_args};
+use super::{
+    Action, Expression, Scope, Step, Template, Work, expression::budget::Budget, request_outputs,
+    work::sleep_args,
+};
 use crate::{
     ids::RequestId,
     secrets::SecretRefs,
@@ -24,8 +27,8 @@ const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 2;
 pub struct StepRun {
     /// With the defaults in its environment, and without the options that apply follows.
     pub step: Step,
-    /// Whether its `if` is false, or why that has no boolean value.
-    pub skipped: Result<bool, String>,
+    /// Whether its `if` is false, or why that has no boolean value. An `if` that is left to the machine stays in `step`.
+    pub(super) skipped: Result<bool, String>,
     pub(super) scope: Scope,
     pub(super) files: BTreeMap<Arc<str>, Arc<str>>,
     pub(super) workspace: Option<RequestId>,
@@ -66,6 +69,23 @@ pub(crate) fn check_network(name: &str) -> Result<(), String> {
 }
 
 impl StepRun {
+    /// # Errors
+    /// Its `if` has no boolean value.
+    pub fn is_skipped(&self) -> Result<bool, String> {
+        match &self.step.condition {
+            Some(condition) => Ok(!condition.holds(&self.scope)?),
+            None => self.skipped.clone(),
+        }
+    }
+
+    /// Evaluates a copy; `None` if that takes more than a moment.
+    pub fn if_quick<T>(&self, evaluate: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let mut run = self.clone();
+        run.scope.budget = Budget::quick();
+        let result = evaluate(&mut run);
+        run.scope.budget.has_sufficed().then_some(result)
+    }
+
     /// The secrets that it needs. Defaults do not count for steps that run no process of the user.
     pub fn secret_refs(&self) -> Option<&SecretRefs> {
         let has_none = match &self.step.action {
@@ -98,9 +118,11 @@ impl StepRun {
     ///
     /// # Errors
     /// An expression fails. Another try would fail in the same way.
-    pub fn work(&self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
-        // A copy has a new budget.
-        let scope = &self.scope.clone();
+    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+        if matches!(self.step.action, Action::Job { .. }) {
+            self.scope.others.insert("secrets".into(), (&json!(secrets)).into());
+        }
+        let scope = &self.scope;
         match &self.step.action {
             Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run(scope)?)),
             Action::Program(words) => {
@@ -109,12 +131,10 @@ impl StepRun {
             }
             Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
             action @ Action::Job { job_type, args } => {
-                let mut scope = scope.clone();
-                scope.others.insert("secrets".into(), (&json!(secrets)).into());
-                let args = args.render_args(job_type, &scope)?;
+                let args = args.render_args(job_type, scope)?;
                 Ok(Work::Job(
                     args,
-                    if action.has_process() { self.process(&scope)? } else { Process::default() },
+                    if action.has_process() { self.process(scope)? } else { Process::default() },
                 ))
             }
             Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepRun,
-    Template, Workspace, placement, request_outputs,
+    Template, Workspace, expression::budget::Budget, placement, request_outputs,
 };
 use crate::{
     ids::RequestId,
@@ -133,18 +133,33 @@ impl<'a> StepTry<'a> {
 
     /// Cuts a step that starts no child out of its request.
     pub fn into_run(self) -> StepRun {
-        let skipped = self.is_skipped();
+        let (skipped, condition) = match self.decide_early() {
+            Some(skipped) => (skipped, None),
+            None => (Ok(false), self.step.condition.clone()),
+        };
         let has_process = self.step.action.has_process() && skipped == Ok(false);
         let workspace = self.workspace().filter(|_| has_process);
         let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
         let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
         let Step { name, action, outputs, .. } = self.step.clone();
-        let mut step = Step { outputs, environment: self.environment, ..Step::new(name, action) };
+        let mut step = Step { condition, outputs, environment: self.environment, ..Step::new(name, action) };
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
         let scope = self.scope.read_by(&step, has_process);
         StepRun { step, skipped, scope, files, workspace }
+    }
+
+    /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
+    /// must be quick, so servers decide when they start the try, and so do workers if the `if` is expensive.
+    fn decide_early(&self) -> Option<Result<bool, String>> {
+        let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
+        let Some(condition) = self.step.condition.as_ref().filter(|_| worker.newest >= versions::V5) else {
+            return Some(self.is_skipped());
+        };
+        let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
+        let skipped = condition.holds(&scope).map(|holds| !holds).map_err(String::from);
+        scope.budget.has_sufficed().then_some(skipped)
     }
 
     fn alone(&self) -> Result<Work, String> {

@@ -40,8 +40,7 @@ pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepare
             state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
         // A request may always have one child. So it continues, however full the state is.
         if !state.is_full() || state.requests.children(id.request).next().is_none() {
-            let step = StepTry::of(state, running.live, running.place)?;
-            return Some(Delegation { tools, view: &view, running, permit }.run(step).await);
+            return Some(Delegation { tools, view: &view, running, permit }.run().await);
         }
         drop(permit);
         drop(view);
@@ -57,16 +56,23 @@ struct Delegation<'a> {
 }
 
 impl Delegation<'_> {
-    async fn run(self, step: StepTry<'_>) -> Result<Prepared, Obstacle> {
-        if step.is_skipped()? {
-            return Ok(Prepared::skipped(self.tools.clock.wall()));
-        }
-        let timeout = step.step.timeout.clone();
-        match step.work(&Default::default())? {
+    async fn run(self) -> Result<Prepared, Obstacle> {
+        let (view, RunningTry { id, live, place, .. }) = (self.view.clone(), self.running);
+        let work = runtime::compute(move || {
+            let step = view
+                .state()
+                .requests
+                .get(&id.request)
+                .and_then(|live| StepTry::of(view.state(), live, place));
+            let step = step.expect("only a step of a live request has a child");
+            if step.is_skipped()? { Ok(None) } else { step.work(&Default::default()).map(Some) }
+        });
+        let Some(work) = work.await? else { return Ok(Prepared::skipped(self.tools.clock.wall())) };
+        match work {
             Work::Child(built) => self.child(*built).await,
             Work::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
-                built.limit_time(timeout);
+                built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await
             }
             Work::Run(..) | Work::Job(..) => unreachable!("the job type of the step starts a child"),

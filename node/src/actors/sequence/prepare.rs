@@ -17,6 +17,7 @@ use capstan_model::{
         json::{JsonMap, JsonText},
     },
 };
+use capstan_raft_store::runtime;
 use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, sleep},
@@ -24,7 +25,6 @@ use tokio::{
 
 use super::{TRY_AGAIN, TryTools, child};
 use crate::{
-    actors::host::HostTools,
     executor::{Outcome, StartSpec, TryKey},
     jobs::{JobType, Run, RunInput, container},
     launch::{JobLaunch, SecretValues, StepOutputs},
@@ -64,7 +64,7 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>)
     }
     let (began, began_at) = (Instant::now(), tools.host.clock.wall());
     let outcome = loop {
-        let preparation = Preparation { tools: &tools.host, key: TryKey::from(&id), job: &job };
+        let preparation = Preparation { tools, key: TryKey::from(&id), job: &job };
         let prepared = match &job.input {
             JobInput::Job { bytes, data, args, secrets } => {
                 preparation.job(bytes, data, args, secrets.as_deref()).await
@@ -102,15 +102,15 @@ async fn accept(tools: &TryTools, id @ TryId { request, job, try_no, epoch, .. }
 }
 
 struct Preparation<'a> {
-    tools: &'a HostTools,
+    tools: &'a TryTools,
     key: TryKey,
     job: &'a GivenJob,
 }
 
 impl Preparation<'_> {
     async fn step(&self, run: &StepRun) -> Result<Prepared, Obstacle> {
-        if run.skipped.clone()? {
-            return Ok(Prepared::skipped(self.tools.clock.wall()));
+        if self.evaluate(run, |run| run.is_skipped()).await? {
+            return Ok(Prepared::skipped(self.tools.host.clock.wall()));
         }
         let mut launch = self.reveal().await?;
         launch.step = Some(StepOutputs {
@@ -118,20 +118,36 @@ impl Preparation<'_> {
             names: run.step.outputs.iter().filter(|name| &***name != STATE).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
-        let (run, process) =
-            match run.work(&launch.secrets.variables).map_err(|reason| launch.masks().text(&reason))? {
-                Work::Run(words, process) => (self.program(words), process),
-                Work::Job(args, process) if self.job_type().needs_images() => {
-                    let (words, Process { image, .. }) = container::work(&args)?;
-                    (self.program(words), Process { image, ..process })
-                }
-                // A step gets the outputs of others only through expressions, not as job data.
-                Work::Job(args, process) => {
-                    (self.run(self.create(args, &launch).await?, Arc::default()), process)
-                }
-                Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
-            };
+        let secrets = launch.secrets.variables.clone();
+        let work = self.evaluate(run, move |run| run.work(&secrets)).await;
+        let (run, process) = match work.map_err(|reason| launch.masks().text(&reason))? {
+            Work::Run(words, process) => (self.program(words), process),
+            Work::Job(args, process) if self.job_type().needs_images() => {
+                let (words, Process { image, .. }) = container::work(&args)?;
+                (self.program(words), Process { image, ..process })
+            }
+            // A step gets the outputs of others only through expressions, not as job data.
+            Work::Job(args, process) => {
+                (self.run(self.create(args, &launch).await?, Arc::default()), process)
+            }
+            Work::Child(_) | Work::Request { .. } => unreachable!("the work of a `StepRun` is no child"),
+        };
         self.surround(run, launch, process).await
+    }
+
+    /// Keeps expensive expressions off the thread of the actors. They wait for each other, and delay no other work.
+    async fn evaluate<T: Send + 'static>(
+        &self,
+        run: &StepRun,
+        part: impl Fn(&mut StepRun) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        if let Some(result) = run.if_quick(&part) {
+            return result;
+        }
+        let _turn = self.tools.evaluating.lock().await;
+        self.tools.snapshot().job(self.tools.id(self.key)).ok_or("the try has ended")?;
+        let mut run = run.clone();
+        runtime::compute(move || part(&mut run)).await
     }
 
     fn program(&self, words: Vec<String>) -> Run {
@@ -179,7 +195,7 @@ impl Preparation<'_> {
 
     async fn reveal(&self) -> Result<JobLaunch, Obstacle> {
         let Some(refs) = self.job.secret_refs() else { return Ok(JobLaunch::default()) };
-        let reveal = async |name: &SecretName| match self.tools.link.secret(name.clone()).await {
+        let reveal = async |name: &SecretName| match self.tools.host.link.secret(name.clone()).await {
             Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Passing(error.to_string())),
             revealed => revealed.map_err(|error| Obstacle::Lasting(error.to_string())),
         };
@@ -216,10 +232,12 @@ impl Preparation<'_> {
             return Err(Obstacle::Lasting("a variable or an argument contains the character NUL".to_owned()));
         }
         let workspace = match workspace {
-            Some(request) => Some(self.tools.executor.workspace(request).await.map_err(Obstacle::Passing)?),
+            Some(request) => {
+                Some(self.tools.host.executor.workspace(request).await.map_err(Obstacle::Passing)?)
+            }
             None => None,
         };
-        let container = match (image, self.tools.jobs.containers()) {
+        let container = match (image, self.tools.host.jobs.containers()) {
             (Some(image), Some(containers)) => {
                 if image.network.is_some() {
                     containers.refresh_networks().await;
@@ -236,7 +254,7 @@ impl Preparation<'_> {
     }
 
     fn job_type(&self) -> &Arc<dyn JobType> {
-        self.tools.jobs.get(&self.job.job_type).expect("the actor has found the type")
+        self.tools.host.jobs.get(&self.job.job_type).expect("the actor has found the type")
     }
 }
 

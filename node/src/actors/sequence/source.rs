@@ -8,7 +8,7 @@ use capstan_model::{
     workflow::{command::TryId, output::STREAM_BYTES_MAX},
 };
 use capstan_raft_store::handle::View;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::{
     actors::{Tools, host::HostTools},
@@ -20,6 +20,8 @@ use crate::{
 pub(in crate::actors) struct TryTools {
     pub(in crate::actors) host: HostTools,
     pub(in crate::actors) source: Source,
+    /// Held while the expensive expressions of a step are evaluated.
+    pub(super) evaluating: Mutex<()>,
 }
 
 pub(in crate::actors) enum Source {
@@ -45,6 +47,10 @@ pub(super) struct Wanted {
 }
 
 impl TryTools {
+    pub(in crate::actors) fn new(host: HostTools, source: Source) -> Self {
+        Self { host, source, evaluating: Mutex::new(()) }
+    }
+
     /// Only an owner has retries and children.
     pub(super) fn owner(&self) -> Option<&Tools> {
         match &self.source {

@@ -7,6 +7,8 @@ use super::Fault;
 
 /// The sum of the intermediate values of all expressions that one scope evaluates.
 const WORK_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The work that may run on a thread of the runtime.
+const QUICK_BYTES: usize = 64 * 1024;
 /// The size of a value without its text and its elements.
 pub(super) const ELEMENT_BYTES: usize = 32;
 
@@ -22,6 +24,15 @@ impl Budget {
             )));
         }
         Ok(())
+    }
+
+    /// A budget that lasts only for a moment.
+    pub(in crate::steps) fn quick() -> Self {
+        Self((WORK_BYTES_MAX - QUICK_BYTES).into())
+    }
+
+    pub(in crate::steps) fn has_sufficed(&self) -> bool {
+        self.0.load(Relaxed) <= WORK_BYTES_MAX
     }
 
     /// Whether further steps should evaluate their expressions later, each with a budget of its own.

@@ -1,7 +1,7 @@
 //! The expressions in `${{ … }}`. They have minijinja's syntax, and rules of their own for types, missing values and
 //! bounds (`docs/design/adr/0045-expressions-have-their-own-evaluator.md`).
 
-mod budget;
+pub(super) mod budget;
 mod compare;
 mod evaluate;
 mod filters;
