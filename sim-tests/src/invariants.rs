@@ -134,6 +134,10 @@ pub(crate) fn of_new_cluster() -> Vec<Box<dyn Invariant>> {
         Box::<kept_units_continue::KeptUnitsContinue>::default(),
         Box::<updates_end::UpdatesEnd>::default(),
         Box::<held_runs_nothing::HeldRunsNothing>::default(),
+        Box::<children_follow_parents::ChildrenFollowParents>::default(),
+        Box::<finally_runs_once::FinallyRunsOnce>::default(),
+        Box::<locks_are_fair::LocksAreFair>::default(),
+        Box::<locks_exclude::LocksExclude>::default(),
     ];
     of_nodes.into_iter().chain(of_log()).collect()
 }

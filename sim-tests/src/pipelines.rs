@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use crate::{
     calls::{Answer, Bearer, Call, Calls},
-    lock_load,
-    requests::specs,
-    secret_load, steps_load, trigger_load,
+    lock_load, secret_load,
+    specs_load::marked,
+    steps_load, trigger_load,
     worker_load::WorkerLoad,
     world::World,
 };
@@ -23,6 +23,8 @@ use crate::{
 const LIVE_MAX: usize = 30;
 /// The pause between two attempts to set up the cluster, or to settle it.
 pub(crate) const AGAIN: Duration = Duration::from_millis(300);
+/// The mark of the pushed specs. The clients of tokens start a marked request.
+const MARK: &str = "of-pipelines";
 
 /// The number of clients of each load.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -92,6 +94,11 @@ pub(crate) struct PipelineClient {
 }
 
 impl Pipelines {
+    /// Without clients of its own, for the calls at the end of a run.
+    pub(crate) fn idle(world: World) -> Self {
+        Self::new(world, PipelineLoad::default(), WorkerLoad::default(), 0)
+    }
+
     pub(crate) fn new(world: World, load: PipelineLoad, workers: WorkerLoad, specs_seed: u64) -> Self {
         let calls =
             Calls::new(Arc::clone(&world.machines.net), Arc::clone(&world.machines.oracle), "pipelines");
@@ -102,7 +109,7 @@ impl Pipelines {
     pub(crate) async fn run(self, seed: u64) {
         sometimes!("a run has pipelines");
         let mut first = self.client(seed);
-        while first.state().specs.current().is_none() && !self.is_closed.get() {
+        while !has_specs(&first.state()) && !self.is_closed.get() {
             tokio::time::sleep(AGAIN).await;
             if self.load.triggers > 0 {
                 trigger_load::set_up(&mut first).await;
@@ -147,7 +154,10 @@ impl PipelineClient {
     /// Pushes the specs of the run, and those of its loads.
     pub(crate) async fn push(&mut self) {
         let Pipelines { load, workers, specs_seed, .. } = &self.shared;
-        let mut files = specs::files(*specs_seed).to_vec();
+        let mut files = marked::files(*specs_seed, MARK)
+            .into_iter()
+            .map(|file| (file.path.to_string(), file.text.to_string()))
+            .collect::<Vec<_>>();
         files.extend(workers.specs());
         files.extend((load.steps > 0).then(|| steps_load::files(*specs_seed)).into_iter().flatten());
         files.extend((load.locks > 0).then(lock_load::files).into_iter().flatten());
@@ -223,6 +233,14 @@ impl PipelineClient {
         secret_load::check_response(self.shared.calls.oracle(), &response);
         Some(response)
     }
+}
+
+/// Whether the cluster has the pushed specs, and not only those of its first node.
+fn has_specs(state: &State) -> bool {
+    state
+        .specs
+        .current()
+        .is_some_and(|version| state.specs.files(version).any(|(_, text)| text.contains(MARK)))
 }
 
 /// The id of the request that a call has created.

@@ -24,8 +24,10 @@ use crate::{
     members_load::{self, LEARNER_ODDS, MembersLoad},
     net::Opened,
     oracle::{Oracle, Violation},
+    pipelines::Pipelines,
     requests::control,
     run::settle,
+    trigger_load,
     world::{Machine, World},
 };
 
@@ -91,6 +93,13 @@ pub(super) async fn live(
     let witnessed = Arc::clone(&seen);
     witness::set_witness(Some(Box::new(move |node, step| witnessed.stepped(node, step))));
     let life = NewLife { world, calls, elections: old.elections };
+    // The operator has kept the keys of the secrets.
+    let old_machines = &old.world.machines;
+    for key in old_machines.net.nodes().flat_map(|node| old_machines.machine(node).keys().clone()) {
+        let mut keys = machine.keys();
+        keys.retain(|known| known.id() != key.id());
+        keys.push(key);
+    }
     life.world.add(node, machine);
     if let Err((invariant, found)) = life.run(old, is_held, rng).await {
         seen.violated(invariant, found);
@@ -137,6 +146,7 @@ impl NewLife {
         self.forgets_events(old).await?;
         cleaning.spawn_local(lrps::cleaner::clean(self.world.clone()));
         cleaning.spawn_local(control::cleaner::clean(self.world.clone()));
+        trigger_load::settle(&mut Pipelines::idle(self.world.clone()).client(rng.random())).await;
         settle(&self.world).await;
         sometimes!("a new cluster completes the work of the old one");
         Ok(())

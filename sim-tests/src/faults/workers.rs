@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use capstan_model::{assignment::Assignment, ids::NodeId, sometimes};
+use capstan_node::worker::connection::WorkerLink;
 use capstan_raft_store::{peer::Channel, timing::WorkerTiming};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,8 @@ pub enum WorkerFault {
     Copied(u64),
     /// No worker reaches any server for this many milliseconds.
     AllWorkersApart(u64),
+    /// A worker raises its alarm for this many milliseconds, as it does for a full disk.
+    Alarm(u64, u64),
 }
 
 pub(super) const KINDS: &[Kind] = &[
@@ -56,6 +59,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new(|draw| Fault::Worker(WorkerFault::BreaksAfterCommit(number(draw)))),
     Kind::new(|draw| Fault::Worker(WorkerFault::Copied(number(draw)))),
     Kind::new(|draw| Fault::Worker(WorkerFault::AllWorkersApart(draw.log_uniform(1e3, 2e4) as u64))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::Alarm(number(draw), draw.log_uniform(5e3, 2e4) as u64))),
 ];
 
 /// The places that a worker passes.
@@ -133,10 +137,30 @@ impl WorkerFault {
                 let patience = timing.connection_idle_max() * 4;
                 let _ = timeout(patience, strike.world.run_copy(chosen(which))).await;
             }
+            Self::Alarm(which, ms) => {
+                let _alarm = machines.link(chosen(which)).map(RaisedAlarm::of);
+                tokio::time::sleep(Duration::from_millis(ms)).await;
+            }
             Self::AllWorkersApart(ms) => {
                 strike.under(apart(&workers, &servers), Duration::from_millis(ms)).await;
             }
         }
+    }
+}
+
+/// Ends with its fault, also if the healing cuts that short.
+struct RaisedAlarm(WorkerLink);
+
+impl RaisedAlarm {
+    fn of(link: WorkerLink) -> Self {
+        link.set_alarm(true);
+        Self(link)
+    }
+}
+
+impl Drop for RaisedAlarm {
+    fn drop(&mut self) {
+        self.0.set_alarm(false);
     }
 }
 

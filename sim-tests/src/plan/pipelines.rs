@@ -2,9 +2,10 @@
 
 use std::{ops::Range, time::Duration};
 
+use capstan_model::versions::BUDGETS;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
-use super::{Plan, WORKER_SEEDS, narrow, swarm};
+use super::{Heal, Plan, WORKER_SEEDS, narrow, swarm};
 use crate::{
     auth_load::AuthLoad,
     backup_load::BackupLoad,
@@ -27,8 +28,9 @@ pub(super) fn has_pipelines(seed: u64) -> bool {
     PIPELINE_SEEDS.contains(&seed) || seed >= WORKER_SEEDS.end && seed.is_multiple_of(EVERY)
 }
 
-/// Half of the plans are narrow. The others add pipelines to a plan that combines everything, except the loads
-/// that need their own specs, tokens, old binaries or new clusters.
+/// Half of the plans are narrow. The others add pipelines to a plan that combines everything but pushes of
+/// other specs. A third of all require tokens. Unless the members change, a third of those with faults begin with
+/// the previous release, and another third end with new clusters.
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ PIPELINES);
     let is_narrow = rng.random_bool(0.5);
@@ -46,14 +48,26 @@ pub(super) fn draw(seed: u64) -> Plan {
         );
         schedule.sort_by_key(|planned| planned.at);
     }
+    let (mut versions, mut backups) = (VersionsLoad::default(), BackupLoad::default());
+    match seed % 3 {
+        _ if schedule.is_empty() || plan.members.is_on() => {}
+        0 if plan.nodes > 1 => {
+            versions = VersionsLoad { old_version: BUDGETS, ..VersionsLoad::draw_some(&mut rng, plan.nodes) }
+        }
+        1 => backups = BackupLoad::draw_some(&mut rng),
+        _ => {}
+    }
+    let auth = AuthLoad { clients: rng.random_ratio(1, 3).into(), think_max: Duration::from_secs(1) };
     Plan {
+        // A node with an old binary may not belong to the healed majority.
+        heal: if versions.is_on() { Heal::All } else { plan.heal },
         safety,
         pipelines,
         schedule,
-        auth: AuthLoad::default(),
-        specs: SpecLoad::default(),
-        versions: VersionsLoad::default(),
-        backups: BackupLoad::default(),
+        specs: SpecLoad { is_seeded: auth.clients > 0, ..SpecLoad::default() },
+        auth,
+        versions,
+        backups,
         ..plan
     }
 }

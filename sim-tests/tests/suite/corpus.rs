@@ -1,5 +1,7 @@
 //! Plans that once failed, and runs without faults.
 
+use std::ops::RangeInclusive;
+
 use capstan_sim_tests::{
     backup_load::BackupLoad,
     corpus,
@@ -25,7 +27,16 @@ fn plans_that_once_failed_pass() {
 
 #[test]
 fn without_faults_every_outcome_is_known_and_one_node_leads() {
-    for seed in 1..=8 {
+    run_without_faults(1..=4);
+}
+
+#[test]
+fn without_faults_that_holds_for_further_seeds() {
+    run_without_faults(5..=8);
+}
+
+fn run_without_faults(seeds: RangeInclusive<u64>) {
+    for seed in seeds {
         let plan = Plan {
             schedule: Vec::new(),
             heal: Heal::All,
