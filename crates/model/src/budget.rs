@@ -20,6 +20,7 @@ use crate::{
     state::State,
     task::command::TaskCommand,
     triggers::TriggerCommand,
+    versions,
     volumes::VolumeCommand,
     workers::WorkersCommand,
 };
@@ -32,6 +33,8 @@ const RESERVED_BYTES: u64 = 384 * MIB;
 const SHARE: u64 = 4;
 /// The budget of the smallest node.
 const BUDGET_BYTES_MIN: u64 = 16 * MIB;
+/// So much job data fits even into a full State, since a job takes about as much by itself.
+const SMALL_DATA_BYTES: usize = 1024;
 /// The memory of a row in the maps and indexes of State, beside its content.
 const ROW_BYTES: u64 = 200;
 /// The memory of one field of a decoded row: a pointer, a length, and the header of an allocation.
@@ -207,6 +210,20 @@ pub(crate) fn admit(
     sometimes!("a full state refuses a command");
     let largest = usage.largest().into_iter().filter(|(_, bytes)| *bytes >= budget.bytes / 20).take(3);
     Err(Rejection::StateFull(Overrun { budget, largest: largest.collect() }))
+}
+
+impl State {
+    /// Whether a request may have further children at a time. The last quarter of the budget is left to other work.
+    pub fn has_room_for_children(&self) -> bool {
+        self.budget().is_none_or(|budget| self.usage.total() < budget.bytes / 4 * 3)
+    }
+
+    /// Accepted work may exceed the budget by a quarter. New rows count twice, because apply holds them as bytes too.
+    pub(crate) fn admit_job_data(&self, bytes: usize) -> Result<(), Budget> {
+        let budget = self.budget().filter(|_| bytes > SMALL_DATA_BYTES && self.allows(versions::V5));
+        let is_exceeded = |budget: &Budget| (self.usage.total() + 2 * bytes as u64) / 5 * 4 > budget.bytes;
+        budget.filter(is_exceeded).map_or(Ok(()), Err)
+    }
 }
 
 /// Whether a user's command adds to State. Work that was accepted continues, so reports of nodes never count.

@@ -201,11 +201,6 @@ impl State {
         self.usage
     }
 
-    /// Whether it has reached its budget.
-    pub fn is_full(&self) -> bool {
-        self.budget().is_some_and(|budget| self.usage.total() >= budget.bytes)
-    }
-
     /// The smallest budget that a server has reported; `None` before the first report. A lost node counts,
     /// because it may return.
     pub fn budget(&self) -> Option<Budget> {

@@ -3,6 +3,7 @@
 mod cascades;
 mod golden;
 mod interpreter;
+mod large_outputs;
 mod locks;
 mod parts;
 mod runner;

@@ -18,14 +18,16 @@ use crate::{
         chain::JobPlace,
         command::RequestArg,
         graph::Built,
-        job::is_child,
-        json::{JsonMap, JsonText},
+        job::{Job, is_child},
+        json::{self, JsonMap, JsonText},
         request::LiveRequest,
     },
 };
 
 /// The variable with the id of the request that users see.
 pub const REQUEST_ID: &str = "CAPSTAN_REQUEST_ID";
+/// The most outputs that one step reads. They travel to its machine.
+const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// A step whose turn has come.
 pub struct StepTry<'a> {
@@ -133,7 +135,7 @@ impl<'a> StepTry<'a> {
 
     /// Cuts a step that starts no child out of its request.
     pub fn into_run(self) -> StepRun {
-        let (skipped, condition) = match self.decide_early() {
+        let (mut skipped, condition) = match self.decide_early() {
             Some(skipped) => (skipped, None),
             None => (Ok(false), self.step.condition.clone()),
         };
@@ -146,7 +148,13 @@ impl<'a> StepTry<'a> {
         if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
-        let scope = self.scope.read_by(&step, has_process);
+        let mut scope = self.scope.read_by(&step, has_process);
+        if json::size(&scope.outputs) > READ_BYTES_MAX {
+            (scope, step.condition) = Default::default();
+            skipped = Err(format!(
+                "it reads more than {READ_BYTES_MAX} bytes of outputs; pass files in a workspace"
+            ));
+        }
         StepRun { step, skipped, scope, files, workspace }
     }
 
@@ -234,7 +242,15 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
         live.terms.parent.filter(|_| live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
     let around = parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
     let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
-    outputs.extend(live.job_at(job).data.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let mut add =
+        |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let is_item = live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, Shape::Each { .. }));
+    if live.terms.data_stays && !is_item {
+        // The linter lets a step read only those that have ended before it.
+        live.jobs().take(job.0 as usize).for_each(|(_, earlier)| add(earlier));
+    } else {
+        add(live.job_at(job));
+    }
     outputs
 }
 

@@ -197,8 +197,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
         draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
     }
     draft.record(WorkflowEvent::FamilyGrew { request: parent.root, jobs });
-    draft.record(WorkflowEvent::RequestCreated { request, terms, data: data.clone(), at });
-    draft.admit_kept(create.id);
+    draft.create(request, terms, data.clone());
     if live.progress.stopped_at.is_some() || live.closes(job) {
         sometimes!("a child starts after a stop of its parent");
         draft.stop(create.id, false);

@@ -9,13 +9,14 @@ use std::{collections::VecDeque, sync::Arc};
 use super::{
     LiveRequests,
     chain::{JobPlace, JobSpec},
-    command::{TryEnd, TryReport},
+    command::{CreateRequest, TryEnd, TryReport},
     event::{AfterTry, EndedTry, WorkflowEvent},
     indexes::Turn,
     job::{Job, Phase, is_noop, takes_slot},
     ownership,
     request::{LiveRequest, RequestState},
     retry::{self, Cause},
+    terms::{JobData, Terms},
 };
 use crate::{
     ids::{Incarnation, JobId, RequestId, TryNo},
@@ -92,6 +93,16 @@ impl<'a> Draft<'a> {
         self.request(request).chain().place(job).expect("indexes name jobs of their request's chain")
     }
 
+    /// Stores a new request, without an owner.
+    pub(super) fn create(&mut self, request: Arc<CreateRequest>, mut terms: Arc<Terms>, data: Arc<JobData>) {
+        if terms.frame.is_some() && self.machines.allows(versions::V5) {
+            Arc::make_mut(&mut terms).data_stays = true;
+        }
+        let id = request.id;
+        self.record(WorkflowEvent::RequestCreated { request, terms, data, at: self.at });
+        self.admit_kept(id);
+    }
+
     /// Gives the request an owner, and starts the jobs that become runnable.
     pub(super) fn own(&mut self, request: RequestId, owner: Incarnation) {
         self.record(WorkflowEvent::RequestOwned { request, owner, at: self.at });
@@ -104,7 +115,7 @@ impl<'a> Draft<'a> {
     pub(super) fn end_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo, ended: EndOfTry) {
         let EndOfTry { mut report, cause } = ended;
         let live = self.request(request);
-        retry::bound_data(live, job, &mut report);
+        retry::bound_data(self.machines, live, job, &mut report);
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
         let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));

@@ -69,9 +69,7 @@ fn create_with(
     check_unused(state, create.id)?;
     spec_store::require_current(state, create.specs)?;
     let mut draft = Draft::new(state, at);
-    let (request, terms, data) = (create.clone(), terms.clone(), data.clone());
-    draft.record(WorkflowEvent::RequestCreated { request, terms, data, at });
-    draft.admit_kept(create.id);
+    draft.create(create.clone(), terms.clone(), data.clone());
     draft.begin(create.id);
     draft.hand_out_locks();
     let running = draft.live.get(&create.id).is_none_or(|live| live.progress.owner.is_some());

@@ -21,7 +21,7 @@ impl LiveRequest {
         self.take_data(data);
         for place in &retry_of.kept {
             self.complete_kept(*place);
-            let passed_on = self.jobs[place.at()].data.clone();
+            let passed_on = self.passed_on(*place);
             for next in &chain.job(*place).successors {
                 self.jobs[next.at()].parents_left -= 1;
                 self.pass_on(*next, &passed_on, data);

@@ -357,7 +357,7 @@ impl LiveRequests {
         }
         if matches!(then, AfterTry::Complete) {
             // A reference to the request itself would make each change of it copy a part of its jobs.
-            let (created, data) = (live.created.clone(), live.job_at(*place).data.clone());
+            let (created, data) = (live.created.clone(), live.passed_on(*place));
             for successor in &created.chain.job(*place).successors {
                 self.change_job(*request, *successor, |job, _| job.follow_parent(&data));
             }

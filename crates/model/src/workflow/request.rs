@@ -11,6 +11,7 @@ use super::{
     control::Control,
     hosts::{Host, HostOf},
     job::{Job, Phase},
+    json::SharedMap,
     parallel::{ParallelPlace, ParallelProgress},
     sequence::SequenceProgress,
     terms::Terms,
@@ -251,6 +252,11 @@ impl LiveRequest {
 
     pub fn job_at(&self, place: JobPlace) -> &Job {
         self.jobs.get(place.0 as usize).expect("a chain has a job at each of its places")
+    }
+
+    /// The data that the jobs after a complete one get from it.
+    pub(super) fn passed_on(&self, job: JobPlace) -> SharedMap {
+        if self.terms.data_stays { SharedMap::default() } else { self.job_at(job).data.clone() }
     }
 
     pub fn job(&self, job: JobId) -> Option<(&JobSpec, &Job)> {

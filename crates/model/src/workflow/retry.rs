@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     spec::{Backoff, Wait},
+    state::State,
     time::Timestamp,
 };
 
@@ -161,8 +162,8 @@ pub(super) fn wait_after(wait: Option<&Wait>, backoff: Option<&Backoff>, waits: 
     backoff.map_or(wait, |backoff| backoff.wait_after(wait, waits))
 }
 
-/// Fails a try that would give its job, or a job after it, more data than the bound.
-pub(super) fn bound_data(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
+/// Fails a try that would give its job, or a job after it, more data than the bound, or State more than it can hold.
+pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
     let own = &*live.job_at(job).data;
     if own.is_empty() && report.job_data.is_empty() {
         return;
@@ -170,11 +171,21 @@ pub(super) fn bound_data(live: &LiveRequest, job: JobPlace, report: &mut TryRepo
     let merged: JsonMap =
         own.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
     let bytes = json::size(&merged);
-    if bytes > JOB_DATA_BYTES_MAX {
+    let passes_on = report.end == TryEnd::Complete && !live.terms.data_stays;
+    let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };
+    if let Err(budget) = state.admit_job_data(json::size(&report.job_data) + bytes * successors.len()) {
+        report.job_data.clear();
+        fail(
+            report,
+            &format!(
+                "its outputs or job data would exceed the state budget; pass less, or give {} more memory",
+                state.name(budget.node)
+            ),
+        );
+    } else if bytes > JOB_DATA_BYTES_MAX {
         report.job_data.clear();
         fail(report, &format!("the job would have more than {JOB_DATA_BYTES_MAX} bytes of job data"));
-    } else if report.end == TryEnd::Complete {
-        let successors = &live.chain().job(job).successors;
+    } else {
         let is_over = |next: &&JobPlace| bytes + size_beside(live, **next, &merged) > JOB_DATA_BYTES_MAX;
         if let Some(over) = successors.iter().find(is_over) {
             let name = &live.chain().job(*over).name;

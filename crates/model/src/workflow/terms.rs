@@ -65,6 +65,10 @@ pub struct Terms {
     /// The hosts that its placed jobs need.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub parts: Vec<Part>,
+    /// Whether job data stays in the row of its job, and is not copied to all later ones. Apply sets it for steps,
+    /// from version 5 on.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub data_stays: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,7 +156,7 @@ impl Terms {
 
     /// Whether it has a field of cluster version 5.
     pub(crate) fn needs_v5(&self) -> bool {
-        self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
+        self.data_stays || self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
     }
 
     /// The time limit of each try of a job.

@@ -39,7 +39,7 @@ pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepare
         let running =
             state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
         // A request may always have one child. So it continues, however full the state is.
-        if !state.is_full() || state.requests.children(id.request).next().is_none() {
+        if state.has_room_for_children() || state.requests.children(id.request).next().is_none() {
             return Some(Delegation { tools, view: &view, running, permit }.run().await);
         }
         drop(permit);

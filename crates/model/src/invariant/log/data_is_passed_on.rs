@@ -1,5 +1,5 @@
 //! A job gets the data of the jobs before it, and of its own tries. In a retry of a finished request it
-//! starts with its data from there.
+//! starts with its data from there. Since version 5, a step has only its own.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl Invariant for DataIsPassedOn {
                     let (request, job) = (ended.request, ended.job);
                     let own = data.entry(job).or_default();
                     own.extend(ended.report.job_data.clone());
-                    if ended.then == AfterTry::Complete {
+                    if ended.then == AfterTry::Complete && !self.claims.terms(request).data_stays {
                         let own = own.clone();
                         for successor in &self.claims.created(request).chain.job(job).successors {
                             data.entry(*successor).or_default().extend(own.clone());
@@ -99,7 +99,7 @@ fn first_data(
     };
     let mut data: BTreeMap<JobPlace, JsonMap> =
         kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();
-    for job in kept {
+    for job in kept.iter().filter(|_| !terms.data_stays) {
         let passed_on = data.get(job).cloned().unwrap_or_default();
         for next in chain.job(*job).successors.iter().filter(|next| !kept.contains(next)) {
             data.entry(*next).or_default().extend(passed_on.clone());
