@@ -43,6 +43,7 @@ mod malformed_peers;
 mod members;
 mod misbehaving_jobs;
 mod networks;
+mod neutral_changes;
 mod operators_night;
 mod owner_lost;
 mod pipelines;
