@@ -118,12 +118,11 @@ pub(super) fn own_host(
     last: Option<&str>,
 ) -> Result<Option<String>, String> {
     if let Some(address) = &given.address {
-        return if is_host(address) {
-            Ok(Some(address.clone()))
-        } else {
-            Err(format!(
-                "peer.address = \"{address}\" is not a host that others can reach: leave out the port"
-            ))
+        return match host_remedy(address) {
+            None => Ok(Some(address.clone())),
+            Some(remedy) => {
+                Err(format!("peer.address = \"{address}\" is not a host that others can reach: {remedy}"))
+            }
         };
     }
     if let Some(me) = me {
@@ -151,9 +150,10 @@ pub(super) fn http_names(
     problems: &mut Vec<String>,
 ) -> HostNames {
     for name in given {
-        if !is_host_and_port(&format!("{name}:80")) {
-            problems
-                .push(format!("http.names: \"{name}\" is not a host name: leave out http:// and the port"));
+        if !is_host_and_port(&format!("{name}:80"))
+            && let Some(remedy) = host_remedy(name)
+        {
+            problems.push(format!("http.names: \"{name}\" is not a host name: {remedy}"));
         }
     }
     let of_voters = voters.iter().filter_map(|voter| host_of(&voter.http));
@@ -198,11 +198,16 @@ fn is_loopback(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Whether `host` is a name or the IP address of one machine, without a port.
-fn is_host(host: &str) -> bool {
-    match host.parse::<IpAddr>() {
-        Ok(ip) => !ip.is_unspecified(),
-        Err(_) => is_host_and_port(&format!("{host}:80")),
+/// What to change, unless `host` is a name or the IP address of one machine.
+fn host_remedy(host: &str) -> Option<&'static str> {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    match ip.or_else(|_| host.parse::<SocketAddr>().map(|address| address.ip())) {
+        Ok(ip) if ip.is_unspecified() => Some("it stands for all addresses, so name one of them"),
+        _ if host.parse::<IpAddr>().is_ok() || is_host_and_port(&format!("{host}:80")) => None,
+        _ if is_host_and_port(host) => Some("leave out the port"),
+        _ if host.contains("://") => Some("give only the host of this URL"),
+        _ if host.contains('/') => Some("leave out the slash and what follows it"),
+        _ => Some("give one IP address, or one name of letters, digits, dots and hyphens"),
     }
 }
 
@@ -224,12 +229,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_has_no_port() {
-        for good in ["127.0.0.1", "::1", "db-1.example"] {
-            assert!(is_host(good), "{good}");
+    fn a_wrong_host_gets_the_remedy_that_fits() {
+        for good in ["127.0.0.1", "::1", "[::1]", "db-1.example"] {
+            assert_eq!(host_remedy(good), None, "{good}");
         }
-        for bad in ["", "0.0.0.0", "::", "db:80", "[::1]:80", "a b"] {
-            assert!(!is_host(bad), "{bad}");
+        for (hosts, remedy) in [
+            (&["0.0.0.0", "::", "[::]", "0.0.0.0:8741"][..], "all addresses"),
+            (&["db:80", "[::1]:80"], "the port"),
+            (&["https://db", "http://db:80/"], "this URL"),
+            (&["10.0.0.1/24"], "the slash"),
+            (&["", "a b", "a,b", "*.example"], "one name"),
+        ] {
+            for host in hosts {
+                assert!(host_remedy(host).unwrap().contains(remedy), "{host}");
+            }
         }
     }
 
