@@ -29,6 +29,8 @@ fn usable(names: impl Iterator<Item = String>) -> Vec<String> {
         let stands_for_all = name.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         !stands_for_all && ServerName::try_from(&**name).is_ok()
     };
+    // A certificate has neither the final dot of a name (RFC 5280, 4.2.1.6) nor the brackets of an address.
+    let names = names.map(|name| name.trim_end_matches('.').trim_matches(['[', ']']).to_owned());
     names.filter(is_usable).chain(loopback).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -52,5 +54,11 @@ mod tests {
             ["node-1", "10.0.0.11", "0.0.0.0", "::", "", "a b", "fe80::1%eth0", "node-1", "*.example"];
         let found = usable(given.into_iter().map(str::to_owned));
         assert_eq!(found, ["10.0.0.11", "127.0.0.1", "::1", "localhost", "node-1"]);
+    }
+
+    #[test]
+    fn names_lose_their_final_dot_and_addresses_their_brackets() {
+        let found = usable(["a.example.", "localhost.", ".", "[2001:db8::1]"].into_iter().map(str::to_owned));
+        assert_eq!(found, ["127.0.0.1", "2001:db8::1", "::1", "a.example", "localhost"]);
     }
 }
