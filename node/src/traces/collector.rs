@@ -37,9 +37,10 @@ pub(super) enum Outcome {
 }
 
 impl Collector {
-    /// `base` is the value of `telemetry.otlp`.
+    /// `base` is the value of `telemetry.otlp`, with or without the path for traces.
     pub(super) fn new(base: &str) -> Self {
-        Self { url: format!("{}/v1/traces", base.trim_end_matches('/')), agent: callbacks::agent() }
+        let base = base.trim_end_matches('/').trim_end_matches("/v1/traces");
+        Self { url: format!("{base}/v1/traces"), agent: callbacks::agent() }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -183,6 +184,15 @@ mod tests {
             let message =
                 format!("HTTP {status} redirects to /login: set telemetry.otlp to the collector itself");
             assert_eq!(outcome, Outcome::Final { refused: 5, message });
+        }
+    }
+
+    #[test]
+    fn the_url_has_the_path_for_traces_once() {
+        for base in ["http://a:4318", "https://a/otlp"] {
+            for path in ["", "/", "/v1/traces", "/v1/traces/"] {
+                assert_eq!(Collector::new(&format!("{base}{path}")).url(), format!("{base}/v1/traces"));
+            }
         }
     }
 }
