@@ -82,6 +82,9 @@ pub struct Summary {
 pub enum BackupError {
     #[error("it is not a backup of Capstan")]
     NotABackup,
+    /// A file of another tool, which may contain a backup.
+    #[error("it is {form}: extract the backup first, with {command}")]
+    Wrapped { form: &'static str, command: &'static str },
     #[error("it has format {found}, and this binary reads format 1: use a newer binary")]
     NewerFormat { found: String },
     #[error("it is incomplete: it ends after {rows} rows")]

@@ -11,6 +11,20 @@ use crate::{
 
 /// The first line without its format.
 const MAGIC: &[u8] = b"CAPSTAN BACKUP ";
+/// Formats in which people store backups: the offset of a signature, the signature, the form, and its tool.
+const WRAPPERS: [(usize, &[u8], &str, &str); 11] = [
+    (0, b"\x1f\x8b", "compressed", "gzip -d"),
+    (0, b"\x28\xb5\x2f\xfd", "compressed", "zstd -d"),
+    (0, b"\xfd7zXZ", "compressed", "xz -d"),
+    (0, b"BZh", "compressed", "bzip2 -d"),
+    (0, b"\x04\x22\x4d\x18", "compressed", "lz4 -d"),
+    (0, b"PK\x03\x04", "an archive", "unzip"),
+    (257, b"ustar", "an archive", "tar -x"),
+    (0, b"age-encryption.org/", "encrypted", "age -d"),
+    (0, b"-----BEGIN AGE ", "encrypted", "age -d"),
+    (0, b"-----BEGIN PGP MESSAGE", "encrypted", "gpg -d"),
+    (0, b"Salted__", "encrypted", "openssl enc -d"),
+];
 /// The most bytes of each of the two lines.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
@@ -37,7 +51,12 @@ impl<R: Read> Reader<R> {
         let mut lines = Vec::new();
         let is_whole = read_line(&mut input, &mut lines)?;
         let Some(format) = lines.strip_prefix(MAGIC).filter(|_| is_whole) else {
-            return Err(BackupError::NotABackup);
+            let wrapper = WRAPPERS
+                .iter()
+                .find(|(at, magic, ..)| lines.get(*at..).is_some_and(|rest| rest.starts_with(magic)));
+            return Err(wrapper.map_or(BackupError::NotABackup, |&(_, _, form, command)| {
+                BackupError::Wrapped { form, command }
+            }));
         };
         if lines.trim_ascii_end() != FIRST_LINE.as_bytes() {
             let found = format.trim_ascii_end().escape_ascii().to_string();

@@ -193,7 +193,14 @@ fn the_error_says_what_is_wrong_with_a_file() {
     let start = whole.iter().enumerate().filter(|(_, byte)| **byte == b'\n').nth(1).unwrap().0 + 1;
     let cases = [
         (b"".to_vec(), "it is not a backup of Capstan"),
-        (b"PK\x03\x04 a zip file\n".to_vec(), "it is not a backup of Capstan"),
+        (b"another file\n".to_vec(), "it is not a backup of Capstan"),
+        (b"PK\x03\x04 a zip file\n".to_vec(), "it is an archive: extract the backup first, with unzip"),
+        (b"\x1f\x8b\x08".to_vec(), "it is compressed: extract the backup first, with gzip -d"),
+        (b"age-encryption.org/v1\n".to_vec(), "it is encrypted: extract the backup first, with age -d"),
+        (
+            [&[0; 257][..], b"ustar", &whole].concat(),
+            "it is an archive: extract the backup first, with tar -x",
+        ),
         (
             b"CAPSTAN BACKUP 2\n".to_vec(),
             "it has format 2, and this binary reads format 1: use a newer binary",

@@ -71,7 +71,10 @@ impl Source {
             BackupError::NewerFormat { .. } | BackupError::NewerVersion { .. } => {
                 "install the version of capstan that wrote it, or a newer one"
             }
-            BackupError::NotABackup => "name a file that capstan backup save has written",
+            BackupError::NotABackup => {
+                "name a file that capstan backup save has written; if you have encrypted it, decrypt it first"
+            }
+            BackupError::Wrapped { .. } => "name the extracted file, or - to read it from a pipe",
             BackupError::Io(_) => "check the name of the file, and that you may read it",
             _ => "use another backup; capstan backup save takes a new one",
         };
