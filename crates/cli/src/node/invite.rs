@@ -1,6 +1,6 @@
 //! `capstan node invite` and `capstan node withdraw ID`.
 
-use capstan_client::cluster::InvitationCreate;
+use capstan_client::cluster::{InvitationCreate, is_loopback};
 use capstan_model::members::JoinToken;
 use serde_json::json;
 
@@ -68,6 +68,13 @@ pub(super) async fn invite(
         reserved: invite.reserved,
     };
     let created = client.invite(&create).await.map_err(about_node)?;
+    let addresses = created.token.parse::<JoinToken>().map(|token| token.addresses);
+    if addresses.is_ok_and(|addresses| addresses.iter().all(|address| is_loopback(address))) {
+        console.note(
+            "warning: the servers advertise only loopback addresses, so no other machine can use this token; \
+             for that, restart them with an --address that it can reach, and invite it again",
+        )?;
+    }
     if options.output == Output::Json {
         return Ok(console.json(&created)?);
     }

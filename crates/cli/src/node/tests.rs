@@ -348,3 +348,16 @@ async fn a_revoked_worker_is_removed_once_the_cluster_has_forgotten_it() {
     let ran = run(&node(goes).await, &[&line[..], &["1m"]].concat()).await;
     assert_eq!((&*ran.out, &*ran.err, ran.exit), ("removed node 2\n", "", Exit::Done));
 }
+
+#[tokio::test]
+async fn an_invitation_that_no_other_machine_can_use_gets_a_warning() {
+    for (addresses, warns) in
+        [("127.0.0.1:1", true), ("[::1]:1,localhost:1", true), ("127.0.0.1:1,a:1", false)]
+    {
+        let token = format!("cap1-{}@{addresses}", "01".repeat(24));
+        let body = json!({ "id": "01", "token": token, "expires_at": "2026-11-20T15:17:00Z" }).to_string();
+        let created = Reply { call: "POST /cluster/v1/invitations", status: "201 Created", body };
+        let ran = run(&node(vec![created]).await, &["node", "invite"]).await;
+        assert_eq!((ran.err.contains("only loopback"), ran.exit), (warns, Exit::Done), "{ran:?}");
+    }
+}
