@@ -1,8 +1,13 @@
-//! Turns a part of a manifest into JSON. Members keep their order, and numbers their digits.
+//! Manifests in JSON.
 
-use capstan_model::spec::yaml::{Text, Tree, Value};
+use capstan_model::{
+    spec::yaml::{Text, Tree, Value},
+    text_file::Position,
+};
+use serde::de::IgnoredAny;
 use serde_json::{Number, value::Value as Json};
 
+/// Turns a part of a manifest into JSON. Members keep their order, and numbers their digits.
 /// `text` is the manifest that `tree` was read from.
 pub(super) fn of(tree: &Tree, text: &str) -> String {
     let quoted = |text: &str| Json::from(text).to_string();
@@ -33,4 +38,13 @@ pub(super) fn of(tree: &Tree, text: &str) -> String {
             format!("{{{}}}", members.join(","))
         }
     }
+}
+
+/// The start of a comment as in JavaScript, if the text is JSON up to there.
+pub(super) fn first_comment(text: &str) -> Option<Position> {
+    let error = serde_json::from_str::<IgnoredAny>(text).err()?;
+    let line = text.lines().nth(error.line().checked_sub(1)?)?;
+    let (before, rest) = line.split_at_checked(error.column().checked_sub(1)?)?;
+    let is_comment = rest.starts_with("//") || rest.starts_with("/*") && text.contains("*/");
+    is_comment.then(|| Position { line: error.line() as u64, column: before.chars().count() as u64 + 1 })
 }

@@ -45,7 +45,7 @@ pub(crate) struct Manifest {
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than an LRP.
 pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
-    let mut tree: Tree = text_file::yaml::read(text)?;
+    let mut tree = tree_of(text)?;
     if let Value::Mapping(members) = &mut tree.value {
         members.retain(|(name, _)| name.value != "modification_tag");
     }
@@ -57,7 +57,16 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than such a manifest.
 pub fn versioned_lrp_of_text(text: &str) -> Result<LrpManifest, Malformed> {
-    forms::versioned_lrp(&text_file::yaml::read(text)?, text)
+    forms::versioned_lrp(&tree_of(text)?, text)
+}
+
+/// JSON is read as YAML, too, because that reader knows the places of values. It would take a comment for a
+/// part of the next key or value.
+fn tree_of(text: &str) -> Result<Tree, Malformed> {
+    match json::first_comment(text) {
+        None => text_file::yaml::read(text),
+        at => Err(Malformed { at, reason: "JSON has no comments; remove this one".to_owned() }),
+    }
 }
 
 impl Manifest {
@@ -71,8 +80,7 @@ impl Manifest {
     }
 
     fn parse(name: String, text: String) -> Result<Self, Failure> {
-        // JSON is read as YAML, too, because that reader knows the places of values.
-        let tree: Tree = text_file::yaml::read(&text).map_err(|error| wrong(&name, &error))?;
+        let tree = tree_of(&text).map_err(|error| wrong(&name, &error))?;
         let is_empty = match &tree.value {
             Value::Null => true,
             Value::Mapping(members) => members.is_empty(),

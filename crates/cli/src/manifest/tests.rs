@@ -194,3 +194,19 @@ fn a_mistake_in_set_is_not_blamed_on_the_file() {
     }
     assert!(["image", "=a", "a..b=c"].iter().all(|text| text.parse::<Assignment>().is_err()));
 }
+
+#[test]
+fn a_comment_in_json_is_named_with_its_place() {
+    for (text, place) in [
+        ("// a\n{}", "line 1, column 1"),
+        ("{\r\n  // a\r\n  \"domain\": \"d\"}", "line 2, column 3"),
+        ("{\"domain\": \"é\" /* a */}", "line 1, column 16"),
+        ("{\"run\": [\"rm\", // a\n \"b\"]}", "line 1, column 16"),
+        ("{\"instances\": 1} // a", "line 1, column 18"),
+    ] {
+        assert_eq!(refused(text), format!("standard input: {place}: JSON has no comments; remove this one"));
+    }
+    for text in [r#"{"annotation": "\" // /* */"}"#, "{annotation: //a}", "run: [ls, /*/]"] {
+        assert!(lrp_of_text(text).is_ok(), "{text}");
+    }
+}
