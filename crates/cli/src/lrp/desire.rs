@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use capstan_client::input::search::quoted;
+use capstan_client::{input::search::quoted, receptor::Routes};
+use capstan_model::spec::nearest;
 
 use super::{
     settle::check_system_cells,
@@ -13,6 +14,7 @@ use crate::{
     failure::Failure,
     manifest::Manifest,
     options::{CallOptions, Output},
+    text::escape,
 };
 
 #[derive(Debug, clap::Args)]
@@ -29,6 +31,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let create = Manifest::open(&args.file, console)?.read_lrp()?;
+    note_misspelt_routes(&create.process_guid, &create.routes, console)?;
     let (client, guid) = (options.client()?, &create.process_guid);
     let not_enforced = client.desire_lrp(&create).await.map_err(|error| {
         let exists = error.status() == Some(409);
@@ -45,6 +48,21 @@ pub(super) async fn run(
         check_system_cells(&client, guid).await?;
     }
     wait_and_show(guid, "desired", args.wait, options, console).await
+}
+
+/// Only warns, because other routers may use any key.
+pub(super) fn note_misspelt_routes(
+    guid: &str,
+    routes: &Routes,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let similar = routes.keys().find(|key| nearest(&key.to_lowercase(), ["names"]).is_some());
+    if let Some(key) = similar.filter(|_| !routes.contains_key("names")) {
+        console.note(&escape::line(&format!(
+            "warning: {guid}: Capstan ignores routes.{key}; did you mean names?"
+        )))?;
+    }
+    Ok(())
 }
 
 /// Names the members that the cells do not enforce.

@@ -7,7 +7,7 @@ use std::{
 
 use capstan_client::{CallError, Image, cluster::LrpManifest, short::HOST_ROOTFS};
 
-use super::settle::about_update;
+use super::{desire::note_misspelt_routes, settle::about_update};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -50,6 +50,7 @@ impl Given {
         let lrps = sources.into_iter().map(|source| self.lrp(source)).collect::<Result<Vec<_>, _>>()?;
         let mut seen = BTreeMap::new();
         for lrp in &lrps {
+            note_misspelt_routes(lrp.guid(), &lrp.manifest.lrp.routes, console)?;
             if let Some(first) = seen.insert(lrp.guid(), lrp.source.place()) {
                 let message =
                     format!("{} is defined twice: in {first}, and in {}", lrp.guid(), lrp.source.place());

@@ -13,7 +13,11 @@ use capstan_client::{
 use serde::Serialize;
 use serde_json::{Value, value::RawValue};
 
-use super::{about_lrp, desire::wait_and_show, wait::Wait};
+use super::{
+    about_lrp,
+    desire::{note_misspelt_routes, wait_and_show},
+    wait::Wait,
+};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -80,6 +84,9 @@ pub(super) async fn update(
             annotation: args.annotation.clone(),
         },
     };
+    if let Some(routes) = &update.routes {
+        note_misspelt_routes(&args.guid, routes, console)?;
+    }
     client.update_lrp(&args.guid, &update).await.map_err(about_lrp)?;
     // Routes and annotation do not concern the instances, so there is nothing to wait for.
     let no_wait = args.wait.no_wait || update.instances.is_none();

@@ -181,3 +181,18 @@ async fn a_container_is_shown_with_its_pin_its_ports_and_its_pull() {
         assert!(ran.out.contains(expected), "{}{}", ran.out, ran.err);
     }
 }
+
+#[tokio::test]
+async fn a_route_that_looks_like_names_gets_a_warning() {
+    let node = node(vec![planned("PUT /cluster/v1/lrps/web?plan=true ", "web")]).await;
+    for (manifest, warns) in [
+        ("{name: web, routes: {name: [a]}}", true),
+        ("{name: web, routes: {NAMES: [a]}}", true),
+        ("{name: web, routes: {hostnames: [a]}}", true),
+        ("{name: web, routes: {name: a, names: [a]}}", false),
+        ("{name: web, routes: {cf-router: []}}", false),
+    ] {
+        let ran = run_with_input(manifest, Terminal::default(), &node, &["lrp", "plan", "-"]).await;
+        assert_eq!((ran.err.contains("did you mean names?"), ran.exit), (warns, Exit::Done), "{ran:?}");
+    }
+}
