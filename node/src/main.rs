@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_node::{
-    config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment},
+    config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment, secret_flags},
     dev,
     guardian::{self, GuardianArgs},
     init,
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
         }
         None => {}
     }
-    match environment::parse::<Cli>().command {
+    match environment::parse::<Cli>(&secret_flags::hide()).command {
         Command::Server(_) | Command::Dev(_) if std::process::id() == 1 => {
             init::run().unwrap_or_else(|error| report(&error, 1))
         }

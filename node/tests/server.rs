@@ -661,3 +661,17 @@ async fn an_address_that_the_machine_does_not_have_yet_exits_with_1() {
         assert_eq!(node.ended().await.code(), Some(1), "{flag}");
     }
 }
+
+#[tokio::test]
+async fn secret_flags_take_effect_and_are_hidden_from_other_users() {
+    let data = DataDirectory::new();
+    let flags =
+        ["--peer-secret", "marked-0123456789", "--receptor-username=ann", "--receptor-password=marked"];
+    let mut node = Node::start(1, data.path(), &flags);
+    node.ready().await;
+    let read = |name| std::fs::read_to_string(format!("/proc/{}/{name}", node.process.id())).unwrap();
+    assert!(!read("cmdline").contains("marked"), "{}", read("cmdline"));
+    assert_eq!(read("comm"), "capstan\n");
+    let refused = node.client().with_credentials("ann", "marked").desired_lrp("none").await.unwrap_err();
+    assert_eq!(refused.status(), Some(404));
+}

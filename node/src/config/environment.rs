@@ -6,7 +6,10 @@ use std::{
     ffi::{OsStr, OsString},
 };
 
-use clap::{Args as _, Command, Parser, Subcommand as _};
+use clap::{
+    ArgMatches, Args as _, Command, Parser, Subcommand as _,
+    error::{ContextKind, ErrorKind},
+};
 
 use super::flags::ServerArgs;
 
@@ -20,10 +23,28 @@ const TYPOS_MAX: usize = 2;
 
 /// Parses the command line as [`Parser::parse`] does, without empty variables: a systemd unit or a container
 /// unsets a variable with `CAPSTAN_LOG_LEVEL=`.
-pub fn parse<C: Parser>() -> C {
+pub fn parse<C: Parser>(args: &[OsString]) -> C {
     let mut command = without_empty_variables(C::command());
-    let matches = command.get_matches_mut();
+    let matches =
+        command.try_get_matches_from_mut(args).or_else(|error| retry_as_guid(C::command(), args, error));
+    let matches = matches.unwrap_or_else(|error| error.exit());
     C::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
+}
+
+/// Reads an unknown short flag as the guid that the command lacks, because a guid may begin with a dash. If
+/// clap always allowed that, it would no longer name misspelt flags.
+fn retry_as_guid(command: Command, args: &[OsString], error: clap::Error) -> Result<ArgMatches, clap::Error> {
+    fn allow(command: Command) -> Command {
+        let is_guid = |arg: &clap::Arg| arg.get_id() == "guid" && arg.is_required_set();
+        command
+            .mut_args(|arg| if is_guid(&arg) { arg.allow_hyphen_values(true) } else { arg })
+            .mut_subcommands(allow)
+    }
+    let unknown = error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument);
+    if unknown.is_none_or(|flag| flag.to_string().starts_with("--")) {
+        return Err(error);
+    }
+    allow(without_empty_variables(command)).try_get_matches_from(args).map_err(|_| error)
 }
 
 fn without_empty_variables(command: Command) -> Command {
@@ -139,5 +160,22 @@ mod tests {
         let given = given.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let messages = misspelt_among(given);
         assert_eq!(messages, [""; 0]);
+    }
+
+    #[test]
+    fn a_guid_may_begin_with_a_dash_and_unknown_flags_stay_errors() {
+        let command = || capstan_cli::Command::augment_subcommands(Command::new("capstan"));
+        for (line, is_valid) in [
+            ("capstan lrp explain -x", true),
+            ("capstan lrp logs -web --version 2", true),
+            ("capstan task show -1", true),
+            ("capstan lrp explain -x web", false),
+            ("capstan lrp logs --folow", false),
+            ("capstan lrp events -x", false),
+        ] {
+            let args: Vec<_> = line.split(' ').map(OsString::from).collect();
+            let error = command().try_get_matches_from(&args).unwrap_err();
+            assert_eq!(retry_as_guid(command(), &args, error).is_ok(), is_valid, "{line}");
+        }
     }
 }

@@ -6,7 +6,7 @@
 //! * `settings`: every setting with its default and its meaning. `reference`: a page about them.
 //! * `flags`: the command line. `environment`: empty and misspelt variables. `file`: the file; `place` and
 //!   `parse_message`: the place and the text of its errors.
-//! * `home`: `~` in paths. `log_level`: names of levels. `secret`: passwords.
+//! * `home`: `~` in paths. `log_level`: names of levels. `secret`: passwords; `secret_flags` hides them.
 //! * `unreadable`: the message about a file that the node cannot read.
 //! * `data_directory`: the directory alone, for commands that need no other setting.
 //! * `start`: the way in which the node starts; `directory`: files in the data directory that decide it.
@@ -26,6 +26,7 @@ mod parse_message;
 mod place;
 pub mod reference;
 mod secret;
+pub mod secret_flags;
 mod settings;
 mod start;
 pub(crate) mod unreadable;

@@ -1,0 +1,72 @@
+//! Hides tokens and passwords from `ps`.
+//!
+//! Every user can read the arguments of a process, but only its own user can read its environment. So the
+//! binary executes itself again, with a placeholder for each secret argument and the argument in a variable.
+//! Work never inherits the environment of a node.
+
+use std::{
+    env,
+    ffi::OsString,
+    io::{self, Write},
+    os::unix::process::CommandExt,
+    process::Command,
+};
+
+const FLAGS: [&str; 5] = ["--join", "--jobs-token", "--peer-secret", "--receptor-password", "--token"];
+const PLACEHOLDER: &str = "<hidden>";
+
+/// Returns the arguments as they were given. Call it first, because it may start this process anew.
+pub fn hide() -> Vec<OsString> {
+    let args: Vec<OsString> = env::args_os().collect();
+    if (0..args.len()).any(|at| is_secret(&args, at)) {
+        // With `/proc/self/exe`, the name of the process would become `exe`.
+        let mut command = Command::new(env::current_exe().unwrap_or_else(|_| args[0].clone().into()));
+        for (at, arg) in args.iter().enumerate().skip(1) {
+            if is_secret(&args, at) {
+                command.arg(PLACEHOLDER).env(variable(at), arg);
+            } else {
+                command.arg(arg);
+            }
+        }
+        let error = command.arg0(&args[0]).exec();
+        // Standard error may be closed.
+        let _ =
+            writeln!(io::stderr(), "capstan: warning: cannot hide the secrets in the command line: {error}");
+    }
+    let given = |(at, arg): (usize, OsString)| {
+        env::var_os(variable(at)).filter(|_| arg == PLACEHOLDER).unwrap_or(arg)
+    };
+    args.into_iter().enumerate().map(given).collect()
+}
+
+fn variable(at: usize) -> String {
+    format!("CAPSTAN_HIDDEN_ARGUMENT_{at}")
+}
+
+fn is_secret(args: &[OsString], at: usize) -> bool {
+    let [.., before, arg] = &args[..=at] else { return false };
+    let has_value = arg.to_string_lossy().split_once('=').is_some_and(|(flag, _)| FLAGS.contains(&flag));
+    has_value || arg != PLACEHOLDER && FLAGS.iter().any(|flag| before == flag)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, Subcommand};
+
+    use super::FLAGS;
+    use crate::config::ServerArgs;
+
+    #[test]
+    fn every_flag_whose_value_the_help_hides_is_listed() {
+        fn check(command: &Command) {
+            for arg in command.get_arguments().filter(|arg| arg.is_hide_env_values_set()) {
+                for name in arg.get_all_aliases().into_iter().flatten().chain(arg.get_long()) {
+                    assert!(FLAGS.contains(&&*format!("--{name}")), "{name}");
+                }
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&ServerArgs::augment_args(Command::new("server")));
+        check(&capstan_cli::Command::augment_subcommands(Command::new("capstan")));
+    }
+}
