@@ -119,6 +119,9 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let ports = HostPorts::new(listened_on, config.ports.clone());
+    if let Err(error) = ports.resume(&data.join("next-port")) {
+        tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
+    }
     let place = |kept: Kept| {
         let Kept { id, ports: mappings, own_network, door, last_number, .. } = kept;
         let door = door.map(|(host, ticket)| DoorLease {

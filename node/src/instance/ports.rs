@@ -2,9 +2,12 @@
 
 use std::{
     collections::BTreeSet,
+    fs::File,
     io,
     net::{IpAddr, SocketAddr, TcpListener},
     ops::RangeInclusive,
+    os::unix::fs::FileExt,
+    path::Path,
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -22,6 +25,8 @@ struct Pool {
     taken: BTreeSet<u16>,
     /// The next port to try. So a returned port is used last, when old callers have stopped connecting to it.
     next: u16,
+    /// Keeps `next` for the next incarnation. It is only a preference, so it is never synced.
+    file: Option<File>,
 }
 
 /// The ports of one instance. Dropping this returns them.
@@ -57,7 +62,20 @@ impl HostPorts {
     /// The same with another test for a free port, such as that of a simulated machine.
     pub fn where_free(address: IpAddr, range: RangeInclusive<u16>, is_free: fn(SocketAddr) -> bool) -> Self {
         let next = *range.start();
-        Self(Arc::new(Mutex::new(Pool { address, is_free, range, taken: BTreeSet::new(), next })))
+        Self(Arc::new(Mutex::new(Pool { address, is_free, range, taken: BTreeSet::new(), next, file: None })))
+    }
+
+    /// Continues after the last port that was leased with this file.
+    ///
+    /// # Errors
+    /// The file cannot be opened or created.
+    pub fn resume(&self, path: &Path) -> io::Result<()> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        let (mut pool, mut bytes) = (self.pool(), [0; 2]);
+        let stored = file.read_exact_at(&mut bytes, 0).ok().map(|()| u16::from_be_bytes(bytes));
+        pool.next = stored.filter(|port| pool.range.contains(port)).unwrap_or(pool.next);
+        pool.file = Some(file);
+        Ok(())
     }
 
     /// Leases a host port for each container port, in their order. Each was free a moment ago. The operator
@@ -80,6 +98,10 @@ impl HostPorts {
             return Err(NoPorts { wanted: containers.len(), free: hosts.len(), first, last });
         }
         pool.taken.extend(&hosts);
+        if let Some(file) = pool.file.as_ref().filter(|_| !hosts.is_empty()) {
+            // A full disk must not keep an instance from starting.
+            let _ = file.write_all_at(&pool.next.to_be_bytes(), 0);
+        }
         let pairs = containers.iter().zip(hosts);
         let ports = pairs.map(|(container, host)| PortMapping { container: *container, host }).collect();
         Ok(PortLease { pool: self.clone(), ports })
@@ -177,5 +199,16 @@ mod tests {
         assert_eq!(ports.lease(&[1]).unwrap_err().free, 0);
         drop(holder);
         assert_eq!(hosts(&ports.lease(&[1]).unwrap()), [held]);
+    }
+
+    #[test]
+    fn a_returned_port_comes_last_after_a_restart_too() {
+        let directory = tempfile::tempdir().unwrap();
+        let first_of = |range| {
+            let ports = HostPorts::where_free(ADDRESS, range, |_| true);
+            ports.resume(&directory.path().join("next-port")).unwrap();
+            hosts(&ports.lease(&[1]).unwrap())[0]
+        };
+        assert_eq!([10..=11, 10..=11, 10..=11, 20..=21].map(first_of), [10, 11, 10, 20]);
     }
 }
