@@ -154,7 +154,6 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
             program,
             args: log_args(args, &given),
             withheld: withheld.all,
-            is_new: !layout.is_restart,
             restart: !args.no_restart,
             stop: stop.clone(),
             kill: kill.clone(),

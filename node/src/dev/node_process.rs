@@ -9,7 +9,6 @@ use std::{
 };
 
 use capstan_client::{Client, ClientOptions, spin_cycle::RequestListEntry};
-use capstan_model::versions;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -88,8 +87,6 @@ pub(super) struct Launch {
     pub(super) withheld: Vec<OsString>,
     /// Whether to restart a node that has crashed.
     pub(super) restart: bool,
-    /// Whether the nodes found a cluster.
-    pub(super) is_new: bool,
     /// Stops all nodes.
     pub(super) stop: CancellationToken,
     /// Kills all nodes.
@@ -122,7 +119,7 @@ pub(super) async fn run(
         let _lifeline = child.stdin.take();
         report(NodeEvent::Started { pid });
         tokio::select! {
-            () = wait_until_ready(&place, launch.is_new) => report(NodeEvent::Ready),
+            () = wait_until_ready(&place) => report(NodeEvent::Ready),
             _ = child.wait() => {}
             () = launch.stop.cancelled() => {}
         }
@@ -177,8 +174,7 @@ fn start(key: MachineKey, data: &Path, launch: &Launch) -> std::io::Result<Child
     Ok(child)
 }
 
-/// A new cluster begins at the first version, which refuses steps and secrets. It is ready with the newest.
-async fn wait_until_ready(place: &MachineLayout, is_new: bool) {
+async fn wait_until_ready(place: &MachineLayout) {
     let client = match place {
         MachineLayout::Server(place) => client_of(place),
         MachineLayout::Worker(place, servers) => {
@@ -190,10 +186,6 @@ async fn wait_until_ready(place: &MachineLayout, is_new: bool) {
         }
     };
     while !client.ready().await.is_ok_and(|answer| answer.ready) {
-        sleep(CALL_EVERY).await;
-    }
-    while is_new && client.cluster_status().await.is_ok_and(|status| status.version < Some(versions::NEWEST))
-    {
         sleep(CALL_EVERY).await;
     }
 }

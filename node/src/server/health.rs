@@ -1,8 +1,11 @@
 //! The health of the node without that of the store, which the API adds.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use capstan_api::ports::NodeHealth;
@@ -10,12 +13,19 @@ use capstan_client::{
     cluster::{AlarmStatus, Diagnosis},
     doctor::Problem,
 };
-use capstan_raft_store::handle::ClusterHandle;
+use capstan_model::versions;
+use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
 
-use super::{backups::Backups, machine::Machine, specs::OwnSpecs};
-use crate::{gateway::Gateway, images::Images, tls::http::OwnCertificate};
+use super::{backups::Backups, machine::Machine, open_node::OpenNode, specs::OwnSpecs};
+use crate::{clock::SystemClock, gateway::Gateway, images::Images, tls::http::OwnCertificate};
+
+/// A new cluster keeps the first version if a voter has the first release, or fails right after the bootstrap.
+/// The others can still serve, so they are ready after this time.
+const VERSION_PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct Health {
+    /// The cluster, if this incarnation takes part in its bootstrap.
+    new_cluster: Option<ClusterHandle>,
     draining: AtomicBool,
     specs: OwnSpecs,
     /// The certificate of the configuration, if it has one.
@@ -31,22 +41,22 @@ pub(super) struct Health {
 
 impl Health {
     pub(super) fn new(
+        node: &OpenNode,
         specs: OwnSpecs,
         certificate: Option<OwnCertificate>,
-        must_require_auth: Option<ClusterHandle>,
         backups: Option<Backups>,
         machine: Arc<Machine>,
-        images: Option<Arc<Images>>,
         gateway: Gateway,
     ) -> Self {
         Self {
+            new_cluster: node.is_new.then(|| node.cluster.clone()),
             draining: AtomicBool::new(false),
             specs,
             certificate,
-            must_require_auth,
+            must_require_auth: node.config.http_needs_auth.then(|| node.cluster.clone()),
             backups,
             machine,
-            images,
+            images: node.host.images.clone(),
             gateway,
         }
     }
@@ -54,6 +64,13 @@ impl Health {
     /// Makes the node report that it takes no new requests.
     pub(super) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
+    }
+
+    /// A new cluster begins at the first version, which refuses steps, secrets and invitations.
+    fn awaits_version(&self) -> bool {
+        let Some(view) = self.new_cluster.as_ref().map(ClusterHandle::view) else { return false };
+        let age = view.state().cluster.map(|cluster| SystemClock.wall().since(cluster.founded_at));
+        view.state().version() == versions::FIRST && age.is_none_or(|age| age < VERSION_PATIENCE)
     }
 
     /// The alarms of this node, each with the problem that it is about.
@@ -76,7 +93,11 @@ impl Health {
 
 impl NodeHealth for Health {
     fn not_ready(&self) -> Vec<String> {
-        if self.draining() { vec!["this node is shutting down".to_owned()] } else { Vec::new() }
+        let reasons = [
+            (self.draining(), "this node is shutting down"),
+            (self.awaits_version(), "the new cluster does not have its version yet"),
+        ];
+        reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, reason)| reason.to_owned()).collect()
     }
 
     fn alarms(&self) -> Vec<String> {

@@ -24,6 +24,8 @@ pub(super) struct OpenNode {
     pub(super) host: Host,
     pub(super) net: PeerNet,
     pub(super) cluster: ClusterHandle,
+    /// Whether the store belonged to no cluster when it was opened.
+    pub(super) is_new: bool,
 }
 
 impl OpenNode {
@@ -57,7 +59,7 @@ impl OpenNode {
     fn founds(&self) -> bool {
         let Self { config, cluster, .. } = self;
         let is_first = config.founders().into_iter().min() == Some(cluster.node_id());
-        matches!(config.start, Start::Found | Start::Restore(_)) || is_first && cluster.cluster_id().is_none()
+        matches!(config.start, Start::Found | Start::Restore(_)) || is_first && self.is_new
     }
 
     /// Whether the next incarnation of this node takes over the instances and tasks of this one.

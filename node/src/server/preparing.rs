@@ -124,7 +124,8 @@ impl Preparation {
             return Ok(None);
         };
 
-        let node = OpenNode { config, member, key, host, net, cluster };
+        let is_new = cluster.cluster_id().is_none();
+        let node = OpenNode { config, member, key, host, net, cluster, is_new };
         let begin = async {
             node.may_start()?;
             node.raise_version_if_founding()?;

@@ -116,12 +116,11 @@ impl Prepared {
         let work_is_admin = work::is_admin(config, &node.host.executor);
         let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone(), work_is_admin));
         let health = Arc::new(Health::new(
+            &node,
             shown.specs.clone(),
             certificate.clone(),
-            config.http_needs_auth.then(|| cluster.clone()),
             backups.clone(),
             Arc::clone(&machine),
-            node.host.images.clone(),
             gateway.clone(),
         ));
         let api = api(&node, answers, &shown, &health);

@@ -116,14 +116,12 @@ impl Cluster {
         cluster
     }
 
-    /// As [`Cluster::start_as`], and raises the cluster to the newest version. Waits for all its cells.
+    /// As [`Cluster::start_as`], and waits for all its cells. A ready node must have the newest version.
     pub(crate) async fn start_newest(plan: Plan) -> Self {
         let cluster = Self::start_as(plan).await;
-        let user = cli::User::of(&cluster.addresses(&[1]));
-        let is_newest = |status: &ClusterStatus| status.version >= Some(versions::NEWEST);
-        cluster.every_status("the offer of a version", |it| is_newest(it) || it.next_version.is_some()).await;
-        user.done(&["cluster", "finalize"]).await;
-        cluster.every_status("the newest version", is_newest).await;
+        for status in cluster.statuses().await {
+            assert_eq!(status.version, Some(versions::NEWEST), "node {} was ready too early", status.node_id);
+        }
         let client = cluster.nodes[0].client();
         until("three cells", async || (client.cell_statuses().await.ok()?.len() == 3).then_some(())).await;
         cluster
