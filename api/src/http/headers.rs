@@ -15,6 +15,8 @@ use crate::http::{error::InputError, request::Head};
 
 /// The log index of the state that a response shows. In an HTTP request, the least index to wait for.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-capstan-index");
+/// The code of an error whose status and body cannot show it.
+pub(crate) const CODE: HeaderName = HeaderName::from_static("x-capstan-code");
 /// Where the next page of a list begins; see [`capstan_types::NEXT_HEADER`].
 pub(crate) const NEXT: HeaderName = HeaderName::from_static("x-capstan-next");
 /// Confirms the parameter `grep`; see [`capstan_types::FILTERED_HEADER`].

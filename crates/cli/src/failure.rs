@@ -106,7 +106,8 @@ impl From<CallError> for Failure {
                 format!("{}: {path}", error.next_step())
             }
             CallError::Unreachable { .. } => CHECK_ADDRESSES.to_owned(),
-            CallError::Refused { status: 401, message, .. } if !lacks_role(message) => GIVE_TOKEN.to_owned(),
+            // The APIs of Spin Cycle and Diego have no 403.
+            CallError::Refused { status: 401, .. } if error.code() != Some("denied") => GIVE_TOKEN.to_owned(),
             // The response is plain text, because the node has not read the request.
             CallError::Refused { status: 400, message, address, .. }
                 if message.contains("; use https://") =>
@@ -157,11 +158,6 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
     // Standard error may be closed.
     let _ = console.note(&format!("{error} {text}\n{next} {next_step}"));
     message.exit
-}
-
-/// Whether a 401 has accepted the token. The APIs of Spin Cycle and Diego have no 403, and no codes.
-fn lacks_role(message: &str) -> bool {
-    message.contains(" may not do this ") && !message.contains("authentication required")
 }
 
 /// The next step after a refusal that any call may get.
@@ -218,6 +214,16 @@ mod tests {
             let Failure::Message(message) = Failure::from(error) else { panic!("{shown} has no message") };
             assert_eq!(message.exit, exit, "{shown}");
             assert!(!message.next.is_empty(), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_token_that_lacks_a_role_needs_no_login() {
+        for (code, needs_token) in [(None, true), (Some("denied".to_owned()), false)] {
+            let error =
+                CallError::Refused { status: 401, code, message: String::new(), address: String::new() };
+            let Failure::Message(message) = Failure::from(error) else { panic!("no message") };
+            assert_eq!(message.next == GIVE_TOKEN, needs_token);
         }
     }
 }

@@ -99,13 +99,17 @@ impl ApiError {
         let mut verdict = self.verdict();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
         let knows_403 = !matches!(surface, Surface::SpinCycle | Surface::Receptor);
-        if verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser {
+        let hides_403 = verdict.status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
+        if hides_403 {
             verdict.status = StatusCode::UNAUTHORIZED;
         }
         let message = self.public_message(verdict.status);
         let mut response = write(verdict.status, verdict.code, message);
         let status = response.status();
         let headers = response.headers_mut();
+        if hides_403 {
+            headers.insert(super::headers::CODE, HeaderValue::from_static(verdict.code));
+        }
         match status {
             StatusCode::TOO_MANY_REQUESTS
             | StatusCode::SERVICE_UNAVAILABLE

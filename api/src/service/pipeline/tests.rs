@@ -1,4 +1,5 @@
 use capstan_model::{
+    auth::{Denied, DeniedBecause, NotAuthenticated, Operation},
     ids::{CommandId, Incarnation, NodeId, VariableName},
     lrp::guid::Guid,
     rejection::Rejection,
@@ -120,4 +121,19 @@ fn each_surface_has_its_own_shapes() {
     let error: ApiError = InputError::UnknownRoute.into();
     let framework = "{\"message\":\"Not Found\"}\n";
     assert_eq!(error_response(&error, Surface::SpinCycle).into_body().into_whole(), framework);
+}
+
+#[test]
+fn a_401_shows_whether_only_a_role_is_missing() {
+    for surface in [Surface::SpinCycle, Surface::Receptor] {
+        let denied =
+            Denied { caller: "ann".into(), operation: Operation::Start, because: DeniedBecause::Strict };
+        for (error, expected) in
+            [(InputError::Denied(denied), Some("denied")), (NotAuthenticated::NoSuchToken.into(), None)]
+        {
+            let response = error_response(&error.into(), surface);
+            let code = response.headers().get(headers::CODE).map(|code| code.to_str().unwrap());
+            assert_eq!((response.status().as_u16(), code), (401, expected));
+        }
+    }
 }

@@ -348,7 +348,10 @@ impl HttpResponse {
             code: Option<String>,
         }
         if let Ok(error) = serde_json::from_slice::<AnyError>(&self.body) {
-            return (error.message, error.code);
+            return (
+                error.message,
+                error.code.or_else(|| self.header(&HeaderName::from_static("x-capstan-code"))),
+            );
         }
         let text = String::from_utf8_lossy(&self.body);
         let line = text.lines().next().unwrap_or_default().trim();
