@@ -14,7 +14,7 @@ use http::{
 };
 use tokio::time::timeout;
 
-use crate::http::{encoding::Encoding, error::InputError, request::Head};
+use crate::http::{encoding::Encoding, error::InputError, large_bodies::BodyLease, request::Head};
 
 /// The longest path with its query, in bytes.
 const URI_BYTES_MAX: usize = 8 * 1024;
@@ -55,6 +55,7 @@ pub(crate) async fn read_body<S, B, E>(
     headers: &HeaderMap,
     body: S,
     bytes_max: usize,
+    lease: Option<&mut BodyLease<'_>>,
 ) -> Result<Bytes, InputError>
 where
     S: Stream<Item = Result<B, E>>,
@@ -65,7 +66,7 @@ where
         return Err(InputError::BodyTooLarge { bytes_max });
     }
     let body = pin!(body);
-    let mut reading = pin!(collect(body, bytes_max));
+    let mut reading = pin!(collect(body, bytes_max, lease));
     // Most bodies have arrived together with their head, and need no timer.
     let read = match reading.as_mut().now_or_never() {
         Some(read) => read,
@@ -74,7 +75,11 @@ where
     encoding.unpack(read?, bytes_max)
 }
 
-async fn collect<S, B, E>(mut body: S, bytes_max: usize) -> Result<Bytes, InputError>
+async fn collect<S, B, E>(
+    mut body: S,
+    bytes_max: usize,
+    mut lease: Option<&mut BodyLease<'_>>,
+) -> Result<Bytes, InputError>
 where
     S: Stream<Item = Result<B, E>> + Unpin,
     B: Buf,
@@ -82,18 +87,24 @@ where
     // Small bodies arrive in one piece, which needs no copy.
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
-    while let Some(chunk) = body.next().await {
-        let mut chunk = chunk.map_err(|_| InputError::BodyBroken)?;
-        let len = chunk.remaining();
+    let to_bytes = |chunk: Result<B, E>| chunk.ok().map(|mut chunk| chunk.copy_to_bytes(chunk.remaining()));
+    while let Some(chunk) = body.next().await.map(to_bytes) {
+        let chunk = chunk.ok_or(InputError::BodyBroken)?;
+        let len = chunk.len();
         if first.len() + more.len() + len > bytes_max {
             return Err(InputError::BodyTooLarge { bytes_max });
         }
-        let chunk = chunk.copy_to_bytes(len);
+        if let Some(lease) = &mut lease {
+            lease.grow(len).await;
+        }
         if first.is_empty() {
             first = chunk;
         } else {
             more.extend_from_slice(&chunk);
         }
+    }
+    if let Some(lease) = lease {
+        lease.grow_fully().await;
     }
     if more.is_empty() {
         return Ok(first);
@@ -153,11 +164,11 @@ mod tests {
     #[tokio::test]
     async fn a_body_is_read_up_to_its_bound() {
         for sizes in [&[][..], &[10], &[4, 6], &[3, 3, 3, 1]] {
-            let body = read_body(&HeaderMap::new(), chunks(sizes), 10).await.unwrap();
+            let body = read_body(&HeaderMap::new(), chunks(sizes), 10, None).await.unwrap();
             assert_eq!(body.len(), sizes.iter().sum::<usize>());
         }
         for sizes in [&[11][..], &[4, 7], &[1; 11]] {
-            let refused = read_body(&HeaderMap::new(), chunks(sizes), 10).await;
+            let refused = read_body(&HeaderMap::new(), chunks(sizes), 10, None).await;
             assert!(matches!(refused, Err(InputError::BodyTooLarge { bytes_max: 10 })), "{sizes:?}");
         }
     }
@@ -166,14 +177,14 @@ mod tests {
     async fn a_body_announced_too_large_is_refused_unread() {
         let headers = HeaderMap::from_iter([(CONTENT_LENGTH, HeaderValue::from(11))]);
         let body = stream::pending::<Result<Bytes, Infallible>>();
-        assert!(matches!(read_body(&headers, body, 10).await, Err(InputError::BodyTooLarge { .. })));
+        assert!(matches!(read_body(&headers, body, 10, None).await, Err(InputError::BodyTooLarge { .. })));
     }
 
     #[tokio::test]
     async fn a_body_without_end_is_given_up() {
         let endless = stream::repeat_with(|| Ok::<_, Infallible>(Bytes::from_static(&[b'x'; 1024])));
         assert!(matches!(
-            read_body(&HeaderMap::new(), endless, 10).await,
+            read_body(&HeaderMap::new(), endless, 10, None).await,
             Err(InputError::BodyTooLarge { .. })
         ));
     }
@@ -181,13 +192,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_body_that_stops_arriving_times_out() {
         let stuck = chunks(&[5]).chain(stream::pending());
-        assert!(matches!(read_body(&HeaderMap::new(), stuck, 10).await, Err(InputError::BodyTimeout)));
+        assert!(matches!(read_body(&HeaderMap::new(), stuck, 10, None).await, Err(InputError::BodyTimeout)));
     }
 
     #[tokio::test]
     async fn a_body_that_breaks_off_is_refused() {
         let broken = chunks(&[5]).map(|c| c.map_err(|_| ())).chain(stream::iter([Err(())]));
-        assert!(matches!(read_body(&HeaderMap::new(), broken, 10).await, Err(InputError::BodyBroken)));
+        assert!(matches!(read_body(&HeaderMap::new(), broken, 10, None).await, Err(InputError::BodyBroken)));
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub(crate) mod error;
 pub(crate) mod go_escape;
 pub(crate) mod headers;
 pub(crate) mod json_body;
+pub(crate) mod large_bodies;
 pub(crate) mod limits;
 pub(crate) mod query;
 pub(crate) mod quote;

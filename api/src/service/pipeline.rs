@@ -10,7 +10,7 @@ use http::{
     HeaderValue,
     header::{Entry, WWW_AUTHENTICATE},
 };
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 
 use super::{CallerName, is_access_logged};
 use crate::{
@@ -27,6 +27,7 @@ use crate::{
         browsers::{self, HostNames},
         error::{ApiError, InputError, lrps::Refusal},
         headers,
+        large_bodies::LargeBodies,
         limits::{self, InFlight},
         request::{Head, HttpRequest, Identity, Surface},
         request_id,
@@ -43,9 +44,6 @@ use crate::{
 /// for a commit.
 const CALLS_MAX: usize = 16_384;
 
-/// The most calls without a token whose large bodies a node holds at a time. Further ones wait.
-const LARGE_OPEN_CALLS_MAX: usize = 4;
-
 /// The delay of some calls and answers in simulations.
 const LATE: Duration = Duration::from_millis(15);
 
@@ -54,15 +52,15 @@ pub(super) struct Pipeline {
     access: Access,
     names: HostNames,
     calls: InFlight,
-    large_open_calls: Semaphore,
+    large_bodies: LargeBodies,
     metrics: CallMetrics,
 }
 
 impl Pipeline {
     pub(super) fn new(context: Arc<Context>, access: Access, names: HostNames) -> Self {
         let handlers = Handlers { ui: Arc::new(Ui::new(Arc::clone(&context))), context };
-        let (calls, large_open_calls) = (InFlight::new(CALLS_MAX), Semaphore::new(LARGE_OPEN_CALLS_MAX));
-        Self { handlers, access, names, calls, large_open_calls, metrics: CallMetrics::new() }
+        let (calls, large_bodies) = (InFlight::new(CALLS_MAX), LargeBodies::new());
+        Self { handlers, access, names, calls, large_bodies, metrics: CallMetrics::new() }
     }
 
     fn cluster(&self) -> &ClusterHandle {
@@ -207,12 +205,9 @@ impl Pipeline {
         let _admitted = if route.work == Work::Local { None } else { Some(self.calls.admit()?) };
         let is_large =
             route.body_bytes_max().is_some_and(|bytes_max| limits::may_be_large(head.headers, bytes_max));
-        let _permit = match route.permission {
-            Permission::Open if is_large => self.large_open_calls.acquire().await.ok(),
-            _ => None,
-        };
+        let mut lease = (route.permission == Permission::Open && is_large).then(|| self.large_bodies.lease());
         let body = match route.body_bytes_max() {
-            Some(bytes_max) => limits::read_body(head.headers, body, bytes_max).await?,
+            Some(bytes_max) => limits::read_body(head.headers, body, bytes_max, lease.as_mut()).await?,
             None => Bytes::new(),
         };
         if buggify!("buggify: a call is taken up late") {
