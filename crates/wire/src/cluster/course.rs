@@ -67,7 +67,8 @@ impl fmt::Display for LrpUpdate {
         let label = self.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
         write!(f, "{back}version {version}{label} on {updated} of {instances} instances")?;
         if *replacing > 0 {
-            write!(f, ", {replacing} being replaced")?;
+            let is_first = *version == 1 && self.good.is_none();
+            write!(f, ", {replacing} {}", if is_first { "starting" } else { "being replaced" })?;
         }
         match self.stage {
             UpdateStage::Waiting => f.write_str(", waiting for a promotion"),
@@ -143,6 +144,8 @@ mod tests {
         for (stage, expected) in cases {
             assert_eq!(update(8, stage, None).to_string(), expected);
         }
+        let first = LrpUpdate { good: None, ..update(1, UpdateStage::Rolling, None) };
+        assert_eq!(first.to_string(), "version 1 on 2 of 6 instances, 1 starting");
         let labelled = LrpUpdate { label: Some("1.8.2".to_owned()), ..update(8, UpdateStage::Rolling, None) };
         assert_eq!(labelled.to_string(), "version 8 (1.8.2) on 2 of 6 instances, 1 being replaced");
     }
