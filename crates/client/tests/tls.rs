@@ -127,7 +127,9 @@ async fn a_self_signed_certificate_needs_trust_the_right_name_and_valid_dates() 
         let message = failure(&node.address, ca).await;
         assert!(message.contains(reason), "{message}");
     }
-    for (name, year, reason) in [("db7.example", 2100, "other names"), ("127.0.0.1", 2020, "not valid now")] {
+    for (name, year, reason) in
+        [("db7.example", 2100, "other names"), ("127.0.0.1", 2020, "expired at 2020-")]
+    {
         let node = Node::self_signed(name, year).await;
         for ca in node.trust() {
             let message = failure(&node.address, ca).await;

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use capstan_types::spin_cycle::UtcTime;
 use ring::digest::{SHA256, digest};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -189,6 +190,7 @@ fn about_certificate(problem: &CertificateError) -> String {
         BadSignature, Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
         NotValidYetContext, UnknownIssuer,
     };
+    let utc = |time: &UnixTime| UtcTime::from_unix_nanos(time.as_secs().saturating_mul(1_000_000_000));
     match problem {
         UnknownIssuer | BadSignature => {
             "its certificate is from an unknown authority: set CAPSTAN_CA to that of the cluster, or run \
@@ -200,9 +202,18 @@ fn about_certificate(problem: &CertificateError) -> String {
              subjectAltName of your own certificate"
                 .to_owned()
         }
-        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
-            "its certificate is not valid now: check its dates, and the clocks of both machines".to_owned()
-        }
+        ExpiredContext { time, not_after } => format!(
+            "its certificate expired at {}, and this machine's clock shows {}: renew the certificate",
+            utc(not_after),
+            utc(time)
+        ),
+        Expired => "its certificate has expired: renew it".to_owned(),
+        NotValidYetContext { time, not_before } => format!(
+            "its certificate is valid only from {}, and this machine's clock shows {}: check the clocks",
+            utc(not_before),
+            utc(time)
+        ),
+        NotValidYet => "its certificate is not valid yet: check the clocks".to_owned(),
         other if is_of_authority(other) => {
             "its certificate is self-signed, or that of an authority: set CAPSTAN_CA to this certificate"
                 .to_owned()
