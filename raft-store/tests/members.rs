@@ -296,3 +296,24 @@ async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
     until("all is done", || leading.upgrade().is_none() && following.upgrade().is_none()).await;
     assert_eq!(following.view().state().version(), NEWEST);
 }
+
+#[tokio::test]
+async fn the_address_of_a_member_is_free_only_if_it_does_not_respond() {
+    let (cluster, leader) = with_members().await;
+    let other = if leader == 1 { 2 } else { 1 };
+    let (invitation, hash, key) = (INVITATION, SECRET, KeyHash([77; 32]));
+    let invite =
+        Invite { id: invitation, hash, lifetime_secs: 3_600, uses: 1, learner: false, replaces: None };
+    command(cluster.node(leader), MembersCommand::Invite(invite)).await;
+    let join_at = |node| {
+        let member = cluster.node(leader).list_members().into_iter().find(|peer| peer.node == NodeId(node));
+        let address = member.expect("it is a member").address;
+        cluster.service(leader).join(JoinRequest { invitation, hash, key, address, newest: NEWEST })
+    };
+    for node in [leader, other] {
+        let refusal = join_at(node).await.unwrap_err().to_string();
+        assert!(refusal.starts_with(&format!("node {node} already has the address")), "{refusal}");
+    }
+    cluster.net.isolate(other);
+    assert_eq!(join_at(other).await.map(|joined| joined.node), Ok(NodeId(4)));
+}

@@ -15,11 +15,13 @@ use capstan_model::{
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
 use tokio::time::Instant;
 
+use super::RESPONDS_WITHIN;
 use crate::{
     cluster::Shared,
     handle::{ClusterHandle, ProposeError, ProposeOptions},
     peer::{
-        Heartbeat, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer, PeerIdentity,
+        Channel, Heartbeat, HeartbeatReply, Introduction, JoinRefusal, JoinRequest, Joined, KnownPeer,
+        PeerIdentity, PeerRequest,
     },
     utc::rfc3339,
 };
@@ -295,6 +297,7 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
         )));
     }
     check_room(handle.view().state(), invitation, key)?;
+    check_address(&handle.shared, &address, key).await?;
     let admit = MembersCommand::Admit(Box::new(Admit { invitation, hash, key, address }));
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
     let node = match committed?.reply {
@@ -308,6 +311,23 @@ pub(crate) async fn join(shared: Arc<Shared>, request: JoinRequest) -> Result<Jo
     let member = view.state().members.get(node);
     let learner = matches!(member, Some(Member::Present(member)) if member.role == Role::Learner);
     Ok(Joined { cluster, node, peers: handle.shared.list_members(), learner })
+}
+
+/// Refuses the address of another member that responds. That of a dead one is free for its replacement.
+async fn check_address(shared: &Shared, address: &str, key: KeyHash) -> Result<(), JoinRefusal> {
+    let Some(transport) = shared.transport.upgrade() else { return Ok(()) };
+    let mut others = shared.list_members();
+    others.retain(|peer| *peer.address == *address && peer.key != Some(key));
+    for KnownPeer { node, .. } in others {
+        if node == shared.node()
+            || transport.call(node, Channel::Heartbeat, PeerRequest::Members, RESPONDS_WITHIN).await.is_ok()
+        {
+            return Err(JoinRefusal::Lasting(format!(
+                "node {node} already has the address {address}: set peer.address (--address) to that of this machine"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a new server beyond the limit. Apply does so only from version 4 on.
