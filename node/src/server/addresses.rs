@@ -2,12 +2,12 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs},
 };
 
 use nix::net::if_::if_nametoindex;
 
-use super::error::ServerError;
+use super::{error::ServerError, joining::ISSUER_PATIENCE};
 use crate::config::{Config, Start, host};
 
 /// The address that `/etc/hosts` has for the machine's own name on Debian and Ubuntu.
@@ -35,6 +35,7 @@ fn resolve_with(
         });
         best.map_err(|source| match (origin(config, host), if_nametoindex(host)) {
             (origin, Ok(_)) => ServerError::Interface { origin },
+            (origin, Err(_)) if reaches_cluster(&config.start) => ServerError::UnknownName { origin, source },
             (origin, Err(_)) => ServerError::Unresolved { origin, source },
         })
     };
@@ -80,6 +81,13 @@ fn resolve_with(
     Ok(())
 }
 
+/// Whether a joining machine reaches its cluster. Then a late network does not explain an unknown name.
+fn reaches_cluster(start: &Start) -> bool {
+    let Start::Join(token) = start else { return false };
+    let mut addresses = token.addresses.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten();
+    addresses.any(|address| TcpStream::connect_timeout(&address, ISSUER_PATIENCE).is_ok())
+}
+
 /// The host, with the setting that it comes from.
 fn origin(config: &Config, host: &str) -> String {
     let is_given = |setting: &Option<String>| setting.as_deref() == Some(host);
@@ -109,7 +117,8 @@ mod tests {
 
     /// Resolves the addresses of a new node with these flags, on a machine with this `only` address.
     fn resolved(flags: &str, only: Option<&str>) -> Result<Config, ServerError> {
-        let line = format!("capstan --found --data /nowhere {flags}");
+        let start = if flags.contains("--join") { "" } else { " --found" };
+        let line = format!("capstan{start} --data /nowhere {flags}");
         let mut config = Config::load(Cli::parse_from(line.split(' ')).server).unwrap();
         let look_up = |host: &str| {
             let found = match host {
@@ -156,6 +165,16 @@ mod tests {
         ] {
             let error = resolved(flags, None).unwrap_err();
             assert!(error.exit_code() == exit_code && error.to_string().contains(text), "{flags}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_name_is_a_mistake_if_the_cluster_is_reachable() {
+        let cluster = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = cluster.local_addr().unwrap().port();
+        for (host, exit_code) in [("127.0.0.1", EXIT_CONFIG), ("127.0.0.2", 1)] {
+            let flags = format!("--address typo --join cap1-{}@{host}:{port}", "01".repeat(24));
+            assert_eq!(resolved(&flags, None).unwrap_err().exit_code(), exit_code, "{host}");
         }
     }
 }

@@ -35,6 +35,11 @@ pub enum ServerError {
     /// As [`Self::NoAddress`], for a name.
     #[error("cannot resolve {origin}: {source}")]
     Unresolved { origin: String, source: io::Error },
+    /// As [`Self::Unresolved`], but the network is up.
+    #[error(
+        "cannot resolve {origin}: {source}\nnext: correct the name, or use an IP address; the token stays valid"
+    )]
+    UnknownName { origin: String, source: io::Error },
     #[error("{origin} is a network interface, not a host: use its IP address, which ip address shows")]
     Interface { origin: String },
     /// Other machines could call without authentication.
@@ -114,6 +119,7 @@ impl ServerError {
         match self {
             Self::Listen { .. }
             | Self::Interface { .. }
+            | Self::UnknownName { .. }
             | Self::Unguarded { .. }
             | Self::Data { .. }
             | Self::Join(JoinError::Refused { .. })
