@@ -112,6 +112,7 @@ end_process() {
 }
 
 prepare_cluster() {
+  restart_as_in_the_manual
   printf correct-horse | capstan secret put rows/password
   cp -r examples/specs/* node/tests/installed/specs/* "$SPECS"
   capstan spec push --yes "$SPECS" >/dev/null
@@ -128,4 +129,10 @@ check_cluster() {
     not on "$machine" journalctl --quiet --grep 'panicked at|cannot remove|Main process exited'
     await not prints . on "$machine" ls /var/lib/capstan-work/jobs
   done
+}
+
+restart_as_in_the_manual() {
+  local node
+  eval "$(sed -n '/^for node in/,/^done/ { s/ssh /on /; s/|| break/|| false/; p }' docs/operations/upgrading.md)"
+  [[ ${node-} == w1 ]]
 }

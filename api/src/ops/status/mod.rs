@@ -20,7 +20,7 @@ pub(crate) fn not_ready(api: &Context) -> Vec<String> {
         let reason = if view.state().is_held() {
             "the cluster was restored from a backup: it runs nothing before capstan cluster release"
         } else {
-            "this node is drained: it takes no new work"
+            "this node is drained: it takes no new work before capstan node undrain"
         };
         reasons.push(reason.to_owned());
     }
