@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::Command,
     event::Event,
-    ids::NodeId,
+    ids::{NodeId, RequestId},
     lrp::{command::LrpCommand, definition::Changeable, event::LrpEvent},
     rejection::Rejection,
     rows::Table,
@@ -34,7 +34,9 @@ const SHARE: u64 = 4;
 /// The budget of the smallest node.
 const BUDGET_BYTES_MIN: u64 = 16 * MIB;
 /// So much job data fits even into a full State, since a job takes about as much by itself.
-const SMALL_DATA_BYTES: usize = 1024;
+const SMALL_DATA_BYTES: u64 = 1024;
+/// The live children of one root, however large the budget is.
+const CHILDREN_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The memory of a row in the maps and indexes of State, beside its content.
 const ROW_BYTES: u64 = 200;
 /// The memory of one field of a decoded row: a pointer, a length, and the header of an allocation.
@@ -212,16 +214,24 @@ pub(crate) fn admit(
     Err(Rejection::StateFull(Overrun { budget, largest: largest.collect() }))
 }
 
+/// One entry may end a whole family of requests, and then holds several copies of its rows for the archive. So a family
+/// gets only a part of the budget.
 impl State {
-    /// Whether a request may have further children at a time. The last quarter of the budget is left to other work.
-    pub fn has_room_for_children(&self) -> bool {
-        self.budget().is_none_or(|budget| self.usage.total() < budget.bytes / 4 * 3)
+    /// Whether a family may have further children at a time. The last quarter of the budget is left to other work.
+    pub fn has_room_for_children(&self, root: RequestId) -> bool {
+        self.budget().is_none_or(|Budget { bytes, .. }| {
+            self.usage.total() < bytes / 4 * 3
+                && self.requests.family_bytes(root) < CHILDREN_BYTES_MAX.min(bytes / 10)
+        })
     }
 
-    /// Accepted work may exceed the budget by a quarter. New rows count twice, because apply holds them as bytes too.
-    pub(crate) fn admit_job_data(&self, bytes: usize) -> Result<(), Budget> {
-        let budget = self.budget().filter(|_| bytes > SMALL_DATA_BYTES && self.allows(versions::V5));
-        let is_exceeded = |budget: &Budget| (self.usage.total() + 2 * bytes as u64) / 5 * 4 > budget.bytes;
+    /// Checks that a family may get so much more job data. Accepted work may exceed the budget by a quarter.
+    pub(crate) fn admit_job_data(&self, root: RequestId, added: u64) -> Result<(), Budget> {
+        let budget = self.budget().filter(|_| added > SMALL_DATA_BYTES && self.allows(versions::V5));
+        let is_exceeded = |budget: &Budget| {
+            (self.usage.total() + added) / 5 * 4 > budget.bytes
+                || self.requests.family_bytes(root) + added > budget.bytes / 4
+        };
         budget.filter(is_exceeded).map_or(Ok(()), Err)
     }
 }

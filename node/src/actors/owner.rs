@@ -59,8 +59,7 @@ pub(super) async fn wake(owner: &Addr<Owner>, cluster: &ClusterHandle) {
 impl Owner {
     pub(super) fn new(host: HostTools, tools: Tools, link: Arc<ServerLink>) -> Self {
         let (cluster, _alarm) = (tools.cluster.clone(), tools.alarm.clone());
-        let starting = Arc::new(tokio::sync::Semaphore::new(super::sequence::CHILDREN_STARTING_MAX));
-        let tools = Rc::new(TryTools::new(host, Source::Owner(Box::new(tools), starting)));
+        let tools = Rc::new(TryTools::new(host, Source::Owner(Box::new(tools), Default::default())));
         Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
     }
 

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, Span, error_span};
 
 pub(super) use self::{
-    child::CHILDREN_STARTING_MAX,
+    child::ChildStarts,
     source::{Source, TryTools},
 };
 use self::{
@@ -210,7 +210,7 @@ impl Sequence {
         }
         match prepared {
             Some(Prepared::Run(run)) => self.run(key, run, ctx),
-            Some(Prepared::Child(start, permit)) => self.delegate(key, start, permit, ctx),
+            Some(Prepared::Child(start, permits)) => self.delegate(key, start, permits, ctx),
             None => drop(self.held.remove(&key)),
         }
         self.end_waits(ctx);

@@ -83,6 +83,9 @@ pub struct Frame {
     /// The job types that the host of its workspace must offer, sorted.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub workspace_types: Vec<Arc<str>>,
+    /// The outputs that only its own steps read, as `STEP.OUTPUT`. Its parent does not get them.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub private: BTreeSet<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

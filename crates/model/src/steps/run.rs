@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Action, Expression, Scope, Step, Template, Work, expression::budget::Budget, request_outputs,
-    work::sleep_args,
+    Action, Expression, Scope, Step, Template, Work,
+    expression::budget::Budget,
+    work::{outputs_read, sleep_args},
 };
 use crate::{
     ids::RequestId,
@@ -211,11 +212,7 @@ impl Scope {
             paths.iter().any(|path| path[0] == "args" && path.get(1).is_none_or(|named| *named == name))
         };
         self.args.retain(|name, value| exports && is_exported(value) || is_named(name));
-        let outputs = paths.iter().filter_map(|path| match path[..] {
-            ["steps", step, output, ..] => Some((step, output)),
-            _ => request_outputs(path),
-        });
-        let outputs: Vec<String> = outputs.map(|(step, output)| format!("{step}.{output}")).collect();
+        let outputs: Vec<String> = outputs_read(std::iter::once(step)).collect();
         self.outputs.retain(|name, _| outputs.iter().any(|read| **name == **read));
         self.others.retain(|name, value| {
             exports && &**name == "item" && is_exported(value) || paths.iter().any(|path| *path[0] == **name)

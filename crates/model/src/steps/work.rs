@@ -1,6 +1,9 @@
 //! The work for one try of a step. The nodes that run the request call this, never apply.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use capstan_types::cluster::is_loopback;
 use serde_json::json;
@@ -193,7 +196,9 @@ impl<'a> StepTry<'a> {
             workspace_types: self.frame.workspace_types.clone(),
             ..Frame::default()
         };
-        if !self.state.allows(versions::V5) {
+        if self.state.allows(versions::V5) {
+            frame.private = self.private_outputs();
+        } else {
             frame.outputs = self.outputs_read_by(&frame);
         }
         let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
@@ -204,14 +209,22 @@ impl<'a> StepTry<'a> {
 
     /// Nodes of version 4 need a copy of these in the frame.
     fn outputs_read_by(&self, frame: &Frame) -> JsonMap {
-        let expressions = frame.all_steps().flat_map(Step::expressions);
-        let read = expressions.flat_map(Expression::references).filter_map(|path| match path[..] {
-            ["steps", step, output, ..] => Some((step, output)),
-            _ => request_outputs(&path),
-        });
         let inherited =
-            read.filter_map(|(step, output)| self.scope.outputs.get_key_value(&*format!("{step}.{output}")));
+            outputs_read(frame.all_steps()).filter_map(|key| self.scope.outputs.get_key_value(&*key));
         inherited.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// The outputs of the steps inside this one that no step outside of it reads.
+    fn private_outputs(&self) -> BTreeSet<Arc<str>> {
+        let inner = self.step.with_inner().skip(1);
+        let keys = inner.flat_map(|step| step.outputs.iter().map(|output| step.output_key(output)));
+        let mut private: BTreeSet<_> =
+            keys.filter(|key| self.frame.base.is_none() || self.frame.private.contains(key)).collect();
+        if !private.is_empty() {
+            let later = self.frame.steps.iter().skip(self.job.0 as usize).flat_map(Step::with_inner);
+            outputs_read(later).for_each(|key| _ = private.remove(&*key));
+        }
+        private
     }
 
     /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
@@ -234,6 +247,17 @@ impl<'a> StepTry<'a> {
             .workspace_holder()
             .filter(|_| self.live.host(self.job).is_some_and(|host| host.has_workspace))
     }
+}
+
+/// The outputs that these steps name, as `STEP.OUTPUT`.
+pub(super) fn outputs_read<'a>(steps: impl Iterator<Item = &'a Step>) -> impl Iterator<Item = String> {
+    let read = steps.flat_map(Step::expressions).flat_map(Expression::references).filter_map(
+        |path| match path[..] {
+            ["steps", step, output, ..] => Some((step, output)),
+            _ => request_outputs(&path),
+        },
+    );
+    read.map(|(step, output)| format!("{step}.{output}"))
 }
 
 /// The outputs that have reached a job, and those that have reached the groups and lists around it.

@@ -100,7 +100,7 @@ impl LiveRequest {
             |step: &Step| step.outputs.iter().map(|output| step.output_key(output)).collect::<Vec<_>>();
         let (mut outputs, mut bytes) = (BTreeMap::new(), 0);
         for (place, step) in (1..).map(JobPlace).zip(&frame.steps) {
-            for key in step.with_inner().flat_map(keys) {
+            for key in step.with_inner().flat_map(keys).filter(|key| !frame.private.contains(key)) {
                 let value = match &frame.shape {
                     Shape::Each { .. } if key == step.output_key(STATE) => None,
                     Shape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
@@ -134,6 +134,11 @@ impl LiveRequests {
     pub fn children(&self, parent: RequestId) -> impl Iterator<Item = &LiveRequest> {
         let children = self.indexes.children.range((parent, RequestId([0; 12]))..);
         children.take_while(move |(of, _)| *of == parent).filter_map(|(_, child)| self.get(child))
+    }
+
+    /// The size of the live descendants of a root, and of the outputs of all its steps.
+    pub(crate) fn family_bytes(&self, root: RequestId) -> u64 {
+        self.indexes.family_bytes.get(&root).copied().unwrap_or(0)
     }
 
     /// The live member of a family that has a job.

@@ -44,6 +44,8 @@ pub(super) struct Indexes {
     pub(super) limits: Queues,
     /// Child requests, by parent.
     pub(super) children: OrdSet<(RequestId, RequestId)>,
+    /// The sum of [`LiveRequest::grown_bytes`] in each family, by its root; absent if zero.
+    pub(super) family_bytes: OrdMap<RequestId, u64>,
     /// Roots, by the trigger that they belong to.
     pub(super) by_trigger: OrdSet<(Arc<str>, RequestId)>,
     /// Jobs between two tries, by owner and the end of their wait; without those of paused requests.
@@ -105,6 +107,7 @@ struct PartKey {
 impl Indexes {
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
         let (progress, id) = (&live.progress, live.id());
+        self.resize_family(live.root(), 0, live.grown_bytes());
         self.deadlines.extend(live.expires_at().map(|deadline| (deadline, id, None)));
         self.by_trigger.extend(live.trigger().map(|trigger| (trigger.clone(), id)));
         self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
@@ -126,6 +129,7 @@ impl Indexes {
 
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
         let (progress, id) = (&live.progress, live.id());
+        self.resize_family(live.root(), live.grown_bytes(), 0);
         if let Some(deadline) = live.expires_at() {
             self.deadlines.remove(&(deadline, id, None));
         }
@@ -153,6 +157,14 @@ impl Indexes {
             }
         } else {
             self.unowned.remove(&(live.owner_types.clone(), id));
+        }
+    }
+
+    /// One member of a family has changed its size.
+    pub(super) fn resize_family(&mut self, root: RequestId, before: u64, now: u64) {
+        if before != now {
+            let bytes = self.family_bytes.remove(&root).unwrap_or(0) + now - before;
+            self.family_bytes.extend((bytes > 0).then_some((root, bytes)));
         }
     }
 

@@ -293,7 +293,7 @@ impl LiveRequests {
     ) {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let spec = live.created.chain.job(place);
-        let mut key = JobKey::new(live, place, spec);
+        let (mut key, bytes) = (JobKey::new(live, place, spec), live.grown_bytes());
         let job = live.jobs.get_mut(place.0 as usize).expect("a chain has a job at each of its places");
         let before = job.clone();
         change(job, &spec.job_type);
@@ -309,6 +309,7 @@ impl LiveRequests {
             key.runner = None;
         }
         self.indexes.add_job(&key, job);
+        self.indexes.resize_family(live.root(), bytes, live.grown_bytes());
     }
 
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {

@@ -11,7 +11,7 @@ use super::{
     control::Control,
     hosts::{Host, HostOf},
     job::{Job, Phase},
-    json::SharedMap,
+    json::{self, SharedMap},
     parallel::{ParallelPlace, ParallelProgress},
     sequence::SequenceProgress,
     terms::Terms,
@@ -143,6 +143,8 @@ pub struct Tally {
     pub retrying: u32,
     /// Stored bytes of output.
     pub output_bytes: u64,
+    /// The bytes of the data of all jobs.
+    pub data_bytes: u64,
 }
 
 impl Tally {
@@ -159,6 +161,7 @@ impl Tally {
         self.running += u32::from(job.phase.runs());
         self.retrying += u32::from(job.phase.is_between_tries());
         self.output_bytes += job.output_bytes;
+        self.data_bytes += json::size(&job.data) as u64;
     }
 
     pub(super) fn remove(&mut self, job: &Job, is_placed: bool) {
@@ -169,6 +172,7 @@ impl Tally {
         self.running -= u32::from(job.phase.runs());
         self.retrying -= u32::from(job.phase.is_between_tries());
         self.output_bytes -= job.output_bytes;
+        self.data_bytes -= json::size(&job.data) as u64;
     }
 }
 
@@ -195,6 +199,8 @@ pub struct LiveRequest {
     pub(super) hosts: OrdMap<HostOf, Host>,
     /// Follows from chain and terms.
     pub(super) owner_types: JobTypes,
+    /// The size of the chain and the terms of a child; zero for a root.
+    child_bytes: u64,
 }
 
 impl LiveRequest {
@@ -202,6 +208,7 @@ impl LiveRequest {
         let jobs = created.chain.places().map(|place| Job::new(created.chain.parents(place))).collect();
         Self {
             owner_types: created.chain.shared_job_types().clone(),
+            child_bytes: 0,
             hosts: OrdMap::new(),
             created,
             terms: Arc::default(),
@@ -217,7 +224,13 @@ impl LiveRequest {
 
     pub(super) fn set_terms(&mut self, terms: Arc<Terms>) {
         self.owner_types = terms.owner_types(self.chain());
+        self.child_bytes = terms.parent.map_or(0, |_| terms.bytes_with(self.chain()));
         self.terms = terms;
+    }
+
+    /// What it has added to its family since the start of the root.
+    pub(super) fn grown_bytes(&self) -> u64 {
+        self.child_bytes + if self.terms.data_stays { self.tally.data_bytes } else { 0 }
     }
 
     /// The job types that a node must offer to own it, sorted: those of the jobs that are not placed.

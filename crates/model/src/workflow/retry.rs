@@ -173,12 +173,13 @@ pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, repor
     let bytes = json::size(&merged);
     let passes_on = report.end == TryEnd::Complete && !live.terms.data_stays;
     let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };
-    if let Err(budget) = state.admit_job_data(json::size(&report.job_data) + bytes * successors.len()) {
+    let added = json::size(&report.job_data) + bytes * successors.len();
+    if let Err(budget) = state.admit_job_data(live.root(), added as u64) {
         report.job_data.clear();
         fail(
             report,
             &format!(
-                "its outputs or job data would exceed the state budget; pass less, or give {} more memory",
+                "its outputs or job data would take too much of the state budget; pass less, or give {} more memory",
                 state.name(budget.node)
             ),
         );

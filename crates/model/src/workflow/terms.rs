@@ -24,7 +24,7 @@ use super::{
     request::LiveRequest,
 };
 use crate::{
-    encoding::added,
+    encoding::{self, added},
     ids::RequestId,
     secrets::JobSecrets,
     spec::{Backoff, Wait},
@@ -156,7 +156,14 @@ impl Terms {
 
     /// Whether it has a field of cluster version 5.
     pub(crate) fn needs_v5(&self) -> bool {
-        self.data_stays || self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
+        self.data_stays
+            || self.frame.as_ref().is_some_and(|frame| !frame.private.is_empty())
+            || self.retry_of.as_ref().is_some_and(|retry_of| !retry_of.ends.is_empty())
+    }
+
+    /// The stored size of a request with this chain.
+    pub fn bytes_with(&self, chain: &ValidChain) -> u64 {
+        (encoding::encode(self).len() + encoding::encode(chain).len()) as u64
     }
 
     /// The time limit of each try of a job.

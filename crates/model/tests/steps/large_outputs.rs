@@ -15,7 +15,7 @@ use crate::{
 };
 
 const OUTPUT_BYTES: u64 = 200_000;
-const BUDGET_BYTES: u64 = 10 * OUTPUT_BYTES;
+const BUDGET_BYTES: u64 = 40 * OUTPUT_BYTES;
 
 /// Runs steps that each print a large output. Returns how many have run, and the largest size of the state.
 fn run(steps: &str) -> (u32, u64) {
@@ -45,8 +45,15 @@ fn an_output_is_stored_once_for_all_its_readers() {
 }
 
 #[test]
-fn an_item_fails_before_the_outputs_far_exceed_the_budget() {
+fn an_item_fails_before_the_outputs_take_a_quarter_of_the_budget() {
     let (count, peak) = run("a: {each: '${{ range(30) | list }}', run: x}, b: [x, '${{ steps.a.stdout }}']");
-    assert!((10..14).contains(&count), "{count}");
-    assert!(peak <= BUDGET_BYTES / 4 * 5, "{peak}");
+    assert!((9..=10).contains(&count), "{count}");
+    assert!(peak <= BUDGET_BYTES / 4, "{peak}");
+}
+
+#[test]
+fn an_output_that_only_its_group_reads_ends_with_the_group() {
+    let (count, peak) = run("g: {each: [1, 2, 3], steps: {a: x, b: [x, '${{ steps.a.stdout }}']}}, last: x");
+    assert_eq!(count, 7);
+    assert!(peak < 2 * OUTPUT_BYTES, "{peak}");
 }

@@ -7,14 +7,14 @@ use capstan_model::{
     archive,
     steps::{StepTry, Work},
     workflow::{
-        command::{StartChild, TryId},
+        command::{CreateWithTerms, StartChild, TryId},
         graph::{BuildError, Built, CreateError},
         json::JsonMap,
         view::RunningTry,
     },
 };
 use capstan_raft_store::{handle::View, runtime};
-use tokio::{sync::OwnedSemaphorePermit, time::sleep};
+use tokio::{sync::Semaphore, time::sleep};
 
 use super::{
     Source,
@@ -22,41 +22,68 @@ use super::{
 };
 use crate::actors::Tools;
 
-/// The most children that a node builds and proposes at a time. Each may have megabytes.
-pub(in crate::actors) const CHILDREN_STARTING_MAX: usize = 16;
+/// The most children that a node builds and proposes at a time.
+const CHILDREN_STARTING_MAX: usize = 16;
+/// Only one of them may be larger than this.
+const LARGE_CHILD_BYTES: u64 = 128 * 1024;
 /// The time between two polls of a full state.
 const ROOM_POLL: Duration = Duration::from_secs(1);
 
+/// Bounds the memory for the children that a node is starting.
+pub(in crate::actors) struct ChildStarts {
+    all: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+}
+
+impl Default for ChildStarts {
+    fn default() -> Self {
+        Self { all: Semaphore::new(CHILDREN_STARTING_MAX).into(), large: Semaphore::new(1).into() }
+    }
+}
+
 /// `None` if the state no longer wants the try.
 pub(super) async fn prepare(source: &Source, id: TryId) -> Option<Result<Prepared, Obstacle>> {
-    let Source::Owner(tools, starting) = source else {
+    let Source::Owner(tools, starts) = source else {
         return Some(Err(Obstacle::Lasting("only the owner of the request can run this step".to_owned())));
     };
     loop {
-        let permit = Arc::clone(starting).acquire_owned().await.ok()?;
-        let view = tools.cluster.view();
-        let state = view.state();
-        let running =
-            state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
-        // A request may always have one child. So it continues, however full the state is.
-        if state.has_room_for_children() || state.requests.children(id.request).next().is_none() {
-            return Some(Delegation { tools, view: &view, running, permit }.run().await);
+        let mut permits = Vec::new();
+        // A child that turns out to be large is built again, so that it takes no memory while it waits.
+        for (turns, bytes_max) in [(&starts.all, LARGE_CHILD_BYTES), (&starts.large, u64::MAX)] {
+            permits.push(Arc::clone(turns).acquire_owned().await.ok()?);
+            let view = tools.cluster.view();
+            let state = view.state();
+            let running =
+                state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
+            // A request may always have one child. So it continues, however full the state is.
+            if !state.has_room_for_children(running.live.root())
+                && state.requests.children(id.request).next().is_some()
+            {
+                break;
+            }
+            match (Delegation { tools, view: &view, running }).run().await {
+                Ok(Some(child)) if child.terms.bytes_with(&child.create.chain) > bytes_max => {}
+                Ok(Some(child)) => {
+                    return Some(Ok(Prepared::Child(Box::new(StartChild { id, child }), permits)));
+                }
+                Ok(None) => return Some(Ok(Prepared::skipped(tools.clock.wall()))),
+                Err(obstacle) => return Some(Err(obstacle)),
+            }
         }
-        drop(permit);
-        drop(view);
+        drop(permits);
         sleep(ROOM_POLL).await;
     }
 }
 
 struct Delegation<'a> {
-    permit: OwnedSemaphorePermit,
     tools: &'a Tools,
     view: &'a View,
     running: RunningTry<'a>,
 }
 
 impl Delegation<'_> {
-    async fn run(self) -> Result<Prepared, Obstacle> {
+    /// `None` if the step is skipped.
+    async fn run(self) -> Result<Option<CreateWithTerms>, Obstacle> {
         let (view, RunningTry { id, live, place, .. }) = (self.view.clone(), self.running);
         let work = runtime::compute(move || {
             let step = view
@@ -67,13 +94,13 @@ impl Delegation<'_> {
             let step = step.expect("only a step of a live request has a child");
             if step.is_skipped()? { Ok(None) } else { step.work(&Default::default()).map(Some) }
         });
-        let Some(work) = work.await? else { return Ok(Prepared::skipped(self.tools.clock.wall())) };
+        let Some(work) = work.await? else { return Ok(None) };
         match work {
-            Work::Child(built) => self.child(*built).await,
+            Work::Child(built) => self.child(*built).await.map(Some),
             Work::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
                 built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
-                self.child(built).await
+                self.child(built).await.map(Some)
             }
             Work::Run(..) | Work::Job(..) => unreachable!("the job type of the step starts a child"),
         }
@@ -99,7 +126,7 @@ impl Delegation<'_> {
     }
 
     /// In a retried request, the first child of a job continues the one that ran for it before.
-    async fn child(self, mut built: Built) -> Result<Prepared, Obstacle> {
+    async fn child(self, mut built: Built) -> Result<CreateWithTerms, Obstacle> {
         let (live, job) = (self.running.live, self.running.place);
         let mut retry = None;
         if let Some(retried) =
@@ -115,10 +142,9 @@ impl Delegation<'_> {
         }
         let (id, user) =
             (draw_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
-        let child = match retry {
+        Ok(match retry {
             Some(retry) => retry.for_cluster(self.view.state()).with_terms(id, user),
             None => built.with_terms(id, user),
-        };
-        Ok(Prepared::Child(Box::new(StartChild { id: self.running.id, child }), self.permit))
+        })
     }
 }

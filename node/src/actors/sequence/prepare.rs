@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub enum Prepared {
     Run(Run),
     /// With its place among the children that are starting.
-    Child(Box<StartChild>, OwnedSemaphorePermit),
+    Child(Box<StartChild>, Vec<OwnedSemaphorePermit>),
 }
 
 pub(super) enum Obstacle {

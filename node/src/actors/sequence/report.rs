@@ -74,7 +74,7 @@ impl Sequence {
         &mut self,
         key: TryKey,
         start: Box<StartChild>,
-        permit: OwnedSemaphorePermit,
+        permits: Vec<OwnedSemaphorePermit>,
         ctx: &mut Context<Self>,
     ) {
         let Some(held) = self.held.get_mut(&key) else { return };
@@ -82,7 +82,7 @@ impl Sequence {
         let cluster = self.tools.owner().expect("only an owner starts children").cluster.clone();
         let (actor, alarm) = (ctx.address(), self.alarm.clone());
         let delegate = async move {
-            let _held = (alarm, permit);
+            let _held = (alarm, permits);
             failpoint!("child: built, not started");
             let refusal = loop {
                 match cluster.propose(Command::StartChild(start.clone()), ProposeOptions::progress()).await {

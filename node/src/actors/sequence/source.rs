@@ -8,8 +8,9 @@ use capstan_model::{
     workflow::{command::TryId, output::STREAM_BYTES_MAX},
 };
 use capstan_raft_store::handle::View;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 
+use super::ChildStarts;
 use crate::{
     actors::{Tools, host::HostTools},
     executor::TryKey,
@@ -25,8 +26,8 @@ pub(in crate::actors) struct TryTools {
 }
 
 pub(in crate::actors) enum Source {
-    /// The tries that are not placed, and the waits before all retries. The semaphore bounds the children that start.
-    Owner(Box<Tools>, Arc<Semaphore>),
+    /// The tries that are not placed, and the waits before all retries.
+    Owner(Box<Tools>, ChildStarts),
     /// The placed tries.
     Host(Rc<RefCell<Arc<Assignment>>>),
 }
