@@ -1,28 +1,24 @@
 //! Plans of requests, for dry runs and previews of retries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use capstan_model::{
-    archive::EarlierChildren,
     rows::{LoadError, RowReader},
-    spec::{Backoff, Specs, Wait},
-    steps::{self, Action, Step},
+    spec::Specs,
     workflow::{
-        chain::{JobPlace, ValidChain},
         command::RequestArg,
         graph::Built,
-        job::is_child,
-        outline::{Outline, StepKind},
+        preview,
         request_retry::{Finished, RequestRetry},
         terms::Terms,
     },
 };
 use capstan_types::cluster::{PlannedJob, RequestPlan};
 
-use crate::ops::requests::shapes::{arg, values};
+use crate::ops::requests::shapes::arg;
 
 pub(super) fn of_built(built: &Built) -> RequestPlan {
-    let jobs = jobs(&built.chain, &built.terms, &BTreeSet::new());
+    let jobs = preview::of_built(built);
     plan(&built.request_type, &built.args, &built.terms, jobs)
 }
 
@@ -33,120 +29,11 @@ pub(super) fn of_retry(
     finished: &Finished,
     retry: &RequestRetry,
 ) -> Result<RequestPlan, LoadError> {
-    let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
-    let mut jobs = jobs(&retry.chain, &retry.terms, &kept);
-    add_children(rows, specs, finished, &mut jobs)?;
+    let jobs = preview::of_retry(rows, specs, finished, retry)?;
     Ok(plan(&finished.detail.summary.request_type, &retry.args, &retry.terms, jobs))
 }
 
-/// Replaces the steps inside these jobs by the jobs of the children that they would continue.
-fn add_children(
-    rows: &dyn RowReader,
-    specs: &Specs,
-    parent: &Finished,
-    jobs: &mut Jobs,
-) -> Result<(), LoadError> {
-    let mut earlier = EarlierChildren::of(rows, parent.detail.summary.id);
-    for (place, job) in jobs.iter_mut().filter(|(_, job)| !job.kept && is_child(&job.kind)) {
-        let Some(child) = earlier.get(*place)? else { continue };
-        let frame = match &*job.kind {
-            steps::REQUEST => {
-                specs.sequence(&child.detail.summary.request_type).and_then(|spec| spec.frame.as_deref())
-            }
-            _ => child.terms.frame.as_deref(),
-        };
-        let Some(kept) = child.kept_in(frame) else { continue };
-        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, &kept);
-        add_children(rows, specs, &child, &mut inner)?;
-        job.steps = inner.into_iter().map(|(_, job)| job).collect();
-    }
-    Ok(())
-}
-
-/// Each after those that it depends on.
-type Jobs = Vec<(JobPlace, PlannedJob)>;
-
-fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
-    let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
-    for spec in chain.jobs() {
-        for next in &spec.successors {
-            parents.entry(*next).or_default().push(spec.id.to_string());
-        }
-    }
-    let steps = Outline::of(chain).steps.into_iter();
-    let written: BTreeSet<JobPlace> =
-        steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
-    let job = |place: JobPlace| {
-        let (spec, frame) = (chain.job(place), terms.frame.as_deref());
-        let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
-        let backoff = terms.jobs.get(&place).and_then(|terms| terms.backoff.as_ref());
-        let mut job = PlannedJob {
-            id: spec.id.to_string(),
-            name: item.map_or_else(
-                || spec.name.to_string(),
-                |item| format!("{}[{:.100}]", spec.name, item.to_plain()),
-            ),
-            kind: spec.job_type.to_string(),
-            args: values(&spec.args),
-            sequence_id: chain.sequence_id(spec).to_string(),
-            after: parents.remove(&place).unwrap_or_default(),
-            kept: kept.contains(&place),
-            added: !written.contains(&place),
-            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
-        };
-        job.steps =
-            frame.and_then(|frame| frame.step(place)).map(|step| inside(step, job.kept)).unwrap_or_default();
-        (place, job)
-    };
-    chain.in_order().into_iter().map(job).collect()
-}
-
-/// The steps of a group. They have no jobs before it starts.
-fn inside(group: &Step, kept: bool) -> Vec<PlannedJob> {
-    let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
-    let job = |(number, step): (u32, &Step)| PlannedJob {
-        id: number.to_string(),
-        name: step.name.to_string(),
-        kind: job_type(step).to_owned(),
-        after: step.needs.iter().map(u32::to_string).collect(),
-        kept,
-        steps: inside(step, kept),
-        ..tries(
-            step.retry.times,
-            step.retry.wait.as_ref(),
-            step.retry.backoff.as_ref(),
-            step.timeout.as_ref(),
-        )
-    };
-    steps.map(job).collect()
-}
-
-fn job_type(step: &Step) -> &str {
-    match &step.action {
-        _ if step.each.is_some() => steps::EACH,
-        Action::Script(_) | Action::Program(_) => steps::RUN,
-        Action::Approve(_) => "approval",
-        Action::Sleep(_) => "sleep",
-        Action::Job { job_type, .. } => job_type,
-        Action::Request { .. } => steps::REQUEST,
-        Action::Group { .. } => steps::GROUP,
-    }
-}
-
-/// A job with only the fields about its tries.
-fn tries(retry: u32, wait: Option<&Wait>, backoff: Option<&Backoff>, timeout: Option<&Wait>) -> PlannedJob {
-    PlannedJob {
-        retry,
-        retry_wait: wait.filter(|_| retry > 0).map(ToString::to_string),
-        retry_backoff: backoff.map(|backoff| backoff.factor.to_string()),
-        retry_wait_max: backoff.and_then(|backoff| backoff.wait_max.as_ref()).map(ToString::to_string),
-        timeout: timeout.map(ToString::to_string),
-        ..PlannedJob::default()
-    }
-}
-
-fn plan(kind: &str, args: &[RequestArg], terms: &Terms, jobs: Jobs) -> RequestPlan {
-    let jobs: Vec<PlannedJob> = jobs.into_iter().map(|(_, job)| job).collect();
+fn plan(kind: &str, args: &[RequestArg], terms: &Terms, jobs: Vec<PlannedJob>) -> RequestPlan {
     let mut types = BTreeMap::new();
     for job in jobs.iter().filter(|job| !job.kept) {
         *types.entry(job.kind.clone()).or_insert(0) += 1;

@@ -60,6 +60,7 @@ pub mod outline;
 pub mod output;
 pub mod parallel;
 pub mod parts;
+pub mod preview;
 pub mod request;
 pub mod request_retry;
 pub mod terms;

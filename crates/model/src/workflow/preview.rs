@@ -1,0 +1,143 @@
+//! The jobs that a request would keep and run, for dry runs and previews of retries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_types::cluster::PlannedJob;
+
+use super::{
+    chain::{JobPlace, ValidChain},
+    graph::Built,
+    job::is_child,
+    outline::{Outline, StepKind},
+    request_retry::{Finished, RequestRetry},
+    terms::Terms,
+};
+use crate::{
+    archive::EarlierChildren,
+    rows::{LoadError, RowReader},
+    spec::{Backoff, Specs, Wait},
+    steps::{self, Action, Step},
+};
+
+pub fn of_built(built: &Built) -> Vec<PlannedJob> {
+    jobs(&built.chain, &built.terms, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
+}
+
+/// `specs` are those from which its `request` steps would build their children.
+pub fn of_retry(
+    rows: &dyn RowReader,
+    specs: &Specs,
+    finished: &Finished,
+    retry: &RequestRetry,
+) -> Result<Vec<PlannedJob>, LoadError> {
+    let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
+    let mut jobs = jobs(&retry.chain, &retry.terms, &kept);
+    add_children(rows, specs, finished, &mut jobs)?;
+    Ok(jobs.into_iter().map(|(_, job)| job).collect())
+}
+
+/// Replaces the steps inside these jobs by the jobs of the children that they would continue.
+fn add_children(
+    rows: &dyn RowReader,
+    specs: &Specs,
+    parent: &Finished,
+    jobs: &mut Jobs,
+) -> Result<(), LoadError> {
+    let mut earlier = EarlierChildren::of(rows, parent.detail.summary.id);
+    for (place, job) in jobs.iter_mut().filter(|(_, job)| !job.kept && is_child(&job.kind)) {
+        let Some(child) = earlier.get(*place)? else { continue };
+        let frame = match &*job.kind {
+            steps::REQUEST => {
+                specs.sequence(&child.detail.summary.request_type).and_then(|spec| spec.frame.as_deref())
+            }
+            _ => child.terms.frame.as_deref(),
+        };
+        let Some(kept) = child.kept_in(frame) else { continue };
+        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, &kept);
+        add_children(rows, specs, &child, &mut inner)?;
+        job.steps = inner.into_iter().map(|(_, job)| job).collect();
+    }
+    Ok(())
+}
+
+/// Each after those that it depends on.
+type Jobs = Vec<(JobPlace, PlannedJob)>;
+
+fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
+    let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
+    for spec in chain.jobs() {
+        for next in &spec.successors {
+            parents.entry(*next).or_default().push(spec.id.to_string());
+        }
+    }
+    let steps = Outline::of(chain).steps.into_iter();
+    let written: BTreeSet<JobPlace> =
+        steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
+    let job = |place: JobPlace| {
+        let (spec, frame) = (chain.job(place), terms.frame.as_deref());
+        let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
+        let backoff = terms.jobs.get(&place).and_then(|terms| terms.backoff.as_ref());
+        let mut job = PlannedJob {
+            id: spec.id.to_string(),
+            name: item.map_or_else(
+                || spec.name.to_string(),
+                |item| format!("{}[{:.100}]", spec.name, item.to_plain()),
+            ),
+            kind: spec.job_type.to_string(),
+            args: spec.args.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect(),
+            sequence_id: chain.sequence_id(spec).to_string(),
+            after: parents.remove(&place).unwrap_or_default(),
+            kept: kept.contains(&place),
+            added: !written.contains(&place),
+            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
+        };
+        job.steps =
+            frame.and_then(|frame| frame.step(place)).map(|step| inside(step, job.kept)).unwrap_or_default();
+        (place, job)
+    };
+    chain.in_order().into_iter().map(job).collect()
+}
+
+/// The steps of a group. They have no jobs before it starts.
+fn inside(group: &Step, kept: bool) -> Vec<PlannedJob> {
+    let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
+    let job = |(number, step): (u32, &Step)| PlannedJob {
+        id: number.to_string(),
+        name: step.name.to_string(),
+        kind: job_type(step).to_owned(),
+        after: step.needs.iter().map(u32::to_string).collect(),
+        kept,
+        steps: inside(step, kept),
+        ..tries(
+            step.retry.times,
+            step.retry.wait.as_ref(),
+            step.retry.backoff.as_ref(),
+            step.timeout.as_ref(),
+        )
+    };
+    steps.map(job).collect()
+}
+
+fn job_type(step: &Step) -> &str {
+    match &step.action {
+        _ if step.each.is_some() => steps::EACH,
+        Action::Script(_) | Action::Program(_) => steps::RUN,
+        Action::Approve(_) => "approval",
+        Action::Sleep(_) => "sleep",
+        Action::Job { job_type, .. } => job_type,
+        Action::Request { .. } => steps::REQUEST,
+        Action::Group { .. } => steps::GROUP,
+    }
+}
+
+/// A job with only the fields about its tries.
+fn tries(retry: u32, wait: Option<&Wait>, backoff: Option<&Backoff>, timeout: Option<&Wait>) -> PlannedJob {
+    PlannedJob {
+        retry,
+        retry_wait: wait.filter(|_| retry > 0).map(ToString::to_string),
+        retry_backoff: backoff.map(|backoff| backoff.factor.to_string()),
+        retry_wait_max: backoff.and_then(|backoff| backoff.wait_max.as_ref()).map(ToString::to_string),
+        timeout: timeout.map(ToString::to_string),
+        ..PlannedJob::default()
+    }
+}
