@@ -33,7 +33,7 @@ pub struct Control {
     /// The jobs of all its descendants so far; only of a root.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub jobs_below: u32,
-    /// The first failure of a child, for its parent. Since version 5 also that of a root, for its last event.
+    /// The failure of a child, for its parent. Since version 5 also that of a root, for its last event.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub error: Option<Arc<str>>,
     /// Its timeout, if a pause holds back its `finally`. Since version 5.

@@ -120,7 +120,8 @@ impl<'a> Draft<'a> {
         let then = live.conclude_step(job, &mut report, then);
         let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
         self.vacancies.extend(freed.map(|runner| (runner, true)));
-        let error = (report.end != TryEnd::Complete).then(|| report.reason());
+        let error = (report.end != TryEnd::Complete)
+            .then(|| if self.machines.allows(versions::V5) { report.reason() } else { report.error.clone() });
         self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
         match then {
             AfterTry::Complete => {

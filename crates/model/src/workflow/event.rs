@@ -164,7 +164,7 @@ pub enum WorkflowEvent {
         request: RequestId,
         until: Timestamp,
     },
-    /// A job of a root has failed for good.
+    /// A job has failed for good.
     FailureNoted {
         request: RequestId,
         /// With the name of the job.

@@ -346,11 +346,6 @@ impl LiveRequests {
                 job.data.merge(&Arc::new(report.job_data.clone()).into());
             }
         });
-        let child =
-            self.get(request).filter(|live| live.terms.parent.is_some() && live.control.error.is_none());
-        if let Some(error) = child.and_then(|live| live.failure(*place, &report.error)) {
-            self.live_mut(*request).control.error = Some(error);
-        }
         let live = self.get(request).expect("events are about live requests");
         if let Some(sink) = sink {
             archive_rows::write_try(live, *place, *try_no, report, sink);

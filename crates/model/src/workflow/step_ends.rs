@@ -114,15 +114,16 @@ impl LiveRequest {
 }
 
 impl Draft<'_> {
-    /// Records why a root fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
-    /// the retry of a sequence undoes earlier ones.
+    /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
+    /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
         let live = self.request(request);
-        let is_open =
-            live.terms.parent.is_none() && (live.control.error.is_none() || live.terms.frame.is_none());
-        if let Some(error) =
-            live.failure(job, error).filter(|_| is_open && self.machines.allows(versions::V5))
-        {
+        let is_open = if self.machines.allows(versions::V5) {
+            live.control.error.is_none() || live.terms.frame.is_none()
+        } else {
+            live.control.error.is_none() && live.terms.parent.is_some()
+        };
+        if let Some(error) = live.failure(job, error).filter(|_| is_open) {
             self.record(WorkflowEvent::FailureNoted { request, error });
         }
     }
