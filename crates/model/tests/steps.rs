@@ -1,6 +1,7 @@
 //! Steps, locks, triggers and secrets. Most tests are the transcripts in `steps_scripts`.
 
 mod cascades;
+mod crash_loops;
 mod golden;
 mod interpreter;
 mod large_outputs;

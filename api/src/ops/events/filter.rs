@@ -137,6 +137,7 @@ fn process_of(event: &PublicEvent) -> Option<&str> {
         | LrpEvent::ActualChanged { key, .. }
         | LrpEvent::ActualRemoved { key, .. }
         | LrpEvent::StopAsked { key, .. }
+        | LrpEvent::CrashedAgain { key, .. }
         | LrpEvent::Adopted { key, .. } => &key.guid,
         LrpEvent::Updated(news) => &news.guid,
         LrpEvent::VersionChanged { guid, .. } | LrpEvent::RolloutChanged { guid, .. } => guid,

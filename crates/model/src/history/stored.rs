@@ -110,6 +110,7 @@ impl StoredEvent {
             | LrpEvent::VersionChanged { .. }
             | LrpEvent::RolloutChanged { .. }
             | LrpEvent::Adopted { .. }
+            | LrpEvent::CrashedAgain { .. }
             | LrpEvent::Restarted { .. } => unreachable!("the history stores only public events: {event:?}"),
         }
     }

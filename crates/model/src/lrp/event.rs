@@ -16,8 +16,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// Events about desired LRPs and records are public, except [`LrpEvent::StopAsked`] and
-/// [`LrpEvent::Adopted`].
+/// Events about desired LRPs and records are public, except [`LrpEvent::StopAsked`],
+/// [`LrpEvent::CrashedAgain`] and [`LrpEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LrpEvent {
     DesiredCreated(Arc<Desired>),
@@ -75,6 +75,13 @@ pub enum LrpEvent {
     },
     /// A step of an update, for readers. It changes nothing in State.
     Updated(UpdateNews),
+    /// An instance crashes after its only crash was forgotten, so the count in its record stays at 1. For triggers;
+    /// it changes nothing in State. Since version 5.
+    CrashedAgain {
+        key: ActualKey,
+        reason: Arc<str>,
+        at: Timestamp,
+    },
     /// A node has restarted, and kept this instance. Only the incarnation in the record changes.
     Adopted {
         key: ActualKey,

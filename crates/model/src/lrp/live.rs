@@ -350,7 +350,7 @@ impl Lrps {
                     sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
                 }
             }
-            LrpEvent::Updated(_) => {}
+            LrpEvent::Updated(_) | LrpEvent::CrashedAgain { .. } => {}
             LrpEvent::Adopted { key, presence, cell } => {
                 let record = self.record(key, *presence).expect("only an instance that exists is adopted");
                 let adopted = Arc::new(record.actual.adopted_by(*cell));

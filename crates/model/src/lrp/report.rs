@@ -7,12 +7,14 @@ use super::{
     actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
     crash,
     draft::Draft,
+    event::LrpEvent,
     handle::Decision,
 };
 use crate::{
     rejection::{Rejection, check_size},
     state::State,
     time::Timestamp,
+    versions,
 };
 
 /// In bytes. The reporting cell cuts longer ones.
@@ -59,6 +61,9 @@ pub(super) fn crashed(state: &State, at: Timestamp, end: End<'_>, reason: &Arc<s
     let count = crash::count_after(actual, at);
     sometimes!("an instance waits after a crash", count >= crash::WAITS_FROM);
     let mut draft = Draft::new(state, at);
+    if count == actual.crash_count && state.allows(versions::V5) {
+        draft.record(LrpEvent::CrashedAgain { key: end.key.clone(), reason: reason.clone(), at });
+    }
     draft.change(end.key, |actual| {
         actual.phase = crash::phase_after(count);
         actual.crash_count = count;

@@ -71,15 +71,14 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
 /// Whether a crash continues a crash loop: the same or another instance of the LRP has crashed for the same reason, and
 /// has not recovered.
 fn is_repeated_crash(state: &State, event: &Event) -> bool {
-    let Event::Lrp(LrpEvent::ActualChanged { key: ActualKey { guid, .. }, after, .. }) = event else {
-        return false;
+    let (ActualKey { guid, .. }, reason, at) = match event {
+        Event::Lrp(LrpEvent::ActualChanged { key, after, .. }) => (key, &after.crash_reason, after.since),
+        Event::Lrp(LrpEvent::CrashedAgain { key, reason, at }) => (key, reason, *at),
+        _ => return false,
     };
-    let has_recovered =
-        |actual: &Actual| actual.is_running() && after.since.since(actual.since) > FORGOTTEN_AFTER;
+    let has_recovered = |actual: &Actual| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
     let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
-    all.any(|actual| {
-        actual.crash_count > 0 && actual.crash_reason == after.crash_reason && !has_recovered(actual)
-    })
+    all.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
 }
 
 impl<'a> End<'a> {
@@ -125,6 +124,9 @@ impl<'a> End<'a> {
                 if after.crash_count > 0 && after.crash_count != before.crash_count =>
             {
                 end("lrp", &key.guid, "CRASHED", &after.crash_reason)
+            }
+            Event::Lrp(LrpEvent::CrashedAgain { key, reason, .. }) => {
+                end("lrp", &key.guid, "CRASHED", reason)
             }
             Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
                 end("node", &incarnation.node, "LOST", "")

@@ -44,6 +44,7 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
         LrpEvent::StopAsked { key, presence, cause } => {
             format!("{} is to stop: {cause:?}", name(key, presence))
         }
+        LrpEvent::CrashedAgain { key, .. } => format!("{key} crashed again"),
         LrpEvent::Adopted { key, presence, cell } => {
             format!("{} now belongs to {}.{}", name(key, presence), cell.node, cell.boot)
         }
