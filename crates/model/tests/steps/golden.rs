@@ -1,4 +1,4 @@
-//! Compares stored and sent bytes of steps, locks, triggers and secrets with `golden/steps.txt`.
+//! Compares stored and sent bytes of steps, locks, triggers and secrets with `golden/steps*.txt`.
 //!
 //! If a line changes, nodes can no longer read old logs and disks. `CAPSTAN_GOLDEN=1` records the file again.
 
@@ -13,8 +13,9 @@ use capstan_model::{
     steps::Scope,
     time::Timestamp,
     triggers::{Cause, TriggerCommand},
+    versions,
     workflow::{
-        command::{FailUnmatched, PartPlacement, StopRequest, TryEnd, WaitingTry},
+        command::{FailUnmatched, PartPlacement, PauseRequest, StopRequest, TryEnd, WaitingTry},
         json::{JsonMap, JsonText},
     },
 };
@@ -153,4 +154,53 @@ fn stored_bytes_of_steps_triggers_and_secrets_are_as_shipped() {
     world.apply(Command::FailUnmatched(FailUnmatched { jobs, since: Timestamp(1) })).unwrap();
     lines.add(&mut world, &[]);
     compare("steps.txt", &(lines.lines.join("\n") + "\n"));
+}
+
+#[test]
+fn stored_bytes_of_version_5_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V5);
+    world.join(2, 9);
+    let files = [
+        ("r.yaml", "{timeout: 1m, steps: {a: {if: false, run: x}, b: x}, finally: {z: {approve: y}}}"),
+        ("s.yaml", "{triggers: {t: {after: request/r}}, steps: {a: {if: false, run: x}}}"),
+        ("w.yaml", "{triggers: {t: {after: request/s}, h: {webhook: s/a}}, steps: {a: {approve: y}}}"),
+    ];
+    world.push(&files.into_iter().map(|(path, text)| (path.into(), text.into())).collect()).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request(1), "".into())).unwrap();
+    world.prepare_tries();
+    world.apply(Command::PauseRequest(PauseRequest { request: request(1), by: "".into() })).unwrap();
+    lines.add(&mut world, &[Table::Event]);
+    lines.lines.clear();
+
+    // The end of a pause, and the reasons of failures.
+    let id = world.running().next().unwrap().id;
+    world.end(id, TryEnd::Failed, &JsonMap::new()).unwrap();
+    lines.add(&mut world, &[Table::Control]);
+    for secs in [60, 600] {
+        world.wait(secs);
+        world.prepare_tries();
+    }
+    world.commands.clear();
+    lines.add(&mut world, &[Table::Event]);
+
+    // A cascade, and the deliveries of a webhook.
+    world.fire_due();
+    world.commands.clear();
+    lines.add(&mut world, &[Table::Terms]);
+    world.prepare_tries();
+    world.fire("w/h", Cause::Webhook, &Scope::default()).unwrap();
+    world.commands.clear();
+    let refused =
+        TriggerCommand::NoteDelivery { trigger: "w/h".into(), status: 401, reason: "no proof".into() };
+    world.apply(Command::Trigger(refused)).unwrap();
+    lines.add(&mut world, &[Table::Triggers, Table::Trigger, Table::PendingTrigger]);
+
+    // The ends of kept steps.
+    let retry = archive::finished_for_retry(&world.rows(), request(1)).unwrap().unwrap().retry().unwrap();
+    world.apply(retry.into_command(request(2), "".into())).unwrap();
+    world.prepare_tries();
+    world.commands.retain(|command| command.since() == versions::V5);
+    lines.add(&mut world, &[]);
+    compare("steps_v5.txt", &(lines.lines.join("\n") + "\n"));
 }
