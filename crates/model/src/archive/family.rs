@@ -8,6 +8,7 @@ use super::{Scan, finished_for_retry, finished_request, get};
 use crate::{
     ids::{JobId, RequestId},
     rows::{self, LoadError, RowReader, Table},
+    steps::Workspace,
     workflow::{
         ChildRow, FinishedTermsRow,
         chain::JobPlace,
@@ -66,6 +67,10 @@ impl<'a> EarlierChildren<'a> {
     pub fn get(&mut self, job: JobPlace) -> Result<Option<Finished>, LoadError> {
         while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
             let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else { break };
+            // All steps of a workspace run again from their beginning.
+            if terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None) {
+                break;
+            }
             let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
             older.append(&mut self.found);
             (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));

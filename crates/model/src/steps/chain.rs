@@ -83,7 +83,7 @@ impl Frame {
         scope: &Scope,
         parts: &mut PartList,
     ) -> Result<(JobSpec, JobTerms), String> {
-        let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope)? };
+        let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope) };
         let mut job = new_job(place, step.name.clone(), job_type);
         let mut terms = JobTerms::default();
         let is_own = is_child(&job.job_type);
@@ -123,20 +123,24 @@ impl Frame {
     /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job
     /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
     /// holds for a step whose `where` reads outputs.
-    fn job_type(&self, step: &Step, scope: &Scope) -> Result<Arc<str>, String> {
+    fn job_type(&self, step: &Step, scope: &Scope) -> Arc<str> {
         let is_known = |expression: &Expression| self.knows(expression, scope);
         let runs =
             step.condition.as_ref().map(|condition| is_known(condition).then(|| condition.holds(scope)));
-        let runs = runs.unwrap_or(Some(Ok(true))).transpose()?;
+        // An expression that fails must fail its own step when that has its turn, and not the whole frame now.
+        let runs = runs.unwrap_or(Some(Ok(true))).and_then(Result::ok);
+        let is_usable = |expression: &Expression| {
+            is_known(expression) && (self.shape == Shape::Single || expression.evaluate(scope).is_ok())
+        };
         let is_machine_open = self
             .selector(step)
-            .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_known));
+            .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
         let job_type = match &step.action {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,
             Action::Group { .. } => GROUP,
             _ if runs == Some(false) || runs.is_none() && step.lock.is_some() => GROUP,
-            Action::Approve(message) if runs.is_some() && message.expressions().all(is_known) => "approval",
+            Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
             Action::Approve(_) => GROUP,
             Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,
             Action::Job { job_type, .. } if is_machine_open && takes_slot(job_type) => GROUP,
@@ -147,7 +151,7 @@ impl Frame {
             Action::Script(_) | Action::Program(_) if runs.is_some() => CONTAINER,
             Action::Script(_) | Action::Program(_) => GROUP,
         };
-        Ok(job_type.into())
+        job_type.into()
     }
 
     /// Whether an expression has its value before any step of this frame has run, and there is time to compute it.

@@ -66,6 +66,11 @@ impl LiveRequest {
         })
     }
 
+    /// Whether a rejected approval rules out a retry of its step. Since version 5, one that may fail does not.
+    fn is_rejected(&self, is_v5: bool) -> bool {
+        self.control.rejected.iter().any(|job| !(is_v5 && self.tolerates_failure(*job)))
+    }
+
     /// Why it has failed.
     fn error(&self) -> Arc<str> {
         match self.terms.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
@@ -75,9 +80,9 @@ impl LiveRequest {
     }
 
     /// The report for the try of its parent, once it has ended.
-    fn report(&self, state: RequestState, at: Timestamp) -> TryReport {
+    fn report(&self, state: RequestState, at: Timestamp, is_v5: bool) -> TryReport {
         let (job_data, too_large) =
-            self.outputs().map_or_else(|| (JsonMap::new(), true), |outputs| (outputs, false));
+            self.outputs(is_v5).map_or_else(|| (JsonMap::new(), true), |outputs| (outputs, false));
         let (end, error) = match state {
             RequestState::Stopped => (TryEnd::Stopped, Arc::default()),
             RequestState::Complete if too_large => (
@@ -92,7 +97,7 @@ impl LiveRequest {
 
     /// The outputs for the steps behind its parent job; `None` if they are too large. Those of an `each` are
     /// lists in the order of its items.
-    fn outputs(&self) -> Option<JsonMap> {
+    fn outputs(&self, is_v5: bool) -> Option<JsonMap> {
         let Some(frame) = self.terms.frame.as_ref().filter(|frame| frame.base.is_some()) else {
             return Some(JsonMap::new());
         };
@@ -104,6 +109,13 @@ impl LiveRequest {
                 let value = match &frame.shape {
                     Shape::Each { .. } if key == step.output_key(STATE) => None,
                     Shape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
+                    // No report has ended a step that was stopped while it waited for a decision or a retry.
+                    _ if is_v5
+                        && self.job_at(place).phase == Phase::Stopped
+                        && key == step.output_key(STATE) =>
+                    {
+                        Some(JsonText::string("STOPPED"))
+                    }
                     _ => self.job_at(place).data.get(&key).cloned(),
                 };
                 bytes += value.as_ref().map_or(0, |value| key.len() + value.as_str().len());
@@ -219,12 +231,12 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
 impl Draft<'_> {
     /// Ends a request that has no job left to run, and the try of its parent.
     pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
-        let live = self.request(request);
+        let (live, is_v5) = (self.request(request), self.machines.allows(versions::V5));
         let delegated = live
             .terms
             .parent
-            .map(|parent| (parent, live.report(state, self.at), !live.control.rejected.is_empty()));
-        let (is_child, is_v5) = (delegated.is_some(), self.machines.allows(versions::V5));
+            .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
+        let is_child = delegated.is_some();
         let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
         let deadline = live.control.timed_out_at.or(live.deadline()).filter(|_| is_v5);
         self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });

@@ -214,7 +214,8 @@ impl<'a> Draft<'a> {
             return self.launch_placed(request, job);
         }
         let owner = live.progress.owner.filter(|owner| ownership::may_run(self.machines, live, *owner));
-        let Some(owner) = owner.filter(|_| may_start_jobs(live) && live.may_launch(job)) else {
+        let may_start = may_start_jobs(live) || self.only_ends_step(live, job);
+        let Some(owner) = owner.filter(|_| may_start && live.may_launch(job)) else {
             return; // After a stop it never starts; in a pause or without an owner it starts later.
         };
         let (spec, current) = self.job(request, job);

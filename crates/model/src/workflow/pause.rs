@@ -11,12 +11,17 @@ use super::{
     handle::{self, Decision},
     request::LiveRequest,
 };
-use crate::{ids::RequestId, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp};
+use crate::{
+    ids::RequestId, rejection::Rejection, reply::CommandOutput, state::State, time::Timestamp, versions,
+};
 
 /// A repeat changes nothing.
 pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decision {
     handle::check_caller(&pause.by)?;
     let live = find(state, pause.request)?;
+    if live.control.is_closing && state.allows(versions::V5) {
+        return Err(Rejection::Stopping { request: pause.request });
+    }
     sometimes!(
         "a request is paused while its jobs run",
         live.control.paused.is_none() && live.tally().running > 0

@@ -76,13 +76,11 @@ fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
     let job = |place: JobPlace| {
         let (spec, frame) = (chain.job(place), terms.frame.as_deref());
         let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
+        let suffix = item.map(|item| format!("[{:.100}]", item.to_plain())).unwrap_or_default();
         let backoff = terms.jobs.get(&place).and_then(|terms| terms.backoff.as_ref());
         let mut job = PlannedJob {
             id: spec.id.to_string(),
-            name: item.map_or_else(
-                || spec.name.to_string(),
-                |item| format!("{}[{:.100}]", spec.name, item.to_plain()),
-            ),
+            name: format!("{}{suffix}", spec.name),
             kind: spec.job_type.to_string(),
             args: spec.args.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect(),
             sequence_id: chain.sequence_id(spec).to_string(),
@@ -91,23 +89,25 @@ fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
             added: !written.contains(&place),
             ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
         };
-        job.steps =
-            frame.and_then(|frame| frame.step(place)).map(|step| inside(step, job.kept)).unwrap_or_default();
+        job.steps = frame
+            .and_then(|frame| frame.step(place))
+            .map(|step| inside(step, &suffix, job.kept))
+            .unwrap_or_default();
         (place, job)
     };
     chain.in_order().into_iter().map(job).collect()
 }
 
-/// The steps of a group. They have no jobs before it starts.
-fn inside(group: &Step, kept: bool) -> Vec<PlannedJob> {
+/// The steps of a group. They have no jobs before it starts. `suffix` names its item.
+fn inside(group: &Step, suffix: &str, kept: bool) -> Vec<PlannedJob> {
     let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
     let job = |(number, step): (u32, &Step)| PlannedJob {
         id: number.to_string(),
-        name: step.name.to_string(),
+        name: format!("{}{suffix}", step.name),
         kind: job_type(step).to_owned(),
         after: step.needs.iter().map(u32::to_string).collect(),
         kept,
-        steps: inside(step, kept),
+        steps: inside(step, suffix, kept),
         ..tries(
             step.retry.times,
             step.retry.wait.as_ref(),

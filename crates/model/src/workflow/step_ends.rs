@@ -91,12 +91,17 @@ impl LiveRequest {
             && self.job_at(job).try_no == TryNo(0)
     }
 
+    /// Whether it can complete although this job fails. The failure of an item always fails its step.
+    pub(super) fn tolerates_failure(&self, job: JobPlace) -> bool {
+        let is_item = matches!(self.shape(), Some(Shape::Each { .. } | Shape::Single));
+        !is_item && self.step(job).is_some_and(|step| step.continue_on_error)
+    }
+
     /// The error of a job's last try as that of its request; `None` if the job does not make the request fail.
     pub(super) fn failure(&self, job: JobPlace, error: &str) -> Option<Arc<str>> {
         let has_failed =
             self.job_at(job).phase == Phase::Failed || self.job_at(job).mark == Some(Mark::Failed);
-        let is_item = matches!(self.shape(), Some(Shape::Each { .. } | Shape::Single));
-        if !has_failed || !is_item && self.step(job).is_some_and(|step| step.continue_on_error) {
+        if !has_failed || self.tolerates_failure(job) {
             return None;
         }
         let name = &self.chain().job(job).name;
@@ -114,6 +119,15 @@ impl LiveRequest {
 }
 
 impl Draft<'_> {
+    /// Whether a job is the `noop` behind the inner steps or the items of a step. A pause or a stop must not hold it
+    /// back: the step would time out or count as stopped, although all its work is done.
+    pub(super) fn only_ends_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
+        self.machines.allows(versions::V5)
+            && live.terms.is_end_of_step(job)
+            && live.control.timed_out_at.is_none()
+            && live.terms.parent.is_some_and(|parent| !self.request(parent.request).is_guarded())
+    }
+
     /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
     /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {

@@ -166,6 +166,12 @@ impl Terms {
         (encoding::encode(self).len() + encoding::encode(chain).len()) as u64
     }
 
+    /// Whether a job is the last `noop` of a child that runs a step of its parent's file.
+    pub fn is_end_of_step(&self, job: JobPlace) -> bool {
+        job.0 > 0
+            && self.frame.as_ref().is_some_and(|frame| frame.base.is_some() && frame.step(job).is_none())
+    }
+
     /// The time limit of each try of a job.
     pub fn try_timeout(&self, job: JobPlace) -> Option<&Wait> {
         self.jobs.get(&job)?.timeout.as_ref()

@@ -1,5 +1,5 @@
 //! No job of a paused request starts. The request does not end during the pause, and its remaining jobs start
-//! afterwards.
+//! afterwards. A step still ends with the last of its inner steps or items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +9,7 @@ use crate::{
     workflow::{
         chain::{JobPlace, SequencePlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
+        terms::Terms,
     },
 };
 
@@ -51,7 +52,8 @@ impl Invariant for PausedStartNothing {
                     .flatten(),
             );
             let chain = &self.claims.created(request).chain;
-            jobs.record(index, chain, event).map_err(|found| format!("index {index}: {found}: {event:?}"))?;
+            jobs.record(index, chain, self.claims.terms(request), event)
+                .map_err(|found| format!("index {index}: {found}: {event:?}"))?;
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
             }
@@ -87,7 +89,13 @@ impl PausedStartNothing {
 }
 
 impl Jobs {
-    fn record(&mut self, index: u64, chain: &ValidChain, event: &WorkflowEvent) -> Result<(), String> {
+    fn record(
+        &mut self,
+        index: u64,
+        chain: &ValidChain,
+        terms: &Terms,
+        event: &WorkflowEvent,
+    ) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestPaused { .. } => {
                 if let Some(since) = self.paused.replace(index) {
@@ -110,7 +118,7 @@ impl Jobs {
                 if ended.then == AfterTry::Complete {
                     self.complete.insert(ended.job);
                 }
-                if is_noop {
+                if is_noop && !terms.is_end_of_step(ended.job) {
                     self.is_free()?;
                 }
             }

@@ -8,7 +8,7 @@ use crate::{
     workflow::{
         chain::JobPlace,
         graph::Built,
-        job::JobState,
+        job::{JobState, Mark},
         request::RequestState,
         terms::{JobData, Terms},
     },
@@ -27,6 +27,8 @@ impl Finished {
         match frame.shape {
             _ if frame.workspace != Workspace::None => None,
             Shape::Finally => None,
+            // With `continue_on_error`, its only step has failed and yet counts as complete.
+            Shape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,
             Shape::Each { .. } => self.complete_items(frame),
             Shape::Steps | Shape::Single | Shape::Guarded => self.complete().ok(),
         }
