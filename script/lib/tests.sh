@@ -12,6 +12,9 @@ FUZZ_SECONDS=1800
 # How many power cuts `power` makes, and how many directories it damages in each way.
 POWER_CUTS=1000
 POWER_DAMAGES=200
+# How many generated files `properties` compares with the reference interpreter, and runs with neutral changes.
+INTERPRETED_FILES=30000
+NEUTRAL_FILES=100
 # The commits of the first and of the previous release. Their nodes must work beside those of today.
 FIRST_RELEASE=658323e
 PREVIOUS_RELEASE=abaea53a
@@ -113,8 +116,10 @@ check_properties() {
   PROPTEST_RNG_SEED=$(date +%Y%m%d)
   export PROPTEST_RNG_SEED
   echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+  export CAPSTAN_PIPELINES=$INTERPRETED_FILES CAPSTAN_NEUTRAL_FILES=$NEUTRAL_FILES
   cargo_here test --no-fail-fast --config profile.dev.package.openraft.debug-assertions=true \
     --package=capstan-{model,backup,raft-store,ui}
+  cargo_here test --workspace --test suite neutral_changes
 }
 
 # Each day has seeds of its own.

@@ -29,21 +29,21 @@ use capstan_model::{
 };
 
 use crate::{
-    common::{Replica, command_id, entry, joined, memory_rows::MemoryRows, sealed},
+    common::{Replica, command_id, joined, memory_rows::MemoryRows, sealed},
     workflow_common::{finish, ids, report},
 };
 
 #[derive(Default)]
 pub(crate) struct World {
     pub(crate) replica: Replica,
-    specs: Arc<Specs>,
+    pub(crate) specs: Arc<Specs>,
     /// The time of the next entry.
-    secs: u64,
+    elapsed: Duration,
     /// The commands that were accepted, and their events.
     pub(crate) commands: Vec<Command>,
     pub(crate) events: Vec<Event>,
     pub(crate) log: Vec<Entry>,
-    /// Skips the rows and the checks of each entry, whose cost grows with the history.
+    /// Skips the checks of each entry, whose cost grows with the history.
     pub(crate) is_unchecked: bool,
     /// The nodes that accept no offers.
     pub(crate) dead: Vec<NodeId>,
@@ -63,7 +63,8 @@ impl World {
     /// Node 1 has no slots and no job types. It only proposes. Time begins at 60 s, because a try that began at
     /// zero counts as one that could not start.
     pub(crate) fn new() -> Self {
-        let (mut world, mut node) = (Self { secs: 60, ..Self::default() }, joined(1, 1));
+        let (mut world, mut node) =
+            (Self { elapsed: Duration::from_secs(60), ..Self::default() }, joined(1, 1));
         (node.slots, node.job_types) = (0, Vec::new());
         world.apply(Command::NodeJoined(node)).unwrap();
         world
@@ -88,17 +89,20 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Timestamp {
-        Timestamp::ZERO.after(Duration::from_secs(self.secs))
+        Timestamp::ZERO.after(self.elapsed)
     }
 
     pub(crate) fn apply(&mut self, command: Command) -> Reply {
         self.seq += u64::from(!command.has_natural_key());
         let id = command_id(1, 1, if command.has_natural_key() { 0 } else { self.seq });
         let settled = vec![Settled { incarnation: id.incarnation, below: self.seq }];
-        let entry = entry(self.secs, settled, vec![sealed(id, None, command.clone())]);
+        let entry =
+            Entry::V1 { time: self.now(), settled, commands: vec![sealed(id, None, command.clone())] };
         let index = self.state().index() + 1;
         if self.is_unchecked {
-            return capstan_model::apply::apply(&mut self.replica.state, index, &entry).replies.remove(0).1;
+            let mut applied = capstan_model::apply::apply(&mut self.replica.state, index, &entry);
+            self.replica.write(&applied.rows);
+            return applied.replies.remove(0).1;
         }
         let mut applied = self.replica.apply(index, &entry);
         self.log.push(entry);
@@ -272,7 +276,12 @@ impl World {
 
     /// Lets time pass, and proposes the timeouts and retries that are due then.
     pub(crate) fn wait(&mut self, secs: u64) {
-        self.secs += secs;
+        self.advance(Duration::from_secs(secs));
+    }
+
+    /// As [`Self::wait`], for any duration.
+    pub(crate) fn advance(&mut self, time: Duration) {
+        self.elapsed += time;
         let next = |world: &Self| {
             let State { requests, nodes, .. } = world.state();
             let mut waits = nodes.values().flat_map(|node| requests.retries_under(node.incarnation));

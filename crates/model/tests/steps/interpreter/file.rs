@@ -1,0 +1,187 @@
+//! The syntax tree of a generated file, and its YAML.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+pub(super) const MACHINES: [&str; 2] = ["m2", "m3"];
+/// The default of the only arg, `a`.
+pub(super) const ARG: &str = "text";
+
+pub(super) struct File {
+    pub(super) name: String,
+    pub(super) options: Options,
+    pub(super) steps: Vec<Step>,
+    pub(super) finally: Vec<Step>,
+}
+
+/// The keys that files, groups and steps share.
+#[derive(Default)]
+pub(super) struct Options {
+    pub(super) timeout: Option<Duration>,
+    pub(super) has_workspace: bool,
+    pub(super) env: Option<(&'static str, Expression)>,
+    /// `dir`, `image`, `network` and `where`.
+    pub(super) defaults: BTreeMap<&'static str, &'static str>,
+    /// YAML of keys that must not change the outcome.
+    pub(super) neutral: Vec<&'static str>,
+}
+
+pub(super) struct Step {
+    pub(super) name: String,
+    pub(super) action: Action,
+    /// The values that its action gets.
+    pub(super) reads: Vec<Expression>,
+    pub(super) needs: Option<Vec<String>>,
+    pub(super) condition: Option<Expression>,
+    pub(super) each: Option<Each>,
+    pub(super) retries: u32,
+    /// The first wait. It doubles, up to three times its length.
+    pub(super) wait: Option<Duration>,
+    pub(super) continues: bool,
+    pub(super) options: Options,
+}
+
+pub(super) enum Action {
+    Run,
+    Http,
+    Uses,
+    Apply,
+    Sleep,
+    Approve,
+    Group(Vec<Step>),
+    Request(Box<File>),
+}
+
+pub(super) struct Each {
+    /// `None` for `everywhere`.
+    pub(super) items: Option<Expression>,
+    pub(super) parallel: Option<usize>,
+    pub(super) fails_fast: bool,
+}
+
+#[derive(Clone)]
+pub(super) enum Expression {
+    Arg,
+    ArgIs(&'static str),
+    Item,
+    ItemIsNotOne,
+    Range(u32),
+    Output(String),
+    State(String),
+    IsComplete(String),
+    RequestState,
+    HasError,
+    /// Fails, but not on the args alone.
+    Broken,
+}
+
+impl fmt::Display for Expression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Arg => write!(f, "args.a"),
+            Self::ArgIs(text) => write!(f, "args.a is startingwith('{text}')"),
+            Self::Item => write!(f, "item | default(none)"),
+            Self::ItemIsNotOne => write!(f, "'n' ~ (item | default(none) | tojson) != 'n1'"),
+            Self::Range(count) => write!(f, "{:?}", Vec::from_iter(0..*count)),
+            Self::Output(step) => write!(f, "steps.{step}.v | default([])"),
+            Self::State(step) => write!(f, "steps.{step}.state"),
+            Self::IsComplete(step) => write!(f, "'COMPLETE' in (steps.{step}.state | tojson)"),
+            Self::RequestState => write!(f, "request.state"),
+            Self::HasError => write!(f, "request.error != ''"),
+            Self::Broken => write!(f, "request.type | fromjson"),
+        }
+    }
+}
+
+impl File {
+    /// By path, with the files of its `request` steps.
+    pub(super) fn texts(&self) -> BTreeMap<String, String> {
+        let mut lines = vec![format!("name: {}", self.name), format!("args: {{a: {ARG}}}")];
+        lines.extend(self.options.lines());
+        lines.extend(block("steps", self.steps.iter().flat_map(Step::lines)));
+        if !self.finally.is_empty() {
+            lines.extend(block("finally", self.finally.iter().flat_map(Step::lines)));
+        }
+        let mut texts = BTreeMap::from([(format!("{}.yaml", self.name), lines.join("\n"))]);
+        for step in self.steps.iter().chain(&self.finally).flat_map(Step::with_inner) {
+            if let Action::Request(file) = &step.action {
+                texts.extend(file.texts());
+            }
+        }
+        texts
+    }
+}
+
+impl Options {
+    fn lines(&self) -> Vec<String> {
+        let mut lines: Vec<String> = self.neutral.iter().map(ToString::to_string).collect();
+        lines.extend(self.timeout.map(|timeout| format!("timeout: {}ns", timeout.as_nanos())));
+        lines.extend(self.has_workspace.then(|| "workspace: true".to_owned()));
+        lines.extend(self.env.iter().map(|(name, value)| format!("env: {{{name}: \"{}\"}}", as_json(value))));
+        lines.extend(self.defaults.iter().map(|(key, value)| match *key {
+            "where" => format!("where: {{name: {value}}}"),
+            _ => format!("{key}: {value}"),
+        }));
+        lines
+    }
+}
+
+impl Step {
+    pub(super) fn with_inner(&self) -> Vec<&Self> {
+        let inner = if let Action::Group(steps) = &self.action { &steps[..] } else { &[] };
+        [self].into_iter().chain(inner.iter().flat_map(Self::with_inner)).collect()
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mut lines = self.options.lines();
+        lines.extend(self.needs.iter().map(|needs| format!("needs: {needs:?}")));
+        lines.extend(self.condition.iter().map(|condition| format!("if: \"{condition}\"")));
+        lines.extend(self.continues.then(|| "continue_on_error: true".to_owned()));
+        if let Some(Each { items, parallel, fails_fast }) = &self.each {
+            lines.push(match items {
+                Some(items) => format!("each: ${{{{ {items} }}}}"),
+                None => format!("everywhere: {{name: {MACHINES:?}}}"),
+            });
+            lines.extend(parallel.map(|count| format!("parallel: {count}")));
+            lines.extend((!fails_fast).then(|| "fail_fast: false".to_owned()));
+        }
+        match (self.retries, self.wait.map(|wait| wait.as_nanos())) {
+            (0, _) => {}
+            (times, None) => lines.push(format!("retry: {times}")),
+            (times, Some(wait)) => {
+                lines.push(format!(
+                    "retry: {{times: {times}, wait: {wait}ns, backoff: 2, wait_max: {}ns}}",
+                    wait * 3
+                ));
+            }
+        }
+        lines.extend(self.action_lines());
+        block(&self.name, lines.into_iter())
+    }
+
+    /// The values are between `<` and `>`, so that they can be found in any args.
+    fn action_lines(&self) -> Vec<String> {
+        let values = self.reads.iter().map(as_json).collect::<Vec<_>>().join(";");
+        vec![match &self.action {
+            Action::Run => format!("run: [x, \"<{values}>\"]"),
+            Action::Http => format!("http: {{url: 'http://x.example', body: \"<{values}>\"}}"),
+            Action::Apply => format!("apply: {{name: web, annotation: \"<{values}>\"}}"),
+            Action::Sleep => "sleep: 1s".to_owned(),
+            Action::Approve => format!("approve: \"<{values}>\""),
+            Action::Uses => {
+                return vec!["uses: shell-command".to_owned(), format!("with: {{cmd: \"<{values}>\"}}")];
+            }
+            Action::Request(file) => {
+                return vec![format!("request: {}", file.name), format!("with: {{a: \"({values})\"}}")];
+            }
+            Action::Group(steps) => return block("steps", steps.iter().flat_map(Self::lines)),
+        }]
+    }
+}
+
+fn as_json(expression: &Expression) -> String {
+    format!("${{{{ ({expression}) | tojson }}}}")
+}
+
+fn block(key: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
+    [format!("{key}:")].into_iter().chain(lines.map(|line| format!("  {line}"))).collect()
+}

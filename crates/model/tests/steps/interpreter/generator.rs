@@ -1,0 +1,157 @@
+//! Generates files that the linter accepts.
+
+use std::collections::BTreeMap;
+
+use super::{
+    file::{ARG, Action, Each, Expression, File, MACHINES, Options, Step},
+    scenario::Dice,
+};
+
+/// A calm file has neither timeouts nor approvals.
+pub(super) fn generate(dice: &mut Dice, is_calm: bool) -> File {
+    let (depth, width) = (dice.below(4), 1 + dice.below(3));
+    Generator { dice, is_calm, width, count: 0 }.file(depth)
+}
+
+struct Generator<'a> {
+    dice: &'a mut Dice,
+    is_calm: bool,
+    /// The most steps of a group.
+    width: u32,
+    count: u32,
+}
+
+/// What a step may use at its place in the file.
+#[derive(Clone, Default)]
+struct Visible {
+    values: Vec<Expression>,
+    conditions: Vec<Expression>,
+    has_workspace: bool,
+    /// The levels of groups and requests that are left.
+    depth: u32,
+}
+
+impl Visible {
+    fn add(&mut self, ended: &Step) {
+        for Step { name, action, .. } in ended.with_inner() {
+            self.conditions.push(Expression::IsComplete(name.clone()));
+            self.values.push(Expression::State(name.clone()));
+            self.values.extend(
+                matches!(action, Action::Run | Action::Uses).then(|| Expression::Output(name.clone())),
+            );
+        }
+    }
+}
+
+impl Generator<'_> {
+    fn file(&mut self, depth: u32) -> File {
+        let name = format!("r{}", self.count);
+        let conditions = vec![Expression::ArgIs(ARG), Expression::ArgIs("(")];
+        let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, has_workspace: false };
+        let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
+        options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
+        let steps = self.steps(&visible);
+        steps.iter().for_each(|step| visible.add(step));
+        visible.values.extend([Expression::RequestState, Expression::HasError]);
+        visible.depth = depth.min(1);
+        let finally = if self.dice.percent(60) { self.steps(&visible) } else { Vec::new() };
+        File { name, options, steps, finally }
+    }
+
+    fn steps(&mut self, outer: &Visible) -> Vec<Step> {
+        let mut steps: Vec<Step> = Vec::new();
+        // The steps that each one waits for, directly or not.
+        let mut awaited = BTreeMap::<String, Vec<String>>::new();
+        for _ in 0..=self.dice.below(self.width) {
+            let has_needs = !steps.is_empty() && self.dice.percent(35);
+            let needs: Vec<String> =
+                awaited.keys().filter(|_| !has_needs || self.dice.percent(35)).cloned().collect();
+            let before: Vec<String> =
+                needs.iter().flat_map(|name| &awaited[name]).chain(&needs).cloned().collect();
+            let mut visible = outer.clone();
+            steps.iter().filter(|step| before.contains(&step.name)).for_each(|step| visible.add(step));
+            let step = Step { needs: has_needs.then_some(needs), ..self.step(visible) };
+            awaited.insert(step.name.clone(), before);
+            steps.push(step);
+        }
+        steps
+    }
+
+    fn step(&mut self, mut visible: Visible) -> Step {
+        self.count += 1;
+        let (name, continues) = (format!("s{}", self.count), self.dice.percent(25));
+        let mut action = match self.dice.below(20) {
+            0..6 if visible.depth > 0 => Action::Group(Vec::new()),
+            6..8 if visible.depth > 0 => Action::Request(Box::new(self.file(visible.depth - 1))),
+            8..11 if !self.is_calm => Action::Approve,
+            11 => Action::Http,
+            12 => Action::Uses,
+            13 => Action::Apply,
+            14 => Action::Sleep,
+            _ => Action::Run,
+        };
+        let each = self.dice.percent(30).then(|| self.each(&action, continues, &mut visible));
+        let condition = self.dice.pick(&visible.conditions).filter(|_| self.dice.percent(25));
+        let condition = self.dice.percent(1).then_some(Expression::Broken).or(condition);
+        let mut options = self.options(&action, &mut visible);
+        if each.as_ref().is_some_and(|each| each.items.is_none()) {
+            options.defaults.remove("where");
+        }
+        let mut reads = Vec::new();
+        match &mut action {
+            Action::Group(steps) => *steps = self.steps(&Visible { depth: visible.depth - 1, ..visible }),
+            Action::Sleep => {}
+            _ => {
+                reads.extend(visible.values.into_iter().filter(|_| self.dice.percent(60)));
+                reads.drain(..reads.len().saturating_sub(5));
+                reads.extend(self.dice.percent(2).then_some(Expression::Broken));
+            }
+        }
+        let retries = self.dice.pick(&[0, 0, 0, 1, 1, 3]).unwrap();
+        let wait = self.dice.percent(50).then(|| self.dice.time(40));
+        Step { name, action, reads, needs: None, condition, each, retries, wait, continues, options }
+    }
+
+    fn each(&mut self, action: &Action, continues: bool, visible: &mut Visible) -> Each {
+        let output = self.dice.pick(&visible.values).filter(|value| matches!(value, Expression::Output(_)));
+        let is_everywhere = matches!(action, Action::Run | Action::Group(_))
+            && !visible.has_workspace
+            && self.dice.percent(20);
+        visible.values.push(Expression::Item);
+        visible.conditions.push(Expression::ItemIsNotOne);
+        Each {
+            items: (!is_everywhere).then(|| output.unwrap_or(Expression::Range(self.dice.below(4)))),
+            parallel: self.dice.pick(&[None, Some(1), Some(2)]).unwrap(),
+            fails_fast: continues || self.dice.percent(60),
+        }
+    }
+
+    fn options(&mut self, action: &Action, visible: &mut Visible) -> Options {
+        let (dice, is_group) = (&mut *self.dice, matches!(action, Action::Group(_)));
+        let mut options = Options {
+            timeout: (!self.is_calm && dice.percent(25)).then(|| dice.time(if is_group { 250 } else { 90 })),
+            has_workspace: is_group && dice.percent(15),
+            ..Options::default()
+        };
+        if matches!(action, Action::Run | Action::Http | Action::Uses | Action::Apply) {
+            let keys = ["lock: {name: l, max: 999}", "idempotent: true"];
+            options.neutral.extend(keys.into_iter().filter(|_| dice.percent(30)));
+        }
+        if is_group || matches!(action, Action::Run) {
+            let keys = ["secrets: {S: s}", "secret_files: {f: s}"];
+            options.neutral.extend(keys.into_iter().filter(|_| dice.percent(10)));
+            options.env =
+                dice.pick(&["a", "E", "F"]).zip(dice.pick(&visible.values)).filter(|_| dice.percent(40));
+            for key in ["dir", "image", "network", "where"] {
+                let chance = match key {
+                    "network" if !options.defaults.contains_key("image") => 0,
+                    "where" if visible.has_workspace && !options.has_workspace => 0,
+                    _ => 15,
+                };
+                options.defaults.extend(dice.percent(chance).then(|| (key, dice.pick(&MACHINES).unwrap())));
+            }
+        }
+        visible.has_workspace |= options.has_workspace;
+        options
+    }
+}

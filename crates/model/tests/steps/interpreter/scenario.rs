@@ -1,0 +1,103 @@
+//! What users and programs do during one request, and what they observe.
+//!
+//! Times count from the start of the request. They are random and fine, so independent events do not coincide.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub(super) const NEVER: Duration = Duration::from_secs(1 << 32);
+
+/// A seeded source of random numbers.
+pub(super) struct Dice(pub(super) u64);
+
+impl Dice {
+    pub(super) fn below(&mut self, bound: u32) -> u32 {
+        self.0 = xxh3_64_with_seed(&self.0.to_le_bytes(), 0);
+        (self.0 % u64::from(bound)).try_into().unwrap()
+    }
+
+    pub(super) fn percent(&mut self, chance: u32) -> bool {
+        self.below(100) < chance
+    }
+
+    pub(super) fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
+        all.get(self.below(u32::MAX) as usize % all.len().max(1)).cloned()
+    }
+
+    pub(super) fn time(&mut self, secs_max: u32) -> Duration {
+        Duration::new(self.below(secs_max).into(), self.below(1_000_000_000))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Scenario {
+    seed: u64,
+    failure_percent: u32,
+    pub(super) pause: Range<Duration>,
+    pub(super) stop: Duration,
+    pub(super) forced_stop: Duration,
+}
+
+/// A try of a process, a job or an approval.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StartedTry {
+    pub(super) at: Duration,
+    pub(super) step: String,
+    /// The values of its expressions, as JSON.
+    pub(super) values: String,
+    /// Only of `run`: its variables, and options such as `dir`.
+    pub(super) environment: BTreeMap<String, String>,
+}
+
+/// What a program does, or the person who decides an approval.
+pub(super) struct Behaviour {
+    pub(super) takes: Duration,
+    pub(super) fails: bool,
+    /// The time from SIGTERM to its end.
+    pub(super) lingers: Duration,
+    /// Whether its result file says `COMPLETE` after SIGTERM.
+    pub(super) finishes_anyway: bool,
+    /// Its output `v`, which it writes even if it fails.
+    pub(super) output: Vec<u32>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Outcome {
+    /// Of the dry run or the retry: each row, and whether it is kept. Sorted, as the tries are.
+    pub(super) preview: Vec<(String, bool)>,
+    pub(super) tries: Vec<StartedTry>,
+    pub(super) state: &'static str,
+    pub(super) ended_at: Duration,
+}
+
+impl Scenario {
+    pub(super) fn generate(dice: &mut Dice, is_calm: bool) -> Self {
+        let [pause, stop, forced_stop] =
+            [45, 35, 10].map(|chance| if !is_calm && dice.percent(chance) { dice.time(200) } else { NEVER });
+        let failure_percent = dice.pick(&[5, 20, 40]).unwrap();
+        Self { seed: dice.0, failure_percent, pause: pause..pause + dice.time(400), stop, forced_stop }
+    }
+
+    pub(super) fn behaviour(&self, started: &StartedTry) -> Behaviour {
+        let mut dice = Dice(xxh3_64_with_seed(format!("{started:?}").as_bytes(), self.seed));
+        let (secs_max, first) = (if dice.percent(5) { 1_200 } else { 60 }, dice.below(1_000));
+        Behaviour {
+            takes: dice.time(secs_max),
+            fails: dice.percent(self.failure_percent),
+            lingers: dice.time(10),
+            finishes_anyway: dice.percent(20),
+            output: (first..=first + dice.below(2)).collect(),
+        }
+    }
+}
+
+impl Outcome {
+    pub(super) fn lines(&self) -> Vec<String> {
+        let tries = self.tries.iter().map(|StartedTry { at, step, values, environment }| {
+            format!("  {at:.3?} {step} {values} {environment:?}")
+        });
+        let end = format!("  {:.3?} {}", self.ended_at, self.state);
+        [format!("  kept: {:?}", self.preview)].into_iter().chain(tries).chain([end]).collect()
+    }
+}
