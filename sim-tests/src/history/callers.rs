@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
     auth::{
-        Acl, AuthCommand, Author, Credential, PolicyChange,
+        Acl, AclEntry, AuthCommand, Author, Credential, PolicyChange,
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
     },
@@ -279,7 +279,11 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     let Some((create, version)) = create else { return Ok(()) };
     let files = specs.files(version).map(|(path, text)| (&**path, &**text));
     let expected = marked::acl_of(&create.request_type, files);
-    if author.acl.as_ref() == Some(&expected) {
+    // Steps are for operators under some policies, and the policy may have changed since the call.
+    let operators = Acl(vec![AclEntry { role: "operator".into(), admin: true, start: true, stop: true }]);
+    let path = format!("{}.yaml", create.request_type);
+    let has_steps = specs.files(version).any(|(of, text)| **of == *path && !text.contains("sequences:"));
+    if author.acl.as_ref().is_some_and(|acl| *acl == expected || has_steps && *acl == operators) {
         return Ok(());
     }
     let (kind, id) = (&create.request_type, version.id);
