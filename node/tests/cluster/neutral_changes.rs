@@ -65,10 +65,12 @@ struct Pipeline {
     shell: &'static str,
     retries: u32,
     has_workspace: bool,
+    /// The second step has no files, and nobody reads its outputs. Only a secret then makes it need the launcher.
+    is_bare: bool,
 }
 
 impl Pipeline {
-    fn generate(random: &mut StdRng, end: BadEnd) -> Self {
+    fn generate(random: &mut StdRng, end: BadEnd, is_bare: bool) -> Self {
         let failure = match end {
             BadEnd::Stop | BadEnd::Timeout => WAITS.to_owned(),
             BadEnd::Exit => format!("sleep 600 & exit {}", random.random_range(1..=255)),
@@ -87,7 +89,8 @@ impl Pipeline {
             output: ["v", "stdout", "lines"].choose(random).unwrap(),
             shell: ["bash", "sh"].choose(random).unwrap(),
             retries: if end == BadEnd::Timeout { 0 } else { random.random_range(0..3) },
-            has_workspace: random.random_bool(0.3),
+            has_workspace: !is_bare && random.random_bool(0.5),
+            is_bare,
         }
     }
 
@@ -95,7 +98,7 @@ impl Pipeline {
     fn file(&self, changes: &[Change]) -> Value {
         let step = |name: &str, reads: Option<&str>, then: &str| {
             let script = format!(
-                r#"./probe.sh {name}; echo "{name}: $value"; echo warning >&2; echo "v={name} $value" >>"$CAPSTAN_OUTPUT"; {then}"#
+                r#"bash "${{trace%/*}}/probe.sh" {name}; echo "{name}: $value"; echo warning >&2; echo "v={name} $value" >>"$CAPSTAN_OUTPUT"; {then}"#
             );
             let (mut step, mut index) = (json!({ "run": script, "retry": self.retries }), "");
             if changes.contains(&Change::EachOfOne) {
@@ -108,15 +111,19 @@ impl Pipeline {
             step
         };
         let fails = format!(r#"if [ ! -e "$trace.fixed" ]; then {}; fi"#, self.failure);
-        let mut steps = json!({ "a": step("a", None, ":"), "b": step("b", Some("a"), &fails), "c": step("c", Some("b"), ":") });
+        let last_read = if self.is_bare { "a" } else { "b" };
+        let mut steps = json!({ "a": step("a", None, ":"), "b": step("b", Some("a"), &fails), "c": step("c", Some(last_read), ":") });
         if self.end == BadEnd::Timeout {
             // Long enough for a busy machine to reach the trap, and to complete the step in the retry.
             steps["b"]["timeout"] = json!("10s");
         }
         let mut file = json!({
-            "name": "neutral", "args": { "trace": null, "value": null }, "files": ["probe.sh"], "shell": self.shell,
+            "name": "neutral", "args": { "trace": null, "value": null }, "shell": self.shell,
             "workspace": self.has_workspace, "where": { "kind": "server" }, "steps": steps,
         });
+        if !self.is_bare {
+            file["files"] = json!(["probe.sh"]);
+        }
         for change in changes {
             match change {
                 Change::IdleFinally => file["finally"] = json!({ "idle": ":" }),
@@ -147,12 +154,12 @@ impl Pipeline {
         let retry = user.done(&["request", "retry", first]).await;
         let (retry, _) = retry.split_once(' ').unwrap();
         seen.extend(end_of(user, retry).await);
-        seen.push(fs::read_to_string(trace).unwrap());
+        seen.push(fs::read_to_string(trace).unwrap_or_default());
         seen.join("\n").replace(first, "FIRST").replace(retry, "RETRY")
     }
 
     /// Equal observations prove nothing if all are equally wrong, or empty.
-    fn check(&self, seen: &str) {
+    fn miscount(&self, seen: &str) -> Option<String> {
         let failed = if self.end == BadEnd::Stop { 1 } else { self.retries as usize + 1 };
         let counts = [
             ("\nstep a\n", 1 + usize::from(self.has_workspace)),
@@ -163,7 +170,8 @@ impl Pipeline {
             ("got SIGTERM", usize::from(self.failure == WAITS)),
             ("\"COMPLETE\" with exit code 0", 1),
         ];
-        assert_eq!(counts.map(|(text, _)| (text, seen.matches(text).count())), counts, "{self:?}\n{seen}");
+        let (text, count) = counts.into_iter().find(|(text, count)| seen.matches(text).count() != *count)?;
+        Some(format!("expected {text:?} {count} times in {self:?}\n{seen}"))
     }
 }
 
@@ -213,7 +221,7 @@ async fn neutral_changes_change_nothing() {
     for (number, end) in
         (0..variable("CAPSTAN_NEUTRAL_FILES", BAD_ENDS.len())).zip(BAD_ENDS.into_iter().cycle())
     {
-        let pipeline = Pipeline::generate(&mut random, end);
+        let pipeline = Pipeline::generate(&mut random, end, number.is_multiple_of(2));
         let mut variants =
             vec![Vec::new(), CHANGES.into_iter().filter(|_| random.random_bool(0.7)).collect()];
         variants.extend(CHANGES.map(|change| vec![change]));
@@ -221,7 +229,7 @@ async fn neutral_changes_change_nothing() {
             pipeline.observe(&user, &directory.join(format!("trace-{number}-{variant}")), changes).await
         }))
         .await;
-        pipeline.check(&seen[0]);
+        differences.extend(pipeline.miscount(&seen[0]));
         for (changes, changed) in variants.iter().zip(&seen).filter(|(_, changed)| **changed != seen[0]) {
             let lines = seen[0].split('\n').zip(changed.split('\n')).find(|(before, after)| before != after);
             differences.push(format!("{changes:?} changes {lines:?}\n  in {pipeline:?}"));
