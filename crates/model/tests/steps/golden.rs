@@ -204,3 +204,20 @@ fn stored_bytes_of_version_5_are_as_shipped() {
     lines.add(&mut world, &[]);
     compare("steps_v5.txt", &(lines.lines.join("\n") + "\n"));
 }
+
+#[test]
+fn stored_bytes_of_offers_and_impaired_machines_are_as_shipped() {
+    let (mut world, mut lines) = (World::new(), Lines::default());
+    world.raise(versions::V5);
+    world.join(2, 9);
+    let file = "steps: {g: {steps: {a: x, b: [x, '${{ steps.a.stdout }}']}}}";
+    world.push(&[("r.yaml".into(), file.into())].into()).unwrap();
+    let (request, job, host) = (request(1), JobId(*b"0001"), incarnation(2, 1));
+    world.apply(Command::SetImpaired { incarnation: host, is_impaired: true }).unwrap();
+    world.apply(world.build("r", &JsonMap::new()).unwrap().into_command(request, "".into())).unwrap();
+    world.prepare_tries();
+    world.apply(Command::PlaceParts(vec![PartPlacement { request, job, host, overtakes: true }])).unwrap();
+    world.commands.retain(|command| command.since() == versions::V5);
+    lines.add(&mut world, &[Table::Node, Table::Host]);
+    compare("placement_v5.txt", &(lines.lines.join("\n") + "\n"));
+}
