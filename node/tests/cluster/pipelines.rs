@@ -219,6 +219,8 @@ async fn a_retry_runs_what_its_preview_says() {
     assert_eq!(actions(planned), ["copy run", "clean run"]);
     let first = world.user.json(&["request", "start", "r", &gates]).await["id"].as_str().unwrap().to_owned();
     assert_eq!(world.ended(&first).await.state, "FAIL");
+    let waited = world.user.run(&["request", "wait", &first]).await;
+    assert!(waited.err.contains("job copy[b] ("), "{waited:?}");
 
     world.open("b");
     let preview = world.user.done(&["request", "retry", &first, "--preview"]).await;

@@ -61,7 +61,7 @@ pub(super) async fn read(client: &Client, id: &str) -> Result<Option<Outline>, F
     Ok(Some(Outline { steps, failed: tries.into_iter().map(|tried| (tried.job.clone(), tried)).collect() }))
 }
 
-async fn steps(client: &Client, id: &str) -> Result<Option<RequestOutline>, Failure> {
+pub(super) async fn steps(client: &Client, id: &str) -> Result<Option<RequestOutline>, Failure> {
     match client.request_outline(id, ReadOptions::default()).await {
         Ok(steps) => Ok(Some(steps)),
         Err(error) if error.is_not_found() => Ok(None),

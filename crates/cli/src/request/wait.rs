@@ -10,7 +10,7 @@ use capstan_model::workflow::job::is_child;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
-use super::{about_request, outline};
+use super::{about_request, outline, steps::Steps};
 use crate::{
     console::{Console, shade_of},
     failure::{Exit, Failure},
@@ -64,7 +64,13 @@ pub(super) async fn until_ended(
         console.line(summary(&request, console))?;
         if !complete {
             let log = client.request_log(id, ReadOptions::default()).await?;
-            for line in failed_jobs(&log) {
+            let mut steps = Steps::default();
+            if log.iter().any(|entry| is_child(&entry.kind))
+                && let Ok(Some(outline)) = outline::steps(client, id).await
+            {
+                steps.learn(&outline.items, "");
+            }
+            for line in failed_jobs(&log, &steps) {
                 console.note(&escape::indented(&line))?;
             }
             console.note(&format!("next: capstan request log {id}"))?;
@@ -198,7 +204,7 @@ pub(super) fn summary(request: &Request, console: &Console) -> String {
 }
 
 /// A line for each job whose last try failed, with the reason, and the end of its standard error.
-fn failed_jobs(log: &[JobLogEntry]) -> Vec<String> {
+fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
     let newest = |entry: &JobLogEntry| {
         log.iter().filter(|other| other.job_id == entry.job_id).all(|other| other.try_no <= entry.try_no)
     };
@@ -212,7 +218,8 @@ fn failed_jobs(log: &[JobLogEntry]) -> Vec<String> {
         .flat_map(|entry| {
             let why =
                 if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
-            let head = format!("job {} ({}) failed in try {}: {why}", entry.name, entry.job_id, entry.try_no);
+            let name = steps.name(&entry.job_id, &entry.name);
+            let head = format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no);
             let lines: Vec<&str> = entry.stderr.lines().collect();
             let tail =
                 lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..].iter().map(|line| format!("  {line}"));
