@@ -73,6 +73,7 @@ fn compare_all(files: u64, version: u32) -> Vec<Vec<&'static str>> {
     states
 }
 
+#[expect(clippy::disallowed_methods, reason = "the test reads the variable, not the model")]
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().unwrap())
 }
