@@ -40,10 +40,11 @@ stop: {after: 0s, within: 1s}
 update: {order: start-first, at_once: 2, canaries: 1, promote_after: 1s, healthy_for: 1s, within: 2m, on_failure: revert}
 #$ apply
 #$ prints one get "$(endpoint "$ID")"
-#$ prints canary apply --set env.VERSION=two --set label=second
+#$ prints canary apply --set env.VERSION=held --set update.promote_after=1h
+#$ prints 'runs on all 2' capstan lrp promote "$ID"
 #$ await prints 'runs on all 2' apply --set env.VERSION=two --set label=second
 #$ prints two get "$(endpoint "$ID")"
-#$ fails 'back at version 2' apply --set run=/bin/false --set label=third
+#$ fails 'back at version 3' apply --set run=/bin/false --set label=third
 #$ prints second capstan lrp history "$ID"
 
 --- # publish
