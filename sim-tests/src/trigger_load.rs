@@ -100,7 +100,7 @@ pub(crate) fn faults(rng: &mut SmallRng, safety: Duration) -> Vec<Planned> {
 /// Sets the secret of the webhook, which the specs need.
 pub(crate) async fn set_up(client: &mut PipelineClient) {
     if client.state().secrets.get("hook").is_none() {
-        client.write(&Call::new(Method::PUT, "/cluster/v1/secrets/hook").with_body(PLANTED.to_owned())).await;
+        client.write(&Call::new(Method::PUT, "/cluster/v1/secrets/hook").with_body(hook_secret())).await;
     }
 }
 
@@ -134,7 +134,10 @@ async fn deliver(client: &mut PipelineClient) {
     let body = json!({ "fails": client.rng.random_range(0..2).to_string() });
     let call = Call::new(Method::POST, "/cluster/v1/hooks/tick/hook")
         .with_body(body.to_string())
-        .with(HeaderName::from_static("x-gitlab-token"), if is_known { PLANTED } else { "another" })
+        .with(
+            HeaderName::from_static("x-gitlab-token"),
+            &if is_known { hook_secret() } else { "another".into() },
+        )
         .with(HeaderName::from_static("x-gitlab-event-uuid"), &client.rng.random::<u64>().to_string());
     let is_declared = !client.state().triggers.is_empty();
     let responses: Vec<_> =
@@ -168,4 +171,9 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
         }
         tokio::time::sleep(AGAIN).await;
     }
+}
+
+/// It is no part of another value, so a search for it finds only this secret.
+fn hook_secret() -> String {
+    format!("{PLANTED}-hook")
 }
