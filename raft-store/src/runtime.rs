@@ -15,8 +15,11 @@ use std::{
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
 use rand::{Rng, SeedableRng, TryRng, rngs::SmallRng};
-use tokio::sync::Semaphore;
 pub use tokio::task::JoinHandle;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::Semaphore,
+};
 
 pub(crate) use self::limit::ends_by_itself;
 pub use self::limit::{Late, Limited};
@@ -108,6 +111,15 @@ pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stati
         Err(error) if error.is_panic() => panic::resume_unwind(error.into_panic()),
         // The runtime is shutting down, and drops the caller.
         Err(_) => std::future::pending().await,
+    }
+}
+
+/// Runs long work that borrows from its caller. Another thread takes over the tasks of this one, and also the timers
+/// and sockets, which idle threads of the runtime do not watch.
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
     }
 }
 

@@ -12,6 +12,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use capstan_model::{
     apply::{apply, apply_blank},
+    budget::Part,
     buggify,
     command::{Act, Entry},
     failpoint,
@@ -49,6 +50,10 @@ use crate::{
 
 /// Entries in a batch: enough to share the cost of a write, and few enough not to delay the first.
 const BATCH_ENTRIES_MAX: usize = 64;
+/// With entries of this size, or that much state of requests, a batch can take long enough to delay heartbeats. Smaller
+/// batches would lose more time by a change of threads than they take.
+const LONG_ENTRIES_BYTES: usize = 64 << 10;
+const LONG_REQUESTS_BYTES: u64 = 4 << 20;
 /// The delay of a slow apply, in simulations.
 const APPLY_SLOW: Duration = Duration::from_millis(8);
 
@@ -128,6 +133,15 @@ impl StateMachine {
 
     pub(crate) fn view(&self) -> View {
         View::new(self.state.clone(), Arc::clone(&self.generation), self.parts.health.clone())
+    }
+
+    fn may_take_long(&self, entries: &[EntryResponder<TypeConfig>]) -> bool {
+        let bytes = entries.iter().map(|(entry, _)| match &entry.payload {
+            EntryPayload::Normal(data) => data.0.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        });
+        bytes.sum::<usize>() >= LONG_ENTRIES_BYTES
+            || self.state.usage().of(Part::Requests) >= LONG_REQUESTS_BYTES
     }
 
     fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
@@ -339,7 +353,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 tokio::time::sleep(APPLY_SLOW).await;
             }
             let is_full = batch.len() == BATCH_ENTRIES_MAX;
-            self.apply_batch(batch)?;
+            if self.may_take_long(&batch) {
+                runtime::block_in_place(|| self.apply_batch(batch))?;
+            } else {
+                self.apply_batch(batch)?;
+            }
             if is_full {
                 // More entries may wait. Let other tasks run first.
                 tokio::task::yield_now().await;
