@@ -8,7 +8,7 @@ use super::{
     command::{TryEnd, TryReport},
     draft::{Draft, EndOfTry},
     event::WorkflowEvent,
-    job::{Phase, takes_slot},
+    job::{Phase, is_child, takes_slot},
     request::{LiveRequest, RequestState},
     retry::Cause,
 };
@@ -243,8 +243,14 @@ impl Draft<'_> {
     pub(super) fn lose_try(&mut self, request: RequestId, job: JobPlace, lost: NodeId) {
         let current = self.request(request).job_at(job);
         let (Some((since, cause)), try_no) = (lost_try(current.phase), current.try_no) else { return };
-        let error = format!("node {lost} was lost while the job ran").into();
-        let report = TryReport::without_output(TryEnd::Failed, error, since, self.at);
+        let has_run_nothing = cause == Cause::Lost && is_child(&self.job(request, job).0.job_type);
+        let (end, cause, when) = if has_run_nothing && self.machines.allows(versions::V5) {
+            (TryEnd::Stopped, Cause::Drained, "before it started the job")
+        } else {
+            (TryEnd::Failed, cause, "while the job ran")
+        };
+        let report =
+            TryReport::without_output(end, format!("node {lost} was lost {when}").into(), since, self.at);
         self.end_try(request, job, try_no, EndOfTry { report, cause });
     }
 
