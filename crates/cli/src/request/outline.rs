@@ -162,7 +162,10 @@ impl Rows<'_> {
 
     fn job(&mut self, item: &OutlineItem, name: &str) {
         let live = self.running.get(item.id.as_str()).copied();
-        let since = live.and_then(|live| u64::try_from(live.started_at).ok()).map(UtcTime::from_unix_nanos);
+        // For a job that has not begun, the API gives the start of its request.
+        let begun =
+            live.filter(|_| item.waits.as_ref().is_none_or(|wait| wait.reason == WaitReason::Approval));
+        let since = begun.and_then(|live| u64::try_from(live.started_at).ok()).map(UtcTime::from_unix_nanos);
         let failed = self.failed.get(&item.id).filter(|_| item.state == State::Fail.name());
         // The chain lacks the jobs of child requests.
         let tries_max =

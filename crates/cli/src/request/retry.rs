@@ -1,5 +1,6 @@
 //! `capstan request retry ID [--arg k=v]... [--preview]`.
 
+use capstan_client::ReadOptions;
 use capstan_model::{steps::FINALLY, workflow::job::is_child};
 use serde_json::Value;
 
@@ -8,7 +9,7 @@ use crate::{
     console::Console,
     failure::Failure,
     options::{CallOptions, Output},
-    text::arg,
+    text::{arg, escape},
 };
 
 #[derive(Debug, clap::Args)]
@@ -29,6 +30,14 @@ pub struct Retry {
 pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let args = arg::by_name(retry.args, console)?;
+    // If this fails, so does the retry, with a better message.
+    let finished = client.request_detail(&retry.id, ReadOptions::default()).await;
+    if let Some(earlier) = finished.ok().and_then(|mut finished| finished.retried_by.pop()) {
+        let (id, earlier) = (&retry.id, escape::line(&earlier));
+        console.note(&format!(
+            "warning: {earlier} has already retried {id}; another retry repeats the jobs that completed there"
+        ))?;
+    }
     if retry.preview {
         let plan = client.preview_retry(&retry.id, args).await.map_err(about_request)?;
         return plan::print(&plan, options, console);

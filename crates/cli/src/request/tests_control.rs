@@ -130,6 +130,21 @@ test   shell-command  run         3  5m       cmd=true
 }
 
 #[tokio::test]
+async fn a_second_retry_warns_that_it_repeats_the_first() {
+    let mut failed = detail(ID, "FAIL");
+    failed["retried_by"] = json!(["dc05ckj8di16o61bq711"]);
+    let new = ok("/retry ", detail("dc05ckj8di16o61bq712", "RUNNING").to_string());
+    let node =
+        node(vec![new, ok("GET /cluster/v1/requests/dc05ckj8di16o61bq710 ", failed.to_string())]).await;
+    let ran = run(&node, &["request", "retry", ID]).await;
+    assert!(
+        ran.err.starts_with(&format!("warning: dc05ckj8di16o61bq711 has already retried {ID};")),
+        "{}",
+        ran.err
+    );
+}
+
+#[tokio::test]
 async fn retry_prints_the_number_of_kept_jobs() {
     let mut new = detail("dc05ckj8di16o61bq712", "RUNNING");
     new["jobs"] = json!([{"id": "aaaa", "name": "begin", "type": "noop", "state": "COMPLETE", "try": 0, "timeout": null,
