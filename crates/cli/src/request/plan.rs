@@ -26,12 +26,16 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     let jobs: Vec<&PlannedJob> =
         rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
     let mut types = BTreeMap::<&str, usize>::new();
-    jobs.iter().filter(|job| !job.kept).for_each(|job| *types.entry(&job.kind).or_default() += 1);
+    jobs.iter()
+        .filter(|job| !job.kept && !job.skipped)
+        .for_each(|job| *types.entry(&job.kind).or_default() += 1);
     let (all, run) = (jobs.len(), types.values().sum::<usize>());
     let types: Vec<String> = types.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-    let kept = if plan.retry_of.is_some() { format!("{} kept, ", all - run) } else { String::new() };
+    let kept = jobs.iter().filter(|job| job.kept).count();
+    let skipped = if all > kept + run { format!("{} skipped, ", all - kept - run) } else { String::new() };
+    let kept = if plan.retry_of.is_some() { format!("{kept} kept, ") } else { String::new() };
     console.line(escape::line(&format!(
-        "{}: {all} jobs, {kept}{run} to run: {}",
+        "{}: {all} jobs, {kept}{skipped}{run} to run: {}",
         plan.kind,
         types.join(", ")
     )))?;
@@ -56,7 +60,11 @@ fn with_inner(jobs: &[PlannedJob]) -> Vec<&PlannedJob> {
 fn row(job: &PlannedJob) -> [Cell; 6] {
     let args: Vec<String> =
         job.args.iter().map(|(name, value): (&String, &Value)| format!("{name}={}", plain(value))).collect();
-    let action = if job.kept { Cell::text("keep").shaded(Shade::Dim) } else { Cell::text("run") };
+    let action = match job {
+        PlannedJob { kept: true, .. } => Cell::text("keep").shaded(Shade::Dim),
+        PlannedJob { skipped: true, .. } => Cell::text("skip").shaded(Shade::Dim),
+        _ => Cell::text("run"),
+    };
     [
         Cell::text(&job.name),
         Cell::text(&job.kind),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Action, Expression, Frame, Scope, Shape, Step, Workspace};
+use super::{Action, Expression, Frame, Scope, Shape, Step, Workspace, expression::budget::Budget};
 use crate::{
     ids::JobId,
     workflow::{
@@ -162,6 +162,17 @@ impl Frame {
                 "steps" => matches!(self.shape, Shape::Single | Shape::Each { .. }),
                 other => scope.others.contains_key(other),
             })
+    }
+}
+
+impl Step {
+    /// Whether it is quick to see that these args make its `if` false.
+    pub(crate) fn is_skipped_with(&self, args: &JsonMap) -> bool {
+        self.condition.as_ref().is_some_and(|condition| {
+            let scope = Scope { args: args.clone(), budget: Budget::quick(), ..Scope::default() };
+            condition.references().iter().all(|path| path[0] == "args")
+                && condition.holds(&scope) == Ok(false)
+        })
     }
 }
 

@@ -6,8 +6,10 @@ use capstan_types::cluster::PlannedJob;
 
 use super::{
     chain::{JobPlace, ValidChain},
+    command::RequestArg,
     graph::Built,
     job::is_child,
+    json::JsonMap,
     outline::{Outline, StepKind},
     request_retry::{Finished, RequestRetry},
     terms::Terms,
@@ -20,7 +22,7 @@ use crate::{
 };
 
 pub fn of_built(built: &Built) -> Vec<PlannedJob> {
-    jobs(&built.chain, &built.terms, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
+    jobs(&built.chain, &built.terms, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
 }
 
 /// `specs` are those from which its `request` steps would build their children.
@@ -31,8 +33,8 @@ pub fn of_retry(
     retry: &RequestRetry,
 ) -> Result<Vec<PlannedJob>, LoadError> {
     let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
-    let mut jobs = jobs(&retry.chain, &retry.terms, &kept);
-    add_children(rows, specs, finished, &mut jobs)?;
+    let mut jobs = jobs(&retry.chain, &retry.terms, &retry.args, &kept);
+    add_children(rows, specs, finished, &retry.args, &mut jobs)?;
     Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
 
@@ -41,10 +43,14 @@ fn add_children(
     rows: &dyn RowReader,
     specs: &Specs,
     parent: &Finished,
+    args: &[RequestArg],
     jobs: &mut Jobs,
 ) -> Result<(), LoadError> {
     let mut earlier = EarlierChildren::of(rows, parent.detail.summary.id);
-    for (place, job) in jobs.iter_mut().filter(|(_, job)| !job.kept && is_child(&job.kind)) {
+    let has_child = |place: JobPlace| {
+        parent.terms.frame.is_some() && is_child(&parent.detail.created.chain.job(place).job_type)
+    };
+    for (place, job) in jobs.iter_mut().filter(|(place, job)| !job.kept && has_child(*place)) {
         let Some(child) = earlier.get(*place)? else { continue };
         let frame = match &*job.kind {
             steps::REQUEST => {
@@ -53,8 +59,9 @@ fn add_children(
             _ => child.terms.frame.as_deref(),
         };
         let Some(kept) = child.kept_in(frame) else { continue };
-        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, &kept);
-        add_children(rows, specs, &child, &mut inner)?;
+        let args = if job.kind == steps::REQUEST { &child.detail.created.args } else { args };
+        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, args, &kept);
+        add_children(rows, specs, &child, args, &mut inner)?;
         job.steps = inner.into_iter().map(|(_, job)| job).collect();
     }
     Ok(())
@@ -63,7 +70,8 @@ fn add_children(
 /// Each after those that it depends on.
 type Jobs = Vec<(JobPlace, PlannedJob)>;
 
-fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
+fn jobs(chain: &ValidChain, terms: &Terms, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
+    let args = RequestArg::by_name(args);
     let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
     for spec in chain.jobs() {
         for next in &spec.successors {
@@ -89,31 +97,38 @@ fn jobs(chain: &ValidChain, terms: &Terms, kept: &BTreeSet<JobPlace>) -> Jobs {
             added: !written.contains(&place),
             ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
         };
-        job.steps = frame
-            .and_then(|frame| frame.step(place))
-            .map(|step| inside(step, &suffix, job.kept))
-            .unwrap_or_default();
+        if let Some(step) = frame.and_then(|frame| frame.step(place)) {
+            job.skipped = step.is_skipped_with(&args);
+            job.steps = inside(step, &suffix, &args, &job);
+            // The job of a step with a condition may be a group around it.
+            if job.kind == steps::GROUP {
+                job.kind = job_type(step).to_owned();
+            }
+        }
         (place, job)
     };
     chain.in_order().into_iter().map(job).collect()
 }
 
 /// The steps of a group. They have no jobs before it starts. `suffix` names its item.
-fn inside(group: &Step, suffix: &str, kept: bool) -> Vec<PlannedJob> {
+fn inside(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
     let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
-    let job = |(number, step): (u32, &Step)| PlannedJob {
-        id: number.to_string(),
-        name: format!("{}{suffix}", step.name),
-        kind: job_type(step).to_owned(),
-        after: step.needs.iter().map(u32::to_string).collect(),
-        kept,
-        steps: inside(step, suffix, kept),
-        ..tries(
-            step.retry.times,
-            step.retry.wait.as_ref(),
-            step.retry.backoff.as_ref(),
-            step.timeout.as_ref(),
-        )
+    let job = |(number, step): (u32, &Step)| {
+        let job = PlannedJob {
+            id: number.to_string(),
+            name: format!("{}{suffix}", step.name),
+            kind: job_type(step).to_owned(),
+            after: step.needs.iter().map(u32::to_string).collect(),
+            kept: outer.kept,
+            skipped: outer.skipped || step.is_skipped_with(args),
+            ..tries(
+                step.retry.times,
+                step.retry.wait.as_ref(),
+                step.retry.backoff.as_ref(),
+                step.timeout.as_ref(),
+            )
+        };
+        PlannedJob { steps: inside(step, suffix, args, &job), ..job }
     };
     steps.map(job).collect()
 }

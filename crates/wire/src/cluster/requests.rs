@@ -190,6 +190,9 @@ pub struct PlannedJob {
     pub timeout: Option<String>,
     /// Whether the job would be complete from the start.
     pub kept: bool,
+    /// Whether the args make the `if` of its step false, or that of a group around it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
     /// Whether it is a noop that Capstan adds around a sequence or a list; omitted for jobs of the spec.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub added: bool,
