@@ -3,6 +3,7 @@
 //! skopeo downloads an image, and [`unpack()`] turns each layer into a directory for overlayfs. An image appears in
 //! the [`store`] whole or not at all. Any number of processes may use one store at the same time.
 
+mod archive;
 mod config;
 mod pull;
 mod skopeo;

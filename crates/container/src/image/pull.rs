@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{
     ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, mib, own_container_files, sha256, skopeo,
     store::{Layer, Record, Scratch, layer_bytes, remove_all},
-    unpack::unpack,
+    unpack::unpack_file,
 };
 use crate::request::Store;
 
@@ -170,7 +170,8 @@ impl<'a> Pull<'a> {
                 check_size(store, total).and_then(|()| store.check_room(bytes))
             };
             let name = format!("layer sha256:{hex:.12}");
-            let unpacked = File::open(&blob).and_then(|blob| unpack(blob, &layer.join("fs"), &mut charge));
+            let unpacked =
+                File::open(&blob).and_then(|blob| unpack_file(blob, &layer.join("fs"), &mut charge));
             unpacked.map_err(at(Path::new(&name)))?;
             File::create(layer.join("blob"))?.set_len(blob.metadata()?.len())?;
             fs::write(layer.join("bytes"), (total - before).to_string())?;
@@ -256,7 +257,7 @@ fn read_download(dir: &Path) -> io::Result<Record> {
     let manifest: Manifest = read(&blobs.join(index.manifests.0.hex()?))?;
     let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
     let (found, wanted) = (format!("{os}/{architecture}"), format!("linux/{}", go_architecture()));
-    if found != wanted {
+    if found != wanted && (&*found, &*wanted) != ("linux/386", "linux/amd64") {
         let found = found.escape_debug().to_string();
         return Err(io::Error::other(format!("the image is for {found:.50}, and this cell is {wanted}")));
     }

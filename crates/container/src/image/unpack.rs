@@ -1,15 +1,18 @@
 //! Turns a layer (OCI image specification, `layer.md`) into a directory for an overlay mount with `userxattr`.
 //!
-//! The archive is not trusted. The kernel resolves each parent directory with `RESOLVE_BENEATH`, and no
+//! The archive is not trusted. The kernel resolves each parent directory with `RESOLVE_IN_ROOT`, and no
 //! operation follows a link in the last component. So nothing outside the layer is read or changed.
 
 use std::{
-    cell::Cell,
     ffi::OsStr,
     fs::{self, File},
     io::{self, BufRead, BufReader, Read},
-    os::{fd::OwnedFd, unix::ffi::OsStrExt},
+    os::{
+        fd::OwnedFd,
+        unix::{ffi::OsStrExt, fs::FileExt},
+    },
     path::{Component, Path, PathBuf},
+    process::Stdio,
 };
 
 use flate2::bufread::MultiGzDecoder;
@@ -21,25 +24,44 @@ use rustix::{
     },
     io::Errno,
 };
-use tar::{Archive, Entry, EntryType};
+use tar::EntryType;
 
-use super::at;
-use crate::userns::IDS;
+use super::{
+    archive::{Archive, Entry},
+    at,
+};
+use crate::{tools, userns::IDS};
 
-/// The headers of one entry, with its long names and attributes. The tar crate reads them into memory.
-const HEADERS_BYTES_MAX: u64 = 1 << 20;
 /// The highest id of a user or a group in a container.
 const ID_MAX: u32 = IDS - 1;
 /// Each entry counts as whole blocks, so a limit on the size also limits the number of files.
 const BLOCK_BYTES: u64 = 4096;
+/// What follows the end of an archive counts in steps of this size.
+const PADDING_BYTES: u64 = 1 << 20;
 
 /// Is told the size of each entry before it is written, and may refuse it.
 type Charge<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
+/// As [`unpack`], but also for bzip2 and xz. They are rare, so the programs of the machine decompress them.
+pub(super) fn unpack_file(blob: File, root: &Path, charge: Charge) -> io::Result<()> {
+    let mut magic = [0; 6];
+    let name = match blob.read_exact_at(&mut magic, 0).map(|()| &magic) {
+        Ok([b'B', b'Z', b'h', _, b'1', b'A']) => "bzip2",
+        Ok(b"\xfd7zXZ\0") => "xz",
+        _ => return unpack(blob, root, charge),
+    };
+    let missing =
+        |_| io::Error::other(format!("it is compressed with {name}: install that program on this cell"));
+    let mut child =
+        tools::command(name).map_err(missing)?.arg("-d").stdin(blob).stdout(Stdio::piped()).spawn()?;
+    let unpacked = unpack(child.stdout.take().expect("it is piped"), root, charge);
+    unpacked.and(tools::finish(Ok(child), "decompress it"))
+}
+
 /// Unpacks a tar archive, plain or compressed with gzip or zstd, into the new directory `root`.
 ///
 /// # Errors
-/// The archive is damaged, a path leaves the layer, `charge` refuses an entry, or a write fails.
+/// The archive is damaged, `charge` refuses an entry, or a write fails.
 pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
     let mut blob = BufReader::with_capacity(1 << 16, blob);
     let decoded: Box<dyn Read> = match blob.fill_buf()? {
@@ -49,37 +71,23 @@ pub fn unpack(blob: impl Read, root: &Path, charge: Charge) -> io::Result<()> {
     };
     fs::create_dir_all(root)?;
     let mut layer = LayerWriter { root: File::open(root)?.into(), charge };
-    set_access(&layer.root, OsStr::new("."), (0, 0), Some(0o755))?;
+    set_access(&layer.root, OsStr::new("."), (0, 0), 0o755)?;
 
-    let left = Cell::new(HEADERS_BYTES_MAX);
-    let mut archive = Archive::new(Metered { inner: decoded, left: &left });
-    for entry in archive.entries()? {
-        let mut entry = entry.map_err(damaged)?;
-        let path = entry.path()?.into_owned();
-        let bytes = entry.size().saturating_add(HEADERS_BYTES_MAX - left.get());
+    let mut decoded = BufReader::with_capacity(1 << 16, decoded);
+    let mut archive = Archive::new(&mut decoded);
+    while let Some(entry) = archive.next_entry().map_err(damaged)? {
+        let bytes = entry.size.max(archive.content_bytes()).saturating_add(entry.header_bytes);
         (layer.charge)(bytes.checked_next_multiple_of(BLOCK_BYTES).unwrap_or(u64::MAX))?;
-        left.set(u64::MAX);
-        layer.add(&path, &mut entry).map_err(at(&path))?;
-        io::copy(&mut entry, &mut io::sink()).map_err(damaged)?;
-        left.set(HEADERS_BYTES_MAX);
+        let path = relative(&entry.path());
+        layer.add(&path, &entry, &mut archive).map_err(at(&path))?;
     }
-    // The checksum of the compression comes last.
-    io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).map_err(damaged)
-}
-
-/// Fails instead of reading more than `left` bytes.
-struct Metered<'a, R> {
-    inner: R,
-    left: &'a Cell<u64>,
-}
-
-impl<R: Read> Read for Metered<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.inner.read(buffer)?;
-        let left = self.left.get().checked_sub(read as u64);
-        self.left.set(left.ok_or_else(|| io::Error::other("it has more than 1 MiB between two files"))?);
-        Ok(read)
+    // The checksum of the compression comes last, after any amount of padding.
+    while io::copy(&mut (&mut decoded).take(PADDING_BYTES), &mut io::sink()).map_err(damaged)?
+        == PADDING_BYTES
+    {
+        (layer.charge)(PADDING_BYTES)?;
     }
+    Ok(())
 }
 
 struct LayerWriter<'a> {
@@ -88,32 +96,41 @@ struct LayerWriter<'a> {
 }
 
 impl LayerWriter<'_> {
-    fn add(&mut self, path: &Path, entry: &mut Entry<impl Read>) -> io::Result<()> {
-        let path = relative(path)?;
+    fn add(&mut self, path: &Path, entry: &Entry, archive: &mut Archive<impl BufRead>) -> io::Result<()> {
         // The root of a container does not get its attributes from a layer.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
+        let hidden = name.as_bytes().strip_prefix(b".wh.");
+        // Some builders list the former content of a directory that this layer has deleted or replaced.
+        let is_hidden_already = hidden.is_some() && matches!(self.open(parent), Err(Errno::NOTDIR));
+        if is_hidden_already || entry.header.entry_type() == EntryType::XGlobalHeader {
+            return Ok(());
+        }
         let dir = self.make_parents(parent)?;
-        let modified = fstat(&dir)?.st_mtime;
-        match name.as_bytes().strip_prefix(b".wh.") {
+        let times = times_of(&dir)?;
+        match hidden {
             Some(b".wh..opq") => make_opaque(&dir, OsStr::new("."))?,
             Some(b"" | b"." | b"..") => return Err(leaves_layer()),
             Some(hidden) => white_out(&dir, OsStr::from_bytes(hidden))?,
-            None => self.create(&dir, name, entry)?,
+            None => self.create(&dir, name, entry, archive)?,
         }
-        Ok(futimens(&dir, &modified_at(modified))?)
+        Ok(futimens(&dir, &times)?)
     }
 
-    fn create(&self, dir: &OwnedFd, name: &OsStr, entry: &mut Entry<impl Read>) -> io::Result<()> {
-        // As in Go, which writes most layers, an empty field is 0.
-        let header = entry.header();
-        let owner = (id(header.uid().unwrap_or(0))?, id(header.gid().unwrap_or(0))?);
-        let mut mode = Some(header.mode().unwrap_or(0));
-        let modified = i64::try_from(header.mtime().unwrap_or(0)).unwrap_or(0);
-        let target = entry.link_name()?.unwrap_or_default().into_owned();
+    fn create(
+        &self,
+        dir: &OwnedFd,
+        name: &OsStr,
+        entry: &Entry,
+        archive: &mut Archive<impl BufRead>,
+    ) -> io::Result<()> {
+        let header = &entry.header;
+        let device = || [header.device_major(), header.device_minor()].map(|number| number.ok().flatten());
         let kind = match header.entry_type() {
-            EntryType::Regular if entry.path_bytes().ends_with(b"/") => EntryType::Directory,
+            EntryType::Regular if entry.path().ends_with(b"/") => EntryType::Directory,
+            // The whiteout of overlayfs, in an archive of its upper directory.
+            EntryType::Char if device() == [Some(0); 2] => return Ok(white_out(dir, name)?),
             // A container gets its devices from the runtime.
-            EntryType::Char | EntryType::Block | EntryType::XGlobalHeader => return Ok(()),
+            EntryType::Char | EntryType::Block => return Ok(()),
             kind => kind,
         };
         if kind != EntryType::Directory && file_type(dir, name).is_some() {
@@ -125,37 +142,33 @@ impl LayerWriter<'_> {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
                 let mut file = File::from(openat(dir, name, flags, Mode::empty())?);
-                if io::copy(entry, &mut file)? != entry.size() {
-                    return Err(io::Error::other("the archive ends inside this file"));
-                }
+                archive.copy(entry, &mut file)?;
                 opened = Some(file.into());
             }
-            EntryType::Symlink => {
-                symlinkat(&target, dir, name)?;
-                mode = None;
-            }
+            EntryType::Symlink => symlinkat(entry.target(), dir, name)?,
             EntryType::Link => {
-                let target = relative(&target)?;
+                let target = relative(&entry.target());
                 let (parent, file) = target.parent().zip(target.file_name()).ok_or_else(leaves_layer)?;
                 let linked =
                     self.open(parent).and_then(|from| linkat(from, file, dir, name, AtFlags::empty()));
-                return linked.map_err(explain).map_err(at(&target));
+                linked.map_err(io::Error::from).map_err(at(&target))?;
             }
             EntryType::Fifo => mknodat(dir, name, FileType::Fifo, Mode::empty(), 0)?,
             _ => return Err(io::Error::other("the type of this entry is unknown")),
         }
+        let [user, group] = entry.owner();
         // A change of the owner clears file capabilities, so they come after it.
-        set_access(dir, name, owner, mode)?;
+        set_access(dir, name, (id(user)?, id(group)?), header.mode().unwrap_or(0))?;
         if let Some(file) = opened {
             set_attributes(&file, entry)?;
         }
-        Ok(utimensat(dir, name, &modified_at(modified), AtFlags::SYMLINK_NOFOLLOW)?)
+        Ok(utimensat(dir, name, &modified_at(entry.modified()), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
     fn open(&self, dir: &Path) -> Result<OwnedFd, Errno> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         loop {
-            match openat2(&self.root, Path::new(".").join(dir), flags, Mode::empty(), ResolveFlags::BENEATH) {
+            match openat2(&self.root, Path::new(".").join(dir), flags, Mode::empty(), ResolveFlags::IN_ROOT) {
                 // Any rename on the machine can interrupt the check of `..` in a link.
                 Err(Errno::AGAIN) => {}
                 opened => return opened,
@@ -169,24 +182,27 @@ impl LayerWriter<'_> {
             (Err(Errno::NOENT | Errno::NOTDIR), Some((parent, name))) => {
                 let dir = self.make_parents(parent)?;
                 (self.charge)(BLOCK_BYTES)?;
-                let modified = fstat(&dir)?.st_mtime;
+                let times = times_of(&dir)?;
                 let made = make_directory(&dir, name)?;
-                futimens(&dir, &modified_at(modified))?;
-                set_access(&dir, name, (0, 0), Some(0o755)).map(|()| made)
+                futimens(&dir, &times)?;
+                set_access(&dir, name, (0, 0), 0o755).map(|()| made)
             }
-            (opened, _) => opened.map_err(explain),
+            (opened, _) => Ok(opened?),
         }
     }
 }
 
-/// Archives have both `/etc` and `./etc` for `etc`.
-fn relative(path: &Path) -> io::Result<PathBuf> {
-    let names = path.components().filter_map(|component| match component {
-        Component::Normal(name) => Some(Ok(name)),
-        Component::ParentDir => Some(Err(leaves_layer())),
-        Component::RootDir | Component::CurDir | Component::Prefix(_) => None,
-    });
-    names.collect()
+/// Archives have `/etc`, `./etc` and even `../etc` for `etc`.
+fn relative(path: &[u8]) -> PathBuf {
+    let mut clean = PathBuf::new();
+    for component in Path::new(OsStr::from_bytes(path)).components() {
+        match component {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => _ = clean.pop(),
+            Component::RootDir | Component::CurDir | Component::Prefix(_) => {}
+        }
+    }
+    clean
 }
 
 fn file_type(dir: &OwnedFd, name: &OsStr) -> Option<FileType> {
@@ -226,43 +242,57 @@ fn make_opaque(dir: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
     fsetxattr(open_directory(dir, name)?, "user.overlay.opaque", b"y", XattrFlags::empty())
 }
 
-/// A symlink must get no `mode`, because that would change its target.
-fn set_access(dir: &OwnedFd, name: &OsStr, (user, group): (u32, u32), mode: Option<u32>) -> io::Result<()> {
-    chownat(dir, name, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)), AtFlags::SYMLINK_NOFOLLOW)?;
-    if let Some(mode) = mode {
+fn set_access(dir: &OwnedFd, name: &OsStr, (user, group): (u32, u32), mode: u32) -> io::Result<()> {
+    let file = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    // Otherwise a hard link would clear the capabilities of its file.
+    if (file.st_uid, file.st_gid) != (user, group) {
+        chownat(dir, name, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)), AtFlags::SYMLINK_NOFOLLOW)?;
+    }
+    // This call would follow a symlink.
+    if FileType::from_raw_mode(file.st_mode) != FileType::Symlink {
         chmodat(dir, name, Mode::from_raw_mode(mode & 0o7777), AtFlags::empty())?;
     }
     Ok(())
 }
 
-/// Sets file capabilities and the attributes of users. Those of overlayfs would redirect it to other files.
-fn set_attributes(file: &OwnedFd, entry: &mut Entry<impl Read>) -> io::Result<()> {
-    // The tar crate cannot read a value with a newline. Signatures of files often have one, and are not needed.
-    for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
-        let Some(name) = record.key_bytes().strip_prefix(b"SCHILY.xattr.") else { continue };
-        if name == b"security.capability"
-            || (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
-        {
-            fsetxattr(file, name, record.value_bytes(), XattrFlags::empty())?;
+/// Sets file capabilities, ACLs and the attributes of users.
+fn set_attributes(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
+    for (key, value) in &entry.records {
+        let Some(name) = key.strip_prefix(b"SCHILY.xattr.") else { continue };
+        let set = || fsetxattr(file, name, value, XattrFlags::empty());
+        match name {
+            b"security.capability" | b"user.overlay.opaque" => set()?,
+            b"system.posix_acl_access" | b"system.posix_acl_default" => match set() {
+                // The file system has no ACLs, or this one names an id that containers lack.
+                Err(Errno::NOTSUP | Errno::INVAL) => {}
+                result => result?,
+            },
+            // The other attributes of overlayfs would redirect it to other files.
+            _ if name.starts_with(b"user.") && !name.starts_with(b"user.overlay.") => set()?,
+            _ => {}
         }
     }
     Ok(())
 }
 
 fn id(id: u64) -> io::Result<u32> {
-    let valid = u32::try_from(id).ok().filter(|id| *id <= ID_MAX);
-    valid.ok_or_else(|| io::Error::other(format!("its owner is {id}, and ids in containers end at {ID_MAX}")))
-}
-
-fn modified_at(seconds: i64) -> Timestamps {
-    Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-        last_modification: Timespec { tv_sec: seconds, tv_nsec: 0 },
+    match u32::try_from(id) {
+        Ok(id @ ..=ID_MAX) => Ok(id),
+        // To chown(2), this means no owner.
+        Ok(u32::MAX) => Ok(0),
+        _ => Err(io::Error::other(format!(
+            "its owner is {id}, and ids in containers end at {ID_MAX}; build the image with a lower id"
+        ))),
     }
 }
 
-fn explain(error: Errno) -> io::Error {
-    if error == Errno::XDEV { leaves_layer() } else { error.into() }
+fn times_of(dir: &OwnedFd) -> io::Result<Timestamps> {
+    let dir = fstat(dir)?;
+    Ok(modified_at(Timespec { tv_sec: dir.st_mtime, tv_nsec: dir.st_mtime_nsec.try_into().unwrap_or(0) }))
+}
+
+fn modified_at(last_modification: Timespec) -> Timestamps {
+    Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification }
 }
 
 fn leaves_layer() -> io::Error {

@@ -161,8 +161,13 @@ impl Tar {
     }
 
     /// For the next entry.
-    fn attribute(mut self, name: &str, value: &[u8]) -> Self {
-        self.0.append_pax_extensions([(&*format!("SCHILY.xattr.{name}"), value)]).expect("it is in memory");
+    fn attribute(self, name: &str, value: &[u8]) -> Self {
+        self.records(&[(&format!("SCHILY.xattr.{name}"), value)])
+    }
+
+    /// For the next entry.
+    fn records(mut self, records: &[(&str, &[u8])]) -> Self {
+        self.0.append_pax_extensions(records.iter().copied()).expect("it is in memory");
         self
     }
 
