@@ -8,14 +8,15 @@ mod config;
 mod pull;
 mod skopeo;
 mod store;
+mod tag;
 mod unpack;
 
 use std::{
-    env,
     fs::OpenOptions,
     io::{self, BufRead, BufReader, ErrorKind, Write},
     path::Path,
     process::{Command, ExitCode, Stdio},
+    time::Duration,
 };
 
 use capstan_types::Image;
@@ -44,8 +45,23 @@ pub enum ImageError {
     Refused(String),
     #[error("{0}")]
     Temporary(String),
+    /// A typing error, unless the cell has pulled from this host before.
+    #[error("{0}")]
+    UnknownHost(String),
+    #[error(
+        "the registry's rate limit is reached (429 Too Many Requests); a login in cell.auth_file may raise it"
+    )]
+    RateLimited,
+    #[error("the registry sent no data for {} s", .0.as_secs())]
+    Stalled(Duration),
     #[error("the disk of the images is full")]
     DiskFull,
+}
+
+impl ImageError {
+    fn is_temporary(&self) -> bool {
+        !matches!(self, Self::Refused(_) | Self::UnknownHost(_))
+    }
 }
 
 impl From<io::Error> for ImageError {
@@ -68,7 +84,7 @@ pub fn main(request: ImageRequest) -> ExitCode {
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("{FAILURE_PREFIX}{action}: {error}");
-    ExitCode::from(if matches!(error, ImageError::Refused(_)) { EXIT_REFUSED } else { EXIT_TEMPORARY })
+    ExitCode::from(if error.is_temporary() { EXIT_TEMPORARY } else { EXIT_REFUSED })
 }
 
 /// Returns an image, and keeps it from deletion. If it is missing or `reference` has no digest, a child process
@@ -91,7 +107,7 @@ fn pull_in_child(store: &Store, image: &Image) -> Result<Pulled, ImageError> {
     let invocation = request.invocation();
     let mut command = Command::new(PROGRAM);
     // The launcher's environment has the secrets of the container.
-    command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path))).envs(invocation.env);
+    command.env_clear().envs(skopeo::environment()).envs(invocation.env);
     command.args(invocation.args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     let mut failure: Option<String> = None;
@@ -115,7 +131,21 @@ fn parse(reference: &str) -> Result<Image, ImageError> {
 
 fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
     let image = parse(reference)?;
-    let digest = image.digest.clone().map_or_else(|| skopeo::resolve(store, &image), Ok)?;
+    if let Some(digest) = &image.digest {
+        return Ok(writeln!(io::stdout(), "{digest}")?);
+    }
+    let digest = match (tag::resolve(store, &image, false), store.last_image(&image)?) {
+        // The caller decides: other cells may run a newer image, which this one would replace.
+        (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
+            return Err(ImageError::Temporary(format!("{error}; a cell has {image}@{}", last.digest)));
+        }
+        (digest, _) => digest?,
+    };
+    // The pull that follows names the digest, so it does not learn that the tag has it.
+    if store.last_image(&image)?.is_none() || store.open(&digest)?.is_some() {
+        // A failure costs only the fallback.
+        let _ = store.create().and_then(|()| store.remember_digest(&image, &digest));
+    }
     Ok(writeln!(io::stdout(), "{digest}")?)
 }
 

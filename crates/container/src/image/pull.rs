@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::{
     ImageConfig, ImageError, LocalImage, RETRY_PREFIX, at, mib, own_container_files, sha256, skopeo,
     store::{Layer, Record, Scratch, layer_bytes, remove_all},
+    tag,
     unpack::unpack_file,
 };
 use crate::request::Store;
@@ -55,17 +56,18 @@ impl<'a> Pull<'a> {
         let mut wait = Duration::from_secs(1);
         loop {
             let error = match self.attempt() {
-                Err(error @ (ImageError::Temporary(_) | ImageError::DiskFull)) => error,
-                result => return result,
+                result @ (Ok(_) | Err(ImageError::Refused(_))) => return result,
+                Err(error) => error,
             };
-            if let Some(digest) = self.store.last_digest(&self.image)?
-                && let Some(local) = self.store.open(&digest)?
-            {
+            if let Some(local) = self.store.last_image(&self.image)? {
                 say(
                     &mut self.progress,
-                    format!("using the last digest of {}, {digest}: {error}", self.image),
+                    format!("using the last digest of {}, {}: {error}", self.image, local.digest),
                 );
                 return Ok(local);
+            }
+            if !error.is_temporary() {
+                return Err(error);
             }
             if matches!(error, ImageError::DiskFull) && self.owns_container_files {
                 self.scratch = None;
@@ -83,7 +85,7 @@ impl<'a> Pull<'a> {
     }
 
     fn attempt(&mut self) -> Result<LocalImage, ImageError> {
-        let digest = self.digest.clone().map_or_else(|| skopeo::resolve(self.store, &self.image), Ok)?;
+        let digest = self.digest.clone().map_or_else(|| self.resolve(), Ok)?;
         self.digest = Some(digest.clone());
         let local = self.store.open(&digest)?.map_or_else(|| self.fetch(&digest), Ok)?;
         if self.image.digest.is_none() {
@@ -92,11 +94,22 @@ impl<'a> Pull<'a> {
         Ok(local)
     }
 
-    fn fetch(&mut self, digest: &str) -> Result<LocalImage, ImageError> {
+    fn resolve(&mut self) -> Result<String, ImageError> {
+        // This is possible only before the first thread starts.
+        self.enter_namespace()?;
+        tag::resolve(self.store, &self.image, self.store.last_image(&self.image)?.is_some())
+    }
+
+    fn enter_namespace(&mut self) -> io::Result<()> {
         if !self.owns_container_files {
             own_container_files()?;
             self.owns_container_files = true;
         }
+        Ok(())
+    }
+
+    fn fetch(&mut self, digest: &str) -> Result<LocalImage, ImageError> {
+        self.enter_namespace()?;
         self.store.create()?;
         let dir = match &self.scratch {
             Some(scratch) => scratch.dir.clone(),

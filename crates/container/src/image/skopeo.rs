@@ -2,10 +2,12 @@
 
 use std::{
     env,
-    fs::File,
-    io::{self, Read, Seek},
+    ffi::OsString,
+    fs::{self, File},
+    io,
     net::IpAddr,
-    path::{self, Path},
+    os::unix::fs::FileExt,
+    path::{self, Path, PathBuf},
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -13,12 +15,15 @@ use std::{
 
 use capstan_types::Image;
 use rustix::fs::{MemfdFlags, memfd_create};
+use serde_json::Value;
 
-use super::{ImageError, at, sha256};
+use super::{ImageError, at, sha256, tag};
 use crate::{request::Store, tools};
 
-/// How long a registry may take to send a manifest. An HTTP request of a user may be waiting for it.
-const RESOLVE_TIME_MAX: Duration = Duration::from_secs(15);
+/// How long skopeo may wait after a 429. That allows one retry; it would go on for minutes.
+const RATE_LIMIT_TIME_MAX: Duration = Duration::from_secs(3);
+/// Only this line of its debug log shows such a wait.
+const RATE_LIMITED: &str = "msg=\"Too many requests to ";
 /// How long a download may make no progress. skopeo has no such limit.
 const STALL_TIME_MAX: Duration = Duration::from_secs(120);
 /// Replaces [`STALL_TIME_MAX`], in seconds. Only tests set it.
@@ -29,9 +34,7 @@ const POLL: Duration = Duration::from_millis(20);
 const BEFORE_STATUS: [&str; 5] =
     ["http status: ", "from registry ", "statuscode: ", "parsing http ", "fetching blob "];
 /// Parts of skopeo's messages that mean an overloaded or unreachable registry, or a cut connection.
-const TEMPORARY: [&str; 16] = [
-    "too many requests",
-    "toomanyrequests:",
+const TEMPORARY: [&str; 14] = [
     "connection refused",
     "connection reset",
     "connection timed out",
@@ -49,9 +52,9 @@ const TEMPORARY: [&str; 16] = [
 ];
 
 /// Asks the registry for the digest of a tag.
-pub(super) fn resolve(store: &Store, image: &Image) -> Result<String, ImageError> {
+pub(super) fn resolve(store: &Store, image: &Image, time_max: Duration) -> Result<String, ImageError> {
     let mut command = skopeo(store, image, &["inspect", "--raw"], "--tls-verify=false")?;
-    let manifest = run(command.arg(format!("docker://{image}")), RESOLVE_TIME_MAX, || Ok(0))?;
+    let manifest = run(command.arg(format!("docker://{image}")), time_max, false, || Ok(0))?;
     Ok(format!("sha256:{}", sha256(&manifest)))
 }
 
@@ -74,25 +77,52 @@ pub(super) fn download(
     // Its cache of blobs goes away with the download.
     command.current_dir(dir).env("XDG_DATA_HOME", path::absolute(dir)?);
     let seconds = env::var(STALL_VARIABLE).ok().and_then(|seconds| seconds.parse().ok());
-    run(&mut command, seconds.map_or(STALL_TIME_MAX, Duration::from_secs), progress).map(drop)
+    run(
+        &mut command,
+        seconds.map_or(STALL_TIME_MAX, Duration::from_secs),
+        tag::is_redirected(image),
+        progress,
+    )
+    .map(drop)
 }
 
 fn skopeo(store: &Store, image: &Image, args: &[&str], insecure: &str) -> io::Result<Command> {
-    let home = path::absolute(&store.dir)?;
-    let logins = match &store.auth_file {
-        // skopeo would take a missing file for an empty one.
-        Some(file) => File::open(file).map_err(at(file)).and_then(|_| path::absolute(file))?,
-        // skopeo's default is below /run/containers, which only root may read.
-        None => home.join("auth.json"),
-    };
-    let mut command = tools::command("skopeo")?;
-    // It looks for credential helpers there.
-    command.envs(env::var_os("PATH").map(|path| ("PATH", path)));
-    command.args(args).arg("--authfile").arg(logins).env("HOME", home);
-    if is_loopback(&image.registry) || store.insecure_registries.contains(&image.registry) {
-        command.arg(insecure);
+    let mut command = command(store, "skopeo")?;
+    command.args(args).args(["--debug", "--authfile"]).arg(auth_file(store)?);
+    command.args(is_insecure(store, image).then_some(insecure));
+    Ok(command)
+}
+
+/// The variables that a node passes on to all its work, and so to credential helpers.
+pub(super) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
+    ["PATH", "HOME", "LANG", "TZ"].into_iter().filter_map(|name| Some((name, env::var_os(name)?)))
+}
+
+/// Prepares skopeo or a credential helper.
+pub(super) fn command(store: &Store, program: &str) -> io::Result<Command> {
+    let mut command = tools::command(program)?;
+    command.envs(environment());
+    // Only helpers need the real home. skopeo reads settings there, and fails if it may not.
+    let has_home = env::var_os("HOME").is_some_and(|home| fs::read_dir(home).is_ok());
+    if logins(store)?["credHelpers"].is_null() || !has_home {
+        command.env("HOME", path::absolute(&store.dir)?);
     }
     Ok(command)
+}
+
+/// skopeo's default is below /run/containers, which only root may read.
+fn auth_file(store: &Store) -> io::Result<PathBuf> {
+    path::absolute(store.auth_file.clone().unwrap_or_else(|| store.dir.join("auth.json")))
+}
+
+/// skopeo explains a damaged file, but would take a missing one for an empty one.
+pub(super) fn logins(store: &Store) -> io::Result<Value> {
+    let Some(file) = &store.auth_file else { return Ok(Value::Null) };
+    Ok(serde_json::from_slice(&fs::read(file).map_err(at(file))?).unwrap_or_default())
+}
+
+pub(super) fn is_insecure(store: &Store, image: &Image) -> bool {
+    is_loopback(&image.registry) || store.insecure_registries.contains(&image.registry)
 }
 
 fn is_loopback(registry: &str) -> bool {
@@ -103,12 +133,13 @@ fn is_loopback(registry: &str) -> bool {
     host.is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
 }
 
-/// Returns the output of skopeo. Kills it if `progress` fails, or returns the same number for `stall_max`.
+/// Returns the output of a command. Kills it if `progress` fails, or returns the same number for `stall_max`.
 ///
-/// This uses no thread, because the process may still have to enter a user namespace.
-fn run(
+/// After a 429 it ends sooner, unless skopeo `has_mirrors`: it tries the next one only after all its retries.
+pub(super) fn run(
     command: &mut Command,
     stall_max: Duration,
+    has_mirrors: bool,
     mut progress: impl FnMut() -> io::Result<u64>,
 ) -> Result<Vec<u8>, ImageError> {
     let buffer = || io::Result::Ok(File::from(memfd_create("skopeo", MemfdFlags::CLOEXEC)?));
@@ -121,15 +152,18 @@ fn run(
             break status;
         }
         thread::sleep(POLL);
+        let is_limited = || last_line(&stderr).is_some_and(|line| line.contains(RATE_LIMITED));
         let error = match progress() {
             Ok(now) if now != bytes => {
                 (bytes, since) = (now, Instant::now());
                 continue;
             }
-            Ok(_) if since.elapsed() < stall_max => continue,
-            Ok(_) => {
-                ImageError::Temporary(format!("the registry sent no data for {} s", stall_max.as_secs()))
+            Ok(_) if !has_mirrors && since.elapsed() >= RATE_LIMIT_TIME_MAX && is_limited() => {
+                ImageError::RateLimited
             }
+            Ok(_) if since.elapsed() < stall_max => continue,
+            Ok(_) if is_limited() => ImageError::RateLimited,
+            Ok(_) => ImageError::Stalled(stall_max),
             Err(error) => error.into(),
         };
         child.kill()?;
@@ -137,19 +171,22 @@ fn run(
         return Err(error);
     };
     if status.success() {
-        return Ok(content(stdout)?);
+        return Ok(content(&stdout)?);
     }
-    Err(match String::from_utf8_lossy(&content(stderr)?).lines().next_back() {
-        Some(line) => classify(line),
+    Err(match last_line(&stderr).filter(|line| !line.contains(" level=debug ")) {
+        Some(line) => classify(&line),
         None => ImageError::Refused(format!("skopeo failed: {status}")),
     })
 }
 
-fn content(mut file: File) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    file.rewind()?;
-    file.read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// Keeps the offset, at which the child may be writing.
+fn content(file: &File) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; file.metadata()?.len().try_into().map_err(io::Error::other)?];
+    file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+}
+
+fn last_line(log: &File) -> Option<String> {
+    String::from_utf8_lossy(&content(log).ok()?).lines().next_back().map(str::to_owned)
 }
 
 /// Reads the last line of skopeo: `time="…" level=fatal msg="REASON"`.
@@ -169,7 +206,11 @@ fn classify(line: &str) -> ImageError {
         |start: &str| BEFORE_STATUS.iter().any(|before| lower.contains(&format!("{before}{start}")));
     if has(&["no space left on device", "disk quota exceeded"]) {
         ImageError::DiskFull
-    } else if has(&TEMPORARY) || has_status("5") || has_status("429") {
+    } else if has(&["too many requests", "toomanyrequests:"]) || has_status("429") {
+        ImageError::RateLimited
+    } else if has(&["no such host"]) {
+        ImageError::UnknownHost(reason)
+    } else if has(&TEMPORARY) || has_status("5") {
         ImageError::Temporary(reason)
     } else if has(&["unauthorized:", "denied:", "invalid username/password"]) {
         ImageError::Refused(format!("{reason}; check the name, and the login in cell.auth_file"))

@@ -127,7 +127,12 @@ impl Store {
         self.replace(&self.record_file(digest), &serde_json::to_vec(record)?)
     }
 
-    pub(super) fn last_digest(&self, image: &Image) -> io::Result<Option<String>> {
+    /// The image that a tag had last, if it is present.
+    pub(super) fn last_image(&self, image: &Image) -> io::Result<Option<LocalImage>> {
+        self.last_digest(image)?.map_or(Ok(None), |digest| self.open(&digest))
+    }
+
+    fn last_digest(&self, image: &Image) -> io::Result<Option<String>> {
         read(&self.tag_file(image))
     }
 

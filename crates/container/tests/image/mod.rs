@@ -4,6 +4,7 @@ mod layers;
 mod proxy;
 mod registries;
 mod store;
+mod tags;
 
 use std::{
     fs::{self, Permissions},

@@ -13,6 +13,8 @@ use capstan_fixtures::Registry;
 pub(super) enum Fault {
     /// Responds with this status, and asks for no wait.
     Status(&'static str),
+    /// Responds with this status line, these headers and this body.
+    Response(String),
     /// Closes the connection before the last bytes.
     Cut,
     /// Holds the last bytes back until the channel is closed.
@@ -76,7 +78,7 @@ impl Proxy {
         let head: Vec<_> = reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
         let fault = {
             let mut script = self.script();
-            script.requests.push(head[0].clone());
+            script.requests.push(head.join("\n"));
             script.faults.pop_front_if(|(path, _)| head[0].contains(&**path))
         };
         let mut registry = TcpStream::connect(self.registry)?;
@@ -90,6 +92,7 @@ impl Proxy {
                 let headers = "Retry-After: 0\r\nContent-Length: 0\r\nConnection: close";
                 response = format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n").into();
             }
+            Some(Fault::Response(text)) => response = format!("HTTP/1.0 {text}").replace('\n', "\r\n").into(),
             Some(Fault::Cut) => response.truncate(last),
             Some(Fault::Damage) => response[last] ^= 1,
             Some(Fault::Stall(released)) => {

@@ -48,14 +48,16 @@ fn a_tag_is_read_each_time_and_its_last_digest_serves_while_the_registry_fails()
     assert_eq!((pulled.digest, &*progress, proxy.requests("/")), (first, "", requests));
 
     proxy.spoil("/manifests/", Fault::Status("503 Service Unavailable"));
-    assert_eq!(cell.resolve(&image).status.code(), Some(EXIT_TEMPORARY.into()));
+    let refusal = cell.resolve(&image);
+    assert_eq!(refusal.status.code(), Some(EXIT_TEMPORARY.into()));
+    assert!(refusal.stderr.ends_with(format!("a cell has {image}@{second}\n").as_bytes()));
     proxy.spoil("/manifests/", Fault::Status("503 Service Unavailable"));
     let (pulled, progress) = cell.pull(&image);
     assert_eq!(pulled.digest, second);
     assert!(progress.starts_with("using the last digest") && progress.contains("503"), "{progress}");
 
     // A tag that was deleted is no failure of the registry.
-    proxy.spoil("/manifests/", Fault::Status("404 Not Found"));
+    (0..2).for_each(|_| proxy.spoil("/manifests/", Fault::Status("404 Not Found")));
     cell.assert_refused(&image, "404");
 }
 
@@ -65,10 +67,10 @@ fn a_pull_waits_for_a_registry_that_is_overloaded_cuts_or_stalls() {
     let (_stalled, forever) = mpsc::channel();
     let overloaded = || (0..5).map(|_| Fault::Status("429 Too Many Requests")).collect();
     let cases: [(Option<&str>, Vec<Fault>, &str); 6] = [
-        (Some("/manifests/"), overloaded(), "StatusCode: 429"),
-        (None, overloaded(), "too many requests"),
-        (Some("/v2/"), vec![Fault::Status("500 Internal Server Error")], "500 (Internal Server Error)"),
-        (None, vec![Fault::Status("502 Bad Gateway")], "502 (Bad Gateway)"),
+        (Some("/manifests/sha256"), overloaded(), "429"),
+        (None, overloaded(), "429"),
+        (Some("GET /v2/"), vec![Fault::Status("500 Internal Server Error")], "Internal Server Error"),
+        (None, vec![Fault::Status("502 Bad Gateway")], "Bad Gateway"),
         (None, vec![Fault::Cut], "unexpected EOF"),
         (None, vec![Fault::Stall(forever)], "the registry sent no data for 5 s"),
     ];
