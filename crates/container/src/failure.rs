@@ -2,6 +2,7 @@
 
 use std::{
     fmt::Display,
+    fs,
     io::{self, Write},
 };
 
@@ -30,6 +31,21 @@ impl<T, E: Into<io::Error>> Context<T> for Result<T, E> {
 /// An error with the next step for the operator.
 pub(crate) fn with_remedy(error: impl Display, remedy: impl Display) -> io::Error {
     io::Error::other(format!("{error}\nnext: {remedy}"))
+}
+
+/// Ubuntu lets a program without a profile create a user namespace, and denies it all capabilities there. So any
+/// later call can be the first that fails.
+pub(crate) fn with_apparmor_remedy(error: io::Error) -> io::Error {
+    let begins = |file: &str, start: &str| fs::read_to_string(file).is_ok_and(|text| text.starts_with(start));
+    let is_denied = error.kind() == io::ErrorKind::PermissionDenied
+        && begins("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1");
+    if !is_denied && !begins("/proc/self/attr/current", "unprivileged_userns") {
+        return error;
+    }
+    with_remedy(
+        format_args!("{error}; AppArmor restricts user namespaces on this machine"),
+        "install capstan-containers, or load deploy/apparmor/capstan with the path of this binary",
+    )
 }
 
 /// Writes a line to standard error, which nobody may be reading.

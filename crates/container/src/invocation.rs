@@ -6,9 +6,10 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     enter,
-    failure::{Context, EXIT_FAILED, report},
+    failure::{Context, EXIT_FAILED, report, with_apparmor_remedy},
     image, launcher,
     request::{Enter, ImageRequest, Invocation, Launch},
+    tools,
 };
 
 /// The binary that executes an [`Invocation`]. The path stays valid during an upgrade.
@@ -56,7 +57,11 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
     let ended = match argument {
         IMAGE => decode(variable).map(image::main),
         CONTAINER => decode(variable).and_then(launcher::launch).map(ExitCode::from),
-        TRIAL => decode(variable).and_then(launcher::trial).map(ExitCode::from),
+        TRIAL => tools::check_versions()
+            .and(decode(variable))
+            .and_then(launcher::trial)
+            .map_err(with_apparmor_remedy)
+            .map(ExitCode::from),
         SECOND_STAGE => launcher::second_stage().map(ExitCode::from),
         ENTER => decode(variable).and_then(enter::run).map(ExitCode::from),
         _ => return None,

@@ -14,10 +14,37 @@ pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/
 pub(crate) const INSTALL: &str = "install the package capstan-containers, or crun, skopeo, slirp4netns, uidmap, \
                                   nftables, iproute2 and catatonit";
 
+/// Fedora and RHEL keep catatonit there.
+const LIBEXEC: &str = "/usr/libexec/catatonit:/usr/libexec/podman";
+
+/// The oldest versions that work: skopeo needs `--preserve-digests`, and crun must create a missing `WORKDIR`.
+const VERSIONS_MIN: [(&str, (u32, u32)); 2] = [("skopeo", (1, 6)), ("crun", (1, 5))];
+
+/// Rejects the programs that would run the trial container, but not every image.
+pub(crate) fn check_versions() -> io::Result<()> {
+    for (name, oldest @ (major, minor)) in VERSIONS_MIN {
+        // Even for this, crun creates its state directory unless that exists.
+        let state = (name == "crun").then_some("--root=/");
+        let output = command(name)?.args(state).arg("--version").stdout(Stdio::piped()).output();
+        let output = output.cannot(format_args!("run {name}"))?;
+        // `NAME version 1.2.3`. A build from source may have no number.
+        let text = String::from_utf8_lossy(&output.stdout);
+        let version = text.split_whitespace().nth(2).unwrap_or_default();
+        let mut numbers = version.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+        if numbers.next().zip(numbers.next()).is_some_and(|found| found < oldest) {
+            return Err(with_remedy(
+                format_args!("{name} {version} is too old"),
+                format_args!("install {name} {major}.{minor} or later"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn find(name: &str) -> io::Result<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let dirs = env::split_paths(&path).filter(|dir| dir.is_absolute()).chain(env::split_paths(SYSTEM_PATH));
-    let found = dirs.map(|dir| dir.join(name)).find(|file| file.is_file());
+    let found = dirs.chain(env::split_paths(LIBEXEC)).map(|dir| dir.join(name)).find(|file| file.is_file());
     found.ok_or_else(|| with_remedy(format_args!("{name} is not installed"), INSTALL))
 }
 
