@@ -89,7 +89,9 @@ fn spawn(crun: &mut Command, [stdin, stdout, stderr]: [OwnedFd; 3]) -> io::Resul
     match fs::read_to_string(LOG).unwrap_or_default() {
         log if log.is_empty() => Err(io::Error::other(format!("crun failed: {status}"))),
         log if log.contains("executable file") && log.contains("not found") => Ok(Err(EXIT_NOT_FOUND)),
-        log if log.contains("executable") => Ok(Err(EXIT_NOT_EXECUTABLE)),
+        log if log.contains("executable") || log.contains("is not a regular file") => {
+            Ok(Err(EXIT_NOT_EXECUTABLE))
+        }
         _ => Ok(Err(EXIT_FAILED)),
     }
 }

@@ -178,9 +178,13 @@ fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
     fn entries(file: &str, fields: usize) -> impl Iterator<Item = Vec<&str>> {
         file.lines().map(|line| Vec::from_iter(line.split(':'))).filter(move |entry| entry.len() >= fields)
     }
-    let id = |kind: &str, name: &str| {
-        let id = name.parse().ok().filter(|id| *id < IDS);
-        id.ok_or_else(|| io::Error::other(format!("the container has no {kind} {name}")))
+    let id = |kind: &str, name: &str| match name.parse::<u32>() {
+        Ok(id @ ..IDS) => Ok(id),
+        Ok(id) => Err(io::Error::other(format!(
+            "the {kind} is {id}, and ids in containers end at {}: set container.user",
+            IDS - 1
+        ))),
+        Err(_) => Err(io::Error::other(format!("the container has no {kind} {name}"))),
     };
     let (user, group_name) = spec.split_once(':').unwrap_or((spec, ""));
     let user = if user.is_empty() { "0" } else { user };
@@ -222,7 +226,7 @@ mod tests {
             ("7:8", "7:8 [8] /"),
             ("nobody", "the container has no user nobody"),
             ("app:wheel", "the container has no group wheel"),
-            ("big", "the container has no user 70000"),
+            ("big", "the user is 70000, and ids in containers end at 65535: set container.user"),
         ];
         for (spec, expected) in cases {
             let found = match find_user(spec, passwd, group) {
