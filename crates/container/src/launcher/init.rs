@@ -58,6 +58,9 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         Ok(container) => container,
         Err(code) => return Ok(code),
     };
+    if let Some(code) = super::program::failure(container, &config["process"]) {
+        return Ok(code);
+    }
     if let Some(filter) = missing_filter {
         // After an error the next container compiles it again.
         let _ = filter.store(&crun::filter());

@@ -10,6 +10,7 @@ mod init;
 mod mounts;
 mod oci;
 mod process;
+mod program;
 mod seccomp;
 mod shared;
 mod supervisor;

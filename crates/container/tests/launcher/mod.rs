@@ -3,6 +3,7 @@
 mod cell;
 mod enter;
 mod files;
+mod hosts;
 mod network;
 
 use std::{fs, net::TcpListener, os::unix::fs::MetadataExt, process::Command};

@@ -1,0 +1,61 @@
+//! Looks for the program that catatonit is to start, as execvp(3) will.
+//!
+//! crun checks only process 1. catatonit exits with 1 after any failure, and does not name the program.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind},
+    os::unix::fs::{FileExt, MetadataExt},
+    path::Path,
+};
+
+use nix::unistd::Pid;
+use rustix::fs::OFlags;
+use serde_json::Value;
+
+use super::{INIT, mounts::open_in_root};
+use crate::{
+    channel::path_of,
+    failure::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, report},
+    userns::CONTAINER_ROOT,
+};
+
+/// If the `process` of a created container is certain to fail, this reports why, and returns the exit code.
+pub(super) fn failure(container: Pid, process: &Value) -> Option<u8> {
+    let program =
+        process["args"][2].as_str().filter(|_| process["args"][0] == INIT && process["args"][1] == "--")?;
+    let path =
+        process["env"].as_array()?.iter().find_map(|variable| variable.as_str()?.strip_prefix("PATH="))?;
+    let (cwd, user) = (Path::new(process["cwd"].as_str()?), process["user"]["uid"].as_u64()?);
+    let root = File::open(format!("/proc/{container}/root")).ok()?;
+    let (mut code, mut reason) = (EXIT_NOT_FOUND, format!("executable file `{program}` not found"));
+    for dir in if program.contains('/') { "" } else { path }.split(':') {
+        let Some(file) = open(&root, &cwd.join(dir).join(program)).ok()? else { continue };
+        let metadata = file.metadata().ok()?;
+        let is_owner = user == 0 || u64::from(metadata.uid()) == user + u64::from(CONTAINER_ROOT);
+        if !metadata.is_file() || metadata.mode() & if is_owner { 0o111 } else { 0o011 } == 0 {
+            (code, reason) = (EXIT_NOT_EXECUTABLE, format!("`{program}` is not executable"));
+        } else {
+            let missing =
+                interpreter(&file).filter(|name| matches!(open(&root, &cwd.join(name)), Ok(None)))?;
+            reason = format!("the interpreter `{}` of `{program}` was not found", missing.escape_debug());
+        }
+    }
+    report(reason);
+    Some(code)
+}
+
+fn open(root: &File, path: &Path) -> io::Result<Option<File>> {
+    match open_in_root(root, &path.to_string_lossy(), OFlags::PATH) {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(None),
+        opened => opened,
+    }
+}
+
+/// The word after `#!`.
+fn interpreter(script: &File) -> Option<String> {
+    let mut head = [0; 256];
+    let bytes = File::open(path_of(script)).ok()?.read_at(&mut head, 0).ok()?;
+    let line = head[..bytes].strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
+    str::from_utf8(line).ok()?.split([' ', '\t']).find(|word| !word.is_empty()).map(str::to_owned)
+}
