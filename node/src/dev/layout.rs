@@ -7,12 +7,18 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    process::Command,
 };
 
+use capstan_container::{PROGRAM, request::ImageRequest};
 use capstan_raft_store::ports::Entropy;
 use nix::fcntl::{Flock, FlockArg};
 
-use super::{DevError, settings::Given, workers::WorkerLayout};
+use super::{
+    DevError,
+    settings::Given,
+    workers::{WORKERS_MAX, WorkerLayout},
+};
 use crate::{
     config::{VOTERS_MAX, directory},
     entropy::SystemEntropy,
@@ -22,6 +28,8 @@ use crate::{
 const PEER_PORTS_AFTER: u16 = 100;
 /// The configuration file in the directory of a server or a worker.
 pub(super) const CONFIG: &str = "capstan.toml";
+/// Also marks the directory of a cluster.
+const LOCK: &str = "dev.lock";
 
 #[derive(Debug)]
 pub(super) struct Layout {
@@ -108,6 +116,36 @@ impl Layout {
     }
 }
 
+/// Deletes a stopped cluster. Other files in `directory` stay, because `--data .` is possible.
+pub(super) fn delete(directory: &Path) -> Result<(), DevError> {
+    if !directory.join(LOCK).exists() {
+        return Err(DevError::NoCluster { directory: directory.to_owned() });
+    }
+    let _lock = lock(directory)?;
+    let servers = (1..=VOTERS_MAX).map(|id| format!("n{id}"));
+    for name in servers.chain((1..=WORKERS_MAX).map(|number| format!("w{number}"))) {
+        for path in [directory.join(format!("{name}-volumes")), directory.join(&name)] {
+            remove_tree(&path).map_err(|source| cannot(&path, source))?;
+        }
+    }
+    fs::remove_file(directory.join(LOCK)).map_err(|source| cannot(directory, source))?;
+    // This fails if other files are left.
+    let _ = fs::remove_dir(directory);
+    Ok(())
+}
+
+fn remove_tree(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if path.is_dir() => {
+            // The files of images and volumes belong to subordinate ids.
+            let removal = ImageRequest::Remove { dir: path.to_owned() }.invocation();
+            let status = Command::new(PROGRAM).args(removal.args).envs(removal.env).status()?;
+            if status.success() { Ok(()) } else { Err(error) }
+        }
+        _ => Ok(()),
+    }
+}
+
 fn cannot(path: &Path, source: io::Error) -> DevError {
     DevError::File { path: path.to_owned(), source }
 }
@@ -128,7 +166,7 @@ fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayo
 }
 
 fn lock(directory: &Path) -> Result<Flock<File>, DevError> {
-    let path = directory.join("dev.lock");
+    let path = directory.join(LOCK);
     let file = File::options().create(true).write(true).truncate(false).open(&path);
     let file = file.map_err(|source| cannot(&path, source))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock)
@@ -181,6 +219,22 @@ mod tests {
         let _running = plan(directory.path(), 1).unwrap();
         let error = plan(directory.path(), 1).unwrap_err();
         assert!(matches!(error, DevError::Running { .. }), "{error}");
+    }
+
+    #[test]
+    fn only_the_files_of_a_stopped_cluster_are_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["n1-volumes", "w2", "notes"] {
+            fs::create_dir(directory.path().join(name)).unwrap();
+        }
+        assert!(matches!(delete(directory.path()), Err(DevError::NoCluster { .. })));
+        let running = plan(directory.path(), 3).unwrap();
+        assert!(matches!(delete(directory.path()), Err(DevError::Running { .. })));
+        drop(running);
+        delete(directory.path()).unwrap();
+        let left: Vec<_> =
+            fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        assert_eq!(left, [directory.path().join("notes")]);
     }
 
     #[test]

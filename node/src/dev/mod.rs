@@ -72,6 +72,9 @@ pub struct DevArgs {
     /// Run container images; the volumes of a node are beside its data, in nK-volumes
     #[arg(long)]
     pub images: bool,
+    /// Delete the stopped cluster in --data, with its images and volumes, and exit
+    #[arg(long)]
+    pub delete: bool,
     /// File for addresses and process ids as JSON, written when all nodes are ready and after a restart
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     pub ready_file: Option<PathBuf>,
@@ -100,6 +103,8 @@ pub enum DevError {
     OtherSize { directory: PathBuf, found: usize, wanted: usize },
     #[error("the cluster in {} is already running: stop it, or use another --data", directory.display())]
     Running { directory: PathBuf },
+    #[error("{} has no development cluster: name its directory with --data", directory.display())]
+    NoCluster { directory: PathBuf },
     #[error(
         "cannot use port {} for node {node} ({source}): stop the program that listens on {address}, \
          or use another --base-port",
@@ -122,6 +127,11 @@ pub enum DevError {
 
 /// Runs a cluster until SIGINT, SIGTERM or SIGHUP.
 pub fn run(args: &DevArgs) -> Result<(), DevError> {
+    if args.delete {
+        layout::delete(&args.data)?;
+        say(&format!("deleted the cluster in {}", args.data.display()));
+        return Ok(());
+    }
     let begun = Instant::now();
     let given = Given::read(args)?;
     if let Some(directory) = &given.specs {
