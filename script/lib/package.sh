@@ -75,6 +75,7 @@ package_containers_deb() {
   local tree=$1/containers-deb
   install -D --mode=644 --target-directory="$tree/lib/systemd/system/capstan-guardian.service.d" \
     "$ROOT/deploy/systemd/containers.conf"
+  install -D --mode=644 "$ROOT/deploy/apparmor/capstan" "$tree/usr/share/capstan-containers/apparmor"
   install -D --mode=644 "$ROOT/LICENSE" "$tree/usr/share/doc/capstan-containers/copyright"
   install -D --mode=755 --target-directory="$tree/DEBIAN" "$ROOT"/deploy/debian/containers/{postinst,postrm}
   build_deb "$tree" "capstan-containers_$(package_version)_all.deb" <"$ROOT/deploy/debian/containers/control.in"
