@@ -50,6 +50,14 @@ const TEMPORARY: [&str; 14] = [
     "server misbehaving",
     "temporary failure in name resolution",
 ];
+/// Those that mean a missing or wrong login. Newer versions omit the codes.
+const LOGIN_REFUSED: [&str; 5] = [
+    "unauthorized:",
+    "authentication required",
+    "denied:",
+    "resource is denied",
+    "invalid username/password",
+];
 
 /// Asks the registry for the digest of a tag.
 pub(super) fn resolve(store: &Store, image: &Image, time_max: Duration) -> Result<String, ImageError> {
@@ -212,7 +220,7 @@ fn classify(line: &str) -> ImageError {
         ImageError::UnknownHost(reason)
     } else if has(&TEMPORARY) || has_status("5") {
         ImageError::Temporary(reason)
-    } else if has(&["unauthorized:", "denied:", "invalid username/password"]) {
+    } else if has(&LOGIN_REFUSED) {
         ImageError::Refused(format!("{reason}; check the name, and the login in cell.auth_file"))
     } else if has(&["x509:", "http response to https client"]) {
         ImageError::Refused(format!(

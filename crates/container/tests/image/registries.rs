@@ -71,7 +71,8 @@ fn a_pull_waits_for_a_registry_that_is_overloaded_cuts_or_stalls() {
         (None, overloaded(), "429"),
         (Some("GET /v2/"), vec![Fault::Status("500 Internal Server Error")], "Internal Server Error"),
         (None, vec![Fault::Status("502 Bad Gateway")], "Bad Gateway"),
-        (None, vec![Fault::Cut], "unexpected EOF"),
+        // Newer versions of skopeo resume once.
+        (None, vec![Fault::Cut, Fault::Cut], "unexpected EOF"),
         (None, vec![Fault::Stall(forever)], "the registry sent no data for 5 s"),
     ];
     let pulls = cases.into_iter().enumerate().map(|(index, (path, faults, reason))| {
