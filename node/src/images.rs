@@ -19,16 +19,19 @@ use std::{
 
 use capstan_api::ports::ResolveError;
 use capstan_container::{
-    PROGRAM,
+    AddressRange, PROGRAM,
     image::EXIT_TEMPORARY,
     request::{ImageRequest, Invocation, Launch, Membership, Store},
 };
+use capstan_raft_store::ports::Entropy;
 use capstan_types::Container;
 use tokio::sync::Semaphore;
 
 use self::{networks::NetworkFiles, pulls::Pulls};
 use crate::{
     config::CellSettings,
+    entropy::SystemEntropy,
+    image_tags::ImageQuery,
     work_user::{ProgramFailed, WorkUser},
 };
 
@@ -50,6 +53,7 @@ pub struct Images {
     discarding: Semaphore,
     cluster_dns: Option<(SocketAddr, String)>,
     link_local: bool,
+    pub(crate) range: AddressRange,
 }
 
 impl Images {
@@ -60,6 +64,7 @@ impl Images {
     /// The directory of the networks cannot be created.
     pub fn new(
         settings: &CellSettings,
+        range: AddressRange,
         directory: &Path,
         user: WorkUser,
         cluster_dns: Option<(SocketAddr, String)>,
@@ -79,6 +84,7 @@ impl Images {
             discarding: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,
+            range,
         })
     }
 
@@ -99,12 +105,21 @@ impl Images {
             network: None,
             cluster_dns: self.cluster_dns.clone(),
             link_local: self.link_local,
+            range: self.range,
+            extras: Default::default(),
         }
     }
 
     /// Lets a container call the members of a network. They cannot call it.
     pub fn membership(&self, network: &str) -> Membership {
-        Membership { file: self.networks.file(network), names: Vec::new(), door: None }
+        let address = Some(self.range.of_guest(SystemEntropy.u128()));
+        Membership {
+            file: self.networks.file(network),
+            names: Vec::new(),
+            door: None,
+            address,
+            further: Vec::new(),
+        }
     }
 
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
@@ -114,12 +129,19 @@ impl Images {
         Ok(())
     }
 
-    /// The present digest of a tag.
-    pub(crate) async fn resolve(&self, image: String) -> Result<String, ResolveError> {
+    /// The present digest of a tag, or the configuration of an image.
+    pub(crate) async fn resolve(&self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
         // The caller's message names the image.
-        let prefix = format!("cannot resolve {image}: ");
+        let store = self.store.clone();
+        let (prefix, request) = match query {
+            ImageQuery::Digest => {
+                (format!("cannot resolve {image}: "), ImageRequest::Resolve { store, image })
+            }
+            ImageQuery::Defaults => {
+                (format!("cannot inspect {image}: "), ImageRequest::Inspect { store, image })
+            }
+        };
         let reason = |message: &str| last_line(message).trim_start_matches(&prefix).to_owned();
-        let request = ImageRequest::Resolve { store: self.store.clone(), image };
         match self.run(request.invocation(), RESOLVE_MAX).await {
             Ok(output) => Ok(last_line(&output).to_owned()),
             Err(ProgramFailed { status: Some(status), message }) if status != i32::from(EXIT_TEMPORARY) => {

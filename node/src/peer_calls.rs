@@ -77,6 +77,9 @@ pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);
 /// As [`READ_OUTPUT`], for the lines that match a pattern. Nodes of 0.2.0 do not know this call.
 pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, String>> = PeerCall::new(28, 26);
 
+/// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::versions::V5`] on.
+pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(29, 27);
+
 /// A call with a request of type `Q` and a reply of type `A`.
 pub struct PeerCall<Q, A> {
     request: u32,

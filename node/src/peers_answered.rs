@@ -19,7 +19,7 @@ use crate::{
     cell::Drivers,
     exec::Sessions,
     gateway::Gateway,
-    image_tags,
+    image_tags::{self, ImageQuery},
     instance::host::Folders,
     instance_output, instance_usage,
     job_output::JobOutputs,
@@ -28,7 +28,7 @@ use crate::{
     node_status,
     peer_calls::{
         CREATE_EXEC, GET_KEY, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_EXEC,
-        READ_JOB_OUTPUT, READ_OUTPUT, RESOLVE_IMAGE, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
+        READ_JOB_OUTPUT, READ_OUTPUT, SEARCH_OUTPUT, STORE_KEY, USAGE_HISTORY, WRITE_EXEC,
     },
     peer_spans,
     usage_history::UsageSampler,
@@ -43,7 +43,7 @@ pub struct CellCalls {
     pub guardian: InstanceClient,
     /// For [`USAGE_HISTORY`].
     pub sampler: UsageSampler,
-    /// For [`RESOLVE_IMAGE`]; `None` if the node is no cell.
+    /// For each [`ImageQuery`]; `None` if the node is no cell.
     pub drivers: Option<Arc<dyn Drivers>>,
     /// For [`CREATE_EXEC`], [`WRITE_EXEC`] and [`READ_EXEC`].
     pub sessions: Sessions,
@@ -163,9 +163,11 @@ impl CellCalls {
         if HOST_NAME.read_request(message).is_some() {
             return ready(HOST_NAME.reply(&node_status::own_host_name())).boxed();
         }
-        if let Some(image) = RESOLVE_IMAGE.read_request(message) {
-            let digest = image_tags::of_this_node(self.drivers.as_deref(), image);
-            return digest.map(|digest| RESOLVE_IMAGE.reply(&digest)).boxed();
+        for query in [ImageQuery::Digest, ImageQuery::Defaults] {
+            if let Some(image) = query.rpc().read_request(message) {
+                let found = image_tags::of_this_node(self.drivers.as_deref(), query, image);
+                return found.map(move |found| query.rpc().reply(&found)).boxed();
+            }
         }
         if let Some((owner, instance, start)) = CREATE_EXEC.read_request(message) {
             return ready(CREATE_EXEC.reply(&self.sessions.create(owner, instance, start))).boxed();

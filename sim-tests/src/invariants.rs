@@ -24,6 +24,7 @@ mod former_lives_run_nothing;
 mod free_of_bugs;
 mod held_runs_nothing;
 mod impaired_are_avoided;
+mod indexes_keep_their_past;
 pub(crate) mod instances_match_desires;
 mod jobs_find_images;
 mod kept_units_continue;
@@ -208,6 +209,7 @@ fn of_nodes() -> Vec<Box<dyn Invariant>> {
         Box::<ends_fire_once::EndsFireOnce>::default(),
         Box::<volumes_have_one_writer::VolumesHaveOneWriter>::default(),
         Box::<volumes_keep_their_data::VolumesKeepTheirData>::default(),
+        Box::<indexes_keep_their_past::IndexesKeepTheirPast>::default(),
         Box::<jobs_find_images::JobsFindImages>::default(),
         Box::<impaired_are_avoided::ImpairedAreAvoided>::default(),
         Box::<assignments_are_true::AssignmentsAreTrue>::default(),

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, io::Write as _};
 
-use capstan_types::TaskCreate;
+use capstan_types::{Extended, TaskCreate};
 use goldenfile::Mint;
 use serde_json::Value;
 
@@ -19,11 +19,12 @@ Schema for editors.
   `env` as a map. The domain is `default` unless you name one. Diego's API under `/v1` has neither short forms nor
   these defaults.
 * `health`, `label`, `stop` and `update` need `capstan lrp apply`.
+* `endpoint_mode`, `image_volumes` and `max_restarts` are only for LRPs.
 ";
 
 #[test]
 fn the_reference_of_manifests_is_current() {
-    let (lrp, task) = (manifest_schema(), with_short_forms::<TaskCreate>());
+    let (lrp, task) = (manifest_schema(), with_short_forms::<Extended<TaskCreate>>());
     let mut types = lrp["$defs"].as_object().unwrap().clone();
     types.extend(task["$defs"].as_object().unwrap().clone());
     let mut page = format!("{HEAD}\n## LRP\n\n{}\n## Task\n\n{}", table(&lrp), table(&task));

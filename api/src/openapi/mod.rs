@@ -229,7 +229,7 @@ fn meaning(status: u16) -> &'static str {
 
 /// The JSON Schema of an LRP's manifest, for editors.
 pub fn manifest_schema() -> Value {
-    with_short_forms::<capstan_types::LrpManifest>()
+    with_short_forms::<capstan_types::Extended<capstan_types::LrpManifest>>()
 }
 
 fn with_short_forms<T: JsonSchema>() -> Value {

@@ -32,7 +32,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
     let ValidDesired { process_guid: guid, definition, changeable } =
-        validate::desired(&lrp).map_err(Refusal::Lrp)?;
+        validate::extended_desired(&lrp, &go_json::from_body(body)?).map_err(Refusal::Lrp)?;
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
     let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);

@@ -32,7 +32,8 @@ use crate::{
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut task: TaskCreate = go_json::from_body(body)?;
     placement_tags::add_to(&mut task.selector, body)?;
-    let (guid, definition) = validate::task(&task).map_err(Refusal::Task)?;
+    let (guid, definition) =
+        validate::extended_task(&task, &go_json::from_body(body)?).map_err(Refusal::Task)?;
     let location = format!("/v1/tasks/{guid}");
     let (disk_mb, privileged) = (definition.disk_mb, definition.privileged);
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };

@@ -2,9 +2,12 @@
 //! them.
 
 use capstan_model::auth::Operation::{Read, WriteLrps};
-use capstan_types::receptor::{
-    ActualLrp, ActualLrpChange, ActualLrpEvent, Cell, DesiredLrp, DesiredLrpChange, DesiredLrpCreate,
-    DesiredLrpEvent, DesiredLrpUpdate, OutputLine, Task, TaskCreate, Version,
+use capstan_types::{
+    Extended,
+    receptor::{
+        ActualLrp, ActualLrpChange, ActualLrpEvent, Cell, DesiredLrp, DesiredLrpChange, DesiredLrpCreate,
+        DesiredLrpEvent, DesiredLrpUpdate, OutputLine, Task, TaskCreate, Version,
+    },
 };
 use schemars::{Schema, SchemaGenerator, json_schema};
 
@@ -35,7 +38,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("write_lrp")
     .writes()
-    .takes(json::<DesiredLrpCreate>(), REQUEST_BYTES_MAX)
+    .takes(json::<Extended<DesiredLrpCreate>>(), REQUEST_BYTES_MAX)
     .responses(&[(201, Empty)])
     .refuses(&[404, 409])
     .by(serve!(|api, call| desired_lrps::create(api, call.head, &call.body).await)),
@@ -146,7 +149,7 @@ pub(super) const ROUTES: &[Route] = &[
     post("create_task", "/v1/tasks", Granted(WriteLrps), "Run a task once")
         .counted_as("write_task")
         .writes()
-        .takes(json::<TaskCreate>(), REQUEST_BYTES_MAX)
+        .takes(json::<Extended<TaskCreate>>(), REQUEST_BYTES_MAX)
         .responses(&[(201, Empty)])
         .refuses(&[404, 409])
         .by(serve!(|api, call| tasks::create(api, call.head, &call.body).await)),

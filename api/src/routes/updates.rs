@@ -1,8 +1,9 @@
 //! The calls that update long-running processes to new versions, or move their instances.
 
 use capstan_model::auth::Operation::{Read, WriteLrps};
-use capstan_types::cluster::{
-    LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, Rebalance, Rebalanced,
+use capstan_types::{
+    Extended,
+    cluster::{LrpApplied, LrpManifest, LrpPlan, LrpRevert, LrpVersions, Rebalance, Rebalanced},
 };
 
 use super::{
@@ -29,7 +30,7 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .counted_as("write_lrp")
     .writes()
-    .takes(json::<LrpManifest>(), MANIFEST_BYTES_MAX)
+    .takes(json::<Extended<LrpManifest>>(), MANIFEST_BYTES_MAX)
     .with(&[PLAN, FOR_REQUEST, IF_VERSION])
     .with_headers(&[ETAG])
     .responses(&[(200, json::<LrpPlan>()), (202, json::<LrpApplied>())])

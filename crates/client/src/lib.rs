@@ -9,8 +9,9 @@
 mod http;
 
 pub use capstan_types::{
-    Container, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network, Selector, Ulimit,
-    cluster, doctor, input, receptor, short, spin_cycle, words,
+    Container, Extended, Extras, File, IDEMPOTENCY_HEADER, INDEX_HEADER, Image, Mount, NEXT_HEADER, Network,
+    PathOptions, Selector, TIME_ZONE_PATHS, Ulimit, cluster, doctor, input, receptor, short, spin_cycle,
+    words,
 };
 #[cfg(feature = "fuzzing")]
 pub use http::fuzzing;

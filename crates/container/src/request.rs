@@ -2,12 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
 };
 
-use capstan_types::Container;
+use capstan_types::{Container, Extras};
 use serde::{Deserialize, Serialize};
+
+use crate::AddressRange;
 
 /// The prefix of the variables of [`Launch::inherit`] in the launcher's environment. Under its own name, a
 /// variable such as `LD_PRELOAD` or `PATH` would act on the launcher, outside of the container.
@@ -50,6 +52,8 @@ pub enum ImageRequest {
     /// Pulls and unpacks an image unless it is present. Appends its progress to the existing file `progress`,
     /// or else to standard error. Standard output is a [`Pulled`] in JSON.
     Pull { store: Store, image: String, progress: Option<PathBuf> },
+    /// Prints the [`capstan_types::cluster::ImageDefaults`] of an image, in JSON.
+    Inspect { store: Store, image: String },
     /// Removes a directory with files that containers own.
     Remove { dir: PathBuf },
 }
@@ -81,6 +85,8 @@ pub struct Launch {
     /// The default host name.
     pub name: String,
     pub container: Container,
+    /// `cpu_millis` is set only if the cell cannot enforce it. The node has checked `devices`.
+    pub extras: Extras,
     /// Whether process 1 only waits, and all programs start through [`Enter`].
     pub idle: bool,
     /// Variables beside those of the image.
@@ -96,6 +102,8 @@ pub struct Launch {
     pub cluster_dns: Option<(SocketAddr, String)>,
     /// Whether the container may call link-local addresses.
     pub link_local: bool,
+    #[serde(default)]
+    pub range: AddressRange,
 }
 
 /// A path of the cell that appears in the container.
@@ -142,9 +150,21 @@ pub struct Membership {
     pub names: Vec<String>,
     /// Where other members connect. Tasks and jobs have no door.
     pub door: Option<Door>,
+    /// Without one, the container reaches other members only through their doors.
+    #[serde(default)]
+    pub address: Option<Ipv4Addr>,
+    /// The files of its further networks.
+    #[serde(default)]
+    pub further: Vec<PathBuf>,
 }
 
-/// A host port that leads to every TCP port of a container, for callers with the ticket.
+impl Membership {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.file].into_iter().chain(&self.further)
+    }
+}
+
+/// A host port that leads into a container, for callers with the ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Door {
     pub address: IpAddr,
@@ -152,11 +172,32 @@ pub struct Door {
     pub ticket: [u8; 16],
 }
 
-/// The members of a network. Launchers outlive upgrades, so a released version never changes.
+/// The members of a network. Launchers outlive upgrades, so it may only gain optional fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkFile {
-    /// The doors of the healthy instances, by host name. A name may have none.
-    V1 { names: BTreeMap<String, Vec<Door>> },
+    V1 {
+        /// The doors of the healthy instances, by the names of their LRPs. A name may have none.
+        names: BTreeMap<String, Vec<Door>>,
+        #[serde(default)]
+        instances: Vec<Instance>,
+    },
+}
+
+/// A member with an address, healthy or not. All names are in lower case.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    pub address: Ipv4Addr,
+    pub door: Door,
+    /// Those of its LRP.
+    pub names: Vec<String>,
+    /// The name of its index, which both copies have during an update.
+    pub host: String,
+    /// A further name, or empty.
+    pub alias: String,
+    /// Whether callers of its LRP should use it.
+    pub is_serving: bool,
+    /// Whether `names` resolve to its address, instead of one that stands for all instances.
+    pub is_listed: bool,
 }
 
 /// `capstan __enter`: runs a program in a running container, and exits with its status. It passes on standard

@@ -10,6 +10,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_types::PathOptions;
 use nix::unistd::geteuid;
 use ring::digest::{SHA256, digest};
 use rustix::{
@@ -28,6 +29,9 @@ const PARTIAL: &str = ".capstan-partial";
 struct Record {
     /// Whether the copy of an image's files has begun, but not ended.
     is_seeding: bool,
+    /// The directory in the volume that gets that copy.
+    #[serde(default)]
+    subpath: String,
     /// The mode and the hash of each file, by its path.
     files: BTreeMap<String, String>,
 }
@@ -53,7 +57,15 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
     for file in files {
         let content = file.content()?;
         let version = format!("{:o} {}", file.mode, STANDARD.encode(digest(&SHA256, &content)));
-        if record.files.get(&file.path) != Some(&version) {
+        // A new mode alone must not discard the changes of a program.
+        let known = record.files.get(&file.path).and_then(|known| known.split_once(' '));
+        if let Some((mode, _)) = known.filter(|(_, hash)| version.ends_with(hash)) {
+            if mode != format!("{:o}", file.mode) {
+                // The program may have deleted or replaced it.
+                let _ = set_mode(volume, file);
+                changed |= record.files.insert(file.path.clone(), version).is_some();
+            }
+        } else {
             write_below(volume, file, &content).cannot(format_args!(
                 "write {} in the volume {}",
                 file.path,
@@ -66,38 +78,62 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
     if changed { save(&lock, &record) } else { Ok(()) }
 }
 
-/// Gives an empty volume the files and the owner of `source`, a directory of the image. Without that
-/// directory, a new volume belongs to `user`. A reader leaves the choice of the owner to the first writer.
-pub(crate) fn seed(
-    volume: &Path,
-    source: Option<&Path>,
-    user: (u32, u32),
-    read_only: bool,
-) -> io::Result<()> {
-    let (lock, mut record) = open_record(volume)?;
-    let (is_blank, is_ours) = (is_empty(volume)?, fs::metadata(volume)?.uid() == geteuid().as_raw());
-    let has_files = !source.map_or(Ok(true), is_empty)?;
-    let takes_owner = is_blank && is_ours && !read_only;
-    if is_ours {
-        // Capabilities apply only to files whose group is mapped too.
-        chown(volume, None, Some(0))?;
-        fs::set_permissions(volume, Permissions::from_mode(0o755))?;
-    }
-    match source {
-        Some(source) if takes_owner || has_files && (is_blank || record.is_seeding) => {
-            record.is_seeding = true;
-            save(&lock, &record)?;
-            let mut copy = tools::command("cp")?;
-            copy.args(["-a", "--remove-destination"]).arg(source.join(".")).arg(volume);
-            tools::finish(copy.spawn(), "copy the files of the image")?;
-            if has_files {
-                syncfs(&lock)?;
-            }
-            record.is_seeding = false;
-            save(&lock, &record)
+/// The first content of a volume, or of a subpath.
+#[derive(Clone, Copy)]
+pub(crate) struct Seed<'a> {
+    /// The directory of the image at the path of the mount.
+    pub(crate) source: Option<&'a Path>,
+    /// The owner without that directory.
+    pub(crate) user: (u32, u32),
+    /// A reader leaves the choice of the owner to the first writer.
+    pub(crate) read_only: bool,
+    pub(crate) options: &'a PathOptions,
+}
+
+impl Seed<'_> {
+    /// Gives `dir` the files and the owner of the source, if it is empty. It is the volume, or a mount of the subpath.
+    pub(crate) fn apply(self, volume: &Path, dir: &Path) -> io::Result<()> {
+        let Self { source, user, read_only, options } = self;
+        let (lock, mut record) = open_record(volume)?;
+        let (is_blank, is_ours) = (is_empty(dir)?, fs::metadata(dir)?.uid() == geteuid().as_raw());
+        let has_files = !source.map_or(Ok(true), is_empty)?;
+        // With `nocopy`, a reader may have brought the files of its manifest.
+        let takes_owner =
+            !read_only && if is_blank { is_ours || dir != volume } else { is_ours && options.nocopy };
+        let was_cut_off = record.is_seeding && record.subpath == options.subpath;
+        if is_ours {
+            // Capabilities apply only to files whose group is mapped too.
+            chown(dir, None, Some(0))?;
+            fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
-        None if takes_owner => chown(volume, Some(user.0), Some(user.1)),
-        _ => Ok(()),
+        match source {
+            Some(source) if !options.nocopy && (takes_owner || has_files && (is_blank || was_cut_off)) => {
+                (record.is_seeding, record.subpath) = (true, options.subpath.clone());
+                save(&lock, &record)?;
+                let mut copy = tools::command("cp")?;
+                copy.args(["-a", "--remove-destination"]).arg(source.join(".")).arg(dir);
+                tools::finish(copy.spawn(), "copy the files of the image")?;
+                if has_files {
+                    syncfs(&lock)?;
+                }
+                record.is_seeding = false;
+                save(&lock, &record)?;
+            }
+            _ if takes_owner => {
+                let of_image = source.map(fs::metadata).transpose()?;
+                let (uid, gid) = of_image.as_ref().map_or(user, |dir| (dir.uid(), dir.gid()));
+                if !is_blank {
+                    let owner = format!("+{uid}:+{gid}");
+                    let chown = tools::command("chown")?.args(["-hR", "--from=+0", &owner]).arg(dir).spawn();
+                    tools::finish(chown, "set the owner of the files")?;
+                }
+                chown(dir, Some(uid), Some(gid))?;
+                of_image.map_or(Ok(()), |source| fs::set_permissions(dir, source.permissions()))?;
+            }
+            _ => {}
+        }
+        let mode = options.permissions().filter(|_| takes_owner);
+        mode.map_or(Ok(()), |mode| fs::set_permissions(dir, Permissions::from_mode(mode)))
     }
 }
 
@@ -129,47 +165,77 @@ fn save(file: &File, record: &Record) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Replaces a file. It follows no symlink, because running containers may change the volume at any time.
-fn write_below(volume: &Path, file: &FileContent, content: &[u8]) -> io::Result<()> {
-    let names = Path::new(&file.path).components().map(|component| match component {
-        Component::Normal(name) => Some(name),
-        _ => None,
-    });
-    let names = names.collect::<Option<Vec<_>>>().unwrap_or_default();
-    let (name, parents) = names.split_last().ok_or_else(|| io::Error::other("the path is not below it"))?;
-    let mut dir = File::open(volume)?;
-    let owner = dir.metadata()?;
-    let hand_over = |file: &File, mode| {
-        if owner.uid() != geteuid().as_raw() {
-            fchown(file, Some(owner.uid()), Some(owner.gid()))?;
-        }
-        file.set_permissions(Permissions::from_mode(mode))
-    };
-    let flags = OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    for parent in parents {
-        let is_new = mkdirat(&dir, *parent, Mode::RWXU).is_ok();
-        dir = match openat(&dir, *parent, flags | OFlags::DIRECTORY, Mode::empty()) {
-            Err(Errno::NOTDIR) => {
-                Err(io::Error::other(format!("{} is a symlink or a file", parent.display())))
-            }
-            opened => opened.map(File::from).map_err(io::Error::from),
-        }?;
+/// Opens a file or directory with `O_PATH`. Missing directories get `mode`, and the owner of the volume. It follows
+/// no symlink, because running containers may change the volume at any time.
+pub(crate) fn open_below(volume: &Path, path: &Path, mode: u32) -> io::Result<File> {
+    let mut opened = File::open(volume)?;
+    for component in path.components() {
+        let Component::Normal(name) = component else { return Err(not_below()) };
+        let is_new = mkdirat(&opened, name, Mode::RWXU).is_ok();
+        let flags =
+            OFlags::NOFOLLOW | OFlags::CLOEXEC | if is_new { OFlags::DIRECTORY } else { OFlags::PATH };
+        opened = openat(&opened, name, flags, Mode::empty())?.into();
         if is_new {
-            hand_over(&dir, 0o755)?;
+            hand_over(volume, &opened, mode)?;
+        } else if opened.metadata()?.is_symlink() {
+            return Err(io::Error::other(format!("{} is a symlink", name.display())));
         }
     }
+    Ok(opened)
+}
+
+/// Creates an empty directory or file, unless the path exists.
+pub(crate) fn create_mount_point(volume: &Path, path: &Path, is_dir: bool) -> io::Result<()> {
+    if is_dir {
+        return open_below(volume, path, 0o755).map(drop);
+    }
+    let (dir, name) = open_parent(volume, path)?;
+    match openat(dir, name, OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC, Mode::RUSR) {
+        Err(Errno::EXIST) => Ok(()),
+        created => hand_over(volume, &created?.into(), 0o644),
+    }
+}
+
+fn open_parent<'a>(volume: &Path, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(not_below)?;
+    let dir =
+        openat(open_below(volume, parent, 0o755)?, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    Ok((dir.into(), name))
+}
+
+fn not_below() -> io::Error {
+    io::Error::other("the path is not below it")
+}
+
+fn hand_over(volume: &Path, file: &File, mode: u32) -> io::Result<()> {
+    let owner = fs::metadata(volume)?;
+    if owner.uid() != geteuid().as_raw() {
+        fchown(file, Some(owner.uid()), Some(owner.gid()))?;
+    }
+    file.set_permissions(Permissions::from_mode(mode))
+}
+
+fn set_mode(volume: &Path, file: &FileContent) -> io::Result<()> {
+    let (dir, name) = open_parent(volume, file.path.as_ref())?;
+    let opened = openat(dir, name, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+    File::from(opened).set_permissions(Permissions::from_mode(file.mode))
+}
+
+/// Replaces a file.
+fn write_below(volume: &Path, file: &FileContent, content: &[u8]) -> io::Result<()> {
+    let (dir, name) = open_parent(volume, file.path.as_ref())?;
     // A killed launcher may have left it.
     let _ = unlinkat(&dir, PARTIAL, AtFlags::empty());
     let mut new = File::from(openat(
         &dir,
         PARTIAL,
-        flags | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL,
+        OFlags::CLOEXEC | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL,
         Mode::RUSR,
     )?);
     new.write_all(content)?;
-    hand_over(&new, file.mode)?;
+    hand_over(volume, &new, file.mode)?;
     new.sync_all()?;
-    renameat(&dir, PARTIAL, &dir, *name)?;
+    renameat(&dir, PARTIAL, &dir, name)?;
     dir.sync_all()
 }
 
@@ -195,6 +261,19 @@ mod tests {
         assert_eq!([after("one"), after("two")], ["edited", "two"]);
         fs::remove_dir_all(volume.join("conf")).unwrap();
         assert_eq!(after("two"), "two");
+    }
+
+    #[test]
+    fn a_new_mode_keeps_the_changes_of_the_program() {
+        let top = tempfile::tempdir().unwrap();
+        let (volume, file) = (top.path().join("v"), top.path().join("v/a"));
+        fs::create_dir(&volume).unwrap();
+        copy(&volume, "a", "one").unwrap();
+        fs::write(&file, "edited").unwrap();
+        copy_files(&volume, &[FileContent { path: "a".into(), base64: STANDARD.encode("one"), mode: 0o600 }])
+            .unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "edited");
+        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600);
     }
 
     #[test]

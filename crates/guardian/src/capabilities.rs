@@ -4,8 +4,13 @@
 //! loses them before it starts. Other capabilities pass on to the programs, unless only containers may have
 //! them ([`crate::containers`]).
 
+use std::io;
+
 use nix::errno::Errno;
-use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, capabilities, configure_capability_in_ambient_set, set_capabilities,
+    set_keep_capabilities,
+};
 
 /// To become the user, to give it a directory, to signal its processes, and to remove its files.
 const NEEDED: CapabilitySet = CapabilitySet::SETUID
@@ -29,6 +34,17 @@ pub(crate) fn are_inherited() -> bool {
 
 pub(crate) fn give_up() -> Result<(), Errno> {
     remove(ALL)
+}
+
+/// Lets root become another user, whose programs may listen on low ports. It does not allocate.
+pub(crate) fn keep_low_ports(change_user: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    const KEPT: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
+    if !capabilities(None)?.permitted.contains(KEPT) || set_keep_capabilities(true).is_err() {
+        return change_user();
+    }
+    change_user()?;
+    set_capabilities(None, CapabilitySets { effective: KEPT, permitted: KEPT, inheritable: KEPT })?;
+    Ok(configure_capability_in_ambient_set(KEPT, true)?)
 }
 
 /// Drops capabilities from all sets of this thread. The kernel then drops them from the ambient set too.

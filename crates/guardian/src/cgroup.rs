@@ -23,6 +23,8 @@ use crate::{processes::descends_from, protocol::instance::Resources};
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The usual `cpu.shares` of version 1, for a weight of 100.
 const SHARES_USUAL: u64 = 1024;
+/// The microseconds that a thousandth of a core gets of the kernel's default period, 100 ms.
+const QUOTA_PER_MILLI: u64 = 100;
 
 /// Makes groups. The first one also makes their parent, and dropping this removes it.
 #[derive(Debug)]
@@ -214,6 +216,9 @@ fn limit_v2(folder: &Path, resources: &Resources) -> io::Result<PathBuf> {
     if resources.cpu_weight > 0 {
         fs::write(folder.join("cpu.weight"), resources.cpu_weight.to_string())?;
     }
+    if resources.cpu_millis > 0 {
+        fs::write(folder.join("cpu.max"), (u64::from(resources.cpu_millis) * QUOTA_PER_MILLI).to_string())?;
+    }
     Ok(folder.join("memory.events"))
 }
 
@@ -227,6 +232,12 @@ fn limit_v1(memory: &Path, cpu: Option<&Path>, resources: &Resources) -> io::Res
     if let Some(cpu) = cpu.filter(|_| resources.cpu_weight > 0) {
         let shares = SHARES_USUAL * u64::from(resources.cpu_weight) / 100;
         fs::write(cpu.join("cpu.shares"), shares.to_string())?;
+    }
+    if let Some(cpu) = cpu.filter(|_| resources.cpu_millis > 0) {
+        fs::write(
+            cpu.join("cpu.cfs_quota_us"),
+            (u64::from(resources.cpu_millis) * QUOTA_PER_MILLI).to_string(),
+        )?;
     }
     Ok(memory.join("memory.oom_control"))
 }

@@ -17,6 +17,8 @@ use crate::capabilities;
 pub(crate) struct Withheld {
     setuid: bool,
     low_ports: bool,
+    /// Whether it keeps the right to low ports when root changes its user.
+    pub(crate) serves_containers: bool,
 }
 
 impl Withheld {
@@ -24,12 +26,12 @@ impl Withheld {
     pub(crate) fn of_guardian() -> Self {
         let words = env::var("CONTAINERS_ONLY").unwrap_or_default();
         let has = |right| words.split_whitespace().any(|word| word == right);
-        Self { setuid: has("setuid"), low_ports: has("low-ports") }
+        Self { setuid: has("setuid"), low_ports: has("low-ports"), serves_containers: false }
     }
 
     /// A process that serves containers loses nothing.
     pub(crate) fn unless(self, serves_containers: bool) -> Self {
-        if serves_containers { Self::default() } else { self }
+        if serves_containers { Self { serves_containers, ..Self::default() } } else { self }
     }
 
     /// Drops the rights.
@@ -55,7 +57,9 @@ mod tests {
         };
         // Both are attributes of a thread.
         let after = |setuid, low_ports, serves_containers| {
-            let apply = move || Withheld { setuid, low_ports }.unless(serves_containers).apply();
+            let apply = move || {
+                Withheld { setuid, low_ports, serves_containers: false }.unless(serves_containers).apply()
+            };
             thread::spawn(move || apply().map(|()| rights())).join().unwrap().unwrap()
         };
         let (setuid, low_ports) = rights();

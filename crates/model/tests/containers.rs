@@ -18,10 +18,11 @@ use capstan_model::{
     },
     versions,
 };
+use capstan_types::{Extended, LrpManifest};
 use serde_json::{Value, json};
 
 /// An LRP and a task at once, with an image and these further fields.
-fn body(fields: &Value) -> String {
+pub(crate) fn body(fields: &Value) -> String {
     let mut body =
         json!({"process_guid": "db", "task_guid": "t", "domain": "d", "rootfs": "docker:///postgres#16"});
     body.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -34,8 +35,9 @@ fn on_host(mut fields: Value) -> Value {
     fields
 }
 
-fn apply(fields: &Value) -> Result<Apply, String> {
-    let valid = validate::manifest(&serde_json::from_str(&body(fields)).unwrap());
+pub(crate) fn apply(fields: &Value) -> Result<Apply, String> {
+    let sent: Extended<LrpManifest> = serde_json::from_str(&body(fields)).unwrap();
+    let valid = validate::extended_manifest(&sent, &sent.extras);
     let validate::ValidManifest { process_guid, definition, health, changeable, rules, label } =
         valid.map_err(|faults| faults.to_string())?;
     let definition = Arc::new(definition);

@@ -22,6 +22,7 @@ mod assignment;
 mod auction;
 mod auth;
 mod containers;
+mod extras;
 mod golden;
 mod history;
 mod lrp;

@@ -24,6 +24,7 @@ pub mod words;
 mod action;
 mod container;
 mod egress;
+mod extras;
 mod image;
 mod lrp;
 mod manifest;
@@ -39,6 +40,7 @@ pub use self::{
     },
     container::{Container, File, Mount, Network, Ulimit},
     egress::{EgressRule, IcmpInfo, PortRange},
+    extras::{Extended, Extras, PathOptions, TIME_ZONE_PATHS},
     image::{IMAGE_SCHEME, Image, InvalidImage},
     lrp::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, ModificationTag, Routes},
     manifest::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules},

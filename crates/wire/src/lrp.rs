@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::value::RawValue;
 
 use crate::{
-    Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, Selector, null_is_empty,
+    Action, Container, EgressRule, EnvironmentVariable, Extras, File, Mount, Network, Selector, null_is_empty,
 };
 
 /// Data for routers: any JSON value by name, kept as the text that the caller sent.
@@ -117,6 +117,9 @@ pub struct DesiredLrp {
     /// The manifest, with later changes.
     #[serde(flatten)]
     pub manifest: DesiredLrpCreate,
+    /// Its further fields.
+    #[serde(flatten)]
+    pub extras: Extras,
     /// Shows which of two copies is newer.
     pub modification_tag: ModificationTag,
 }
@@ -133,7 +136,8 @@ impl<'de> Deserialize<'de> for DesiredLrp {
         let text = Box::<RawValue>::deserialize(deserializer)?;
         let manifest = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
         let Tagged { modification_tag } = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
-        Ok(Self { manifest, modification_tag })
+        let extras = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        Ok(Self { manifest, extras, modification_tag })
     }
 }
 

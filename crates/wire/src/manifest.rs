@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _, ser::Error as _};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
-use crate::DesiredLrpCreate;
+use crate::{DesiredLrpCreate, extras::fields};
 
 /// The manifest of an LRP with versions: the fields of Diego's API, and Capstan's beside them.
 #[derive(Debug, Clone, Default)]
@@ -123,11 +123,9 @@ impl Serialize for LrpManifest {
 
 /// The members of both types in one object, with the text of `routes` as it was sent.
 fn members(manifest: &LrpManifest) -> serde_json::Result<BTreeMap<String, Box<RawValue>>> {
-    let mut members: BTreeMap<String, Box<RawValue>> =
-        serde_json::from_str(to_raw_value(&manifest.lrp)?.get())?;
+    let mut members = fields(&manifest.lrp)?;
     members.remove("instances");
-    let own: BTreeMap<String, Box<RawValue>> = serde_json::from_str(to_raw_value(&manifest.own)?.get())?;
-    members.extend(own);
+    members.extend(fields(&manifest.own)?);
     Ok(members)
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, Container, EgressRule, EnvironmentVariable, File, Mount, Network, Selector, null_is_empty,
+    Action, Container, EgressRule, EnvironmentVariable, Extras, File, Mount, Network, Selector, null_is_empty,
 };
 
 /// The manifest of a task, which is also the body of `POST /v1/tasks`.
@@ -87,6 +87,9 @@ pub struct Task {
     /// The manifest without its egress rules, which come last in a response.
     #[serde(flatten)]
     pub manifest: TaskCreate,
+    /// Its further fields.
+    #[serde(flatten)]
+    pub extras: Extras,
     /// The cell that runs the task; empty unless the task runs.
     pub cell_id: String,
     /// When the task was created, in Unix nanoseconds.

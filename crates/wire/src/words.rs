@@ -14,6 +14,8 @@ use crate::spin_cycle::UtcTime;
 
 /// The start of the line that a cell adds to the output when a process has exited, as those of Diego do.
 pub const EXIT_LINE: &str = "Exit status ";
+/// Begins the line in the output of an instance whose health check has failed.
+pub const UNHEALTHY_LINE: &str = "Health check fails: ";
 
 /// A node or a cell with the name of its machine: `cell-41 (db-7)`.
 pub fn machine(id: impl Display, name: Option<&str>) -> String {

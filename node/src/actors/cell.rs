@@ -9,7 +9,7 @@ use std::{
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_model::{
-    assignment::{Assignment, GivenInstance, Report},
+    assignment::{Assignment, GivenInstance, Report, Wish},
     failpoint,
     lrp::{
         actual::{ActualKey, InstanceKey},
@@ -21,7 +21,7 @@ use capstan_model::{
     sometimes,
     task::Outcome,
     time::Timestamp,
-    volumes::VolumeName,
+    volumes::{VolumeName, instance as own_volume},
 };
 use capstan_raft_store::runtime;
 use futures::FutureExt;
@@ -215,17 +215,30 @@ impl Cell {
             self.reporter.counted.starts.increment(1);
         }
         let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
-        let driven = match self.cell.drivers.instance(&key, instance, &program.definition) {
-            Ok(driven) => driven,
-            Err(reason) => {
-                tracing::warn!(reason, "cannot create the instance");
-                let reason = format!("failed to initialize container: {reason}");
-                let report = async move { reporter.failed(key, instance, &reason).await };
-                return self.run_to_its_end(unit, report, ctx);
+        let definition = match self.own_volume(&given) {
+            Some(volume) => Ok(own_volume::mounted(&program.definition, volume)),
+            None if program.definition.sandbox.kept_paths().is_empty() => Ok(Arc::clone(&program.definition)),
+            None => {
+                Err("the cluster has too many volumes: remove unused ones with capstan volume rm".to_owned())
             }
         };
+        let driven =
+            match definition.and_then(|definition| self.cell.drivers.instance(&key, instance, &definition)) {
+                Ok(driven) => driven,
+                Err(reason) => {
+                    tracing::warn!(reason, "cannot create the instance");
+                    let reason = format!("failed to initialize container: {reason}");
+                    let report = async move { reporter.failed(key, instance, &reason).await };
+                    return self.run_to_its_end(unit, report, ctx);
+                }
+            };
         let (observations, seen) = mpsc::unbounded_channel();
-        let clearance = self.clearance(&unit, program.definition.secret_refs(), continues);
+        let subject = Subject { key, instance, net: driven.net };
+        if given.bindings.as_ref().and_then(|bindings| bindings.restarts).is_some_and(|it| it.has_run) {
+            return self.run_to_its_end(unit, async move { reporter.idle(&subject).await }, ctx);
+        }
+        let clearance =
+            self.clearance(&unit, Some(subject.clone()), program.definition.secret_refs(), continues);
         let run = InstanceRun {
             definition: program.definition,
             health: program.health,
@@ -233,14 +246,14 @@ impl Cell {
             version: given.stop_ms.and(Some(given.version)),
             driver: Arc::clone(&driven.driver),
             continues,
-            was_healthy: continues && given.net.as_ref() == Some(&driven.net),
+            was_healthy: continues && given.net.as_ref() == Some(&subject.net),
             checks: Arc::clone(&self.cell.checks),
             stop,
             stop_rules: StopRules::from(&*given),
             observations,
         };
         let run = self.cell.shutdown.waits_for(run.finish(clearance));
-        let (driver, subject) = (driven.driver, Subject { key, instance, net: driven.net });
+        let driver = driven.driver;
         self.run_to_its_end(
             unit,
             async move {
@@ -259,7 +272,7 @@ impl Cell {
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
-        let clearance = self.clearance(&unit, task.definition.secret_refs(), continues);
+        let clearance = self.clearance(&unit, None, task.definition.secret_refs(), continues);
         let driver = self.cell.drivers.task(&task);
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
@@ -279,14 +292,25 @@ impl Cell {
         self.run_to_its_end(unit, run, ctx);
     }
 
-    /// Provides the volumes of a held unit, and decrypts its secrets.
-    fn clearance(&self, unit: &Unit, refs: SecretRefs, continues: bool) -> Clearance {
+    /// Provides the address and the volumes of a held unit, and decrypts its secrets.
+    fn clearance(
+        &self,
+        unit: &Unit,
+        instance: Option<Subject>,
+        refs: SecretRefs,
+        continues: bool,
+    ) -> Clearance {
         let Holding { stop, bindings } = &self.held[unit];
         // A kept unit has got its volumes before it was opened.
         let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
         let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
         let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
         async move {
+            if let Some(instance) = instance.filter(|instance| !continues && instance.net.door.is_some()) {
+                let attached =
+                    stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
+                attached.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+            }
             for name in &names {
                 let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
                 provided.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
@@ -333,9 +357,23 @@ impl Cell {
         Arc::clone(&self.known.instances[&instance.instance_guid])
     }
 
+    fn own_volume(&self, given: &GivenInstance) -> Option<&VolumeName> {
+        given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
+        let (name, volume) = own_volume::in_use(self.known.volumes.iter(), &given.key)?;
+        (volume.is_attached || given.wish != Wish::Run).then_some(name)
+    }
+
+    /// With the volume of the index.
     fn bindings(&self, unit: &Unit) -> Option<Arc<Bindings>> {
         match unit {
-            Unit::Instance { instance, .. } => self.given(*instance).bindings.clone(),
+            Unit::Instance { instance, .. } => {
+                let given = self.given(*instance);
+                let mut bindings = given.bindings.clone()?;
+                if let Some(volume) = self.own_volume(&given) {
+                    Arc::make_mut(&mut bindings).volumes.push(volume.clone());
+                }
+                Some(bindings)
+            }
             Unit::Task { guid, .. } => self.known.tasks[guid].definition.bindings(),
         }
     }

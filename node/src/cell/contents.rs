@@ -1,6 +1,6 @@
 //! Translates the stored definition of an LRP or a task into the [`Contents`] of a driver.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use capstan_container::request::{FileContent, Port};
@@ -13,7 +13,6 @@ use capstan_types::Image;
 
 use crate::instance::{
     host::{ContainerContents, Contents},
-    network::listen_address,
     steps::user_of,
 };
 
@@ -32,14 +31,16 @@ impl Work<'_> {
         let Self { guid, rootfs, action, sandbox, publish } = *self;
         let image = Image::from_rootfs(rootfs).transpose();
         let image = image.map_err(|fault| format!("rootfs {rootfs} is not a valid image: {fault}"))?;
+        let anywhere = if address.is_loopback() { address } else { Ipv6Addr::UNSPECIFIED.into() };
         let port = |publish: &Publish| Port {
-            listen: SocketAddr::new(publish.address.unwrap_or(listen_address(address)), publish.host_port),
+            listen: SocketAddr::new(publish.address.unwrap_or(anywhere), publish.host_port),
             inside: publish.port,
             udp: publish.is_udp,
         };
         let container = image.map(|image| ContainerContents {
             image,
             options: sandbox.container.as_deref().cloned().unwrap_or_default(),
+            extras: sandbox.to_extras(),
             is_idle: !action.is_image_command(),
             network: sandbox.network.clone(),
             door: None,

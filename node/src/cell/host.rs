@@ -4,12 +4,14 @@ use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
+    ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
 use capstan_api::ports::ResolveError;
+use capstan_container::AddressRange;
 use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceId, KeptInstance, Resources},
@@ -20,7 +22,7 @@ use capstan_model::{
         actual::{self, ActualKey, Door, InstanceKey, NetInfo},
         cell::RootfsProviders,
         definition::Definition,
-        isolation::{Isolation, Unlimited},
+        isolation::{Isolation, Limit, Unlimited},
         publish::Publish,
     },
     task::Task,
@@ -35,6 +37,7 @@ use crate::{
     config::CellSettings,
     entropy::SystemEntropy,
     exec::ExecProcess,
+    image_tags::ImageQuery,
     images::Images,
     instance::{
         driver::{Driver, Running},
@@ -57,6 +60,9 @@ struct HostDrivers {
     ports: HostPorts,
     address: IpAddr,
     networks: Networks,
+    /// `cell.devices`.
+    devices: Vec<PathBuf>,
+    limits_cpu: bool,
     /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
     kept: Mutex<BTreeMap<u128, Allocation>>,
     /// The drivers by guid, for `capstan exec`.
@@ -134,8 +140,17 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         )
     };
     let kept = Mutex::new(kept.into_iter().map(place).collect());
-    let drivers =
-        HostDrivers { cell: Arc::new(cell), ports, address, networks, kept, drivers: Mutex::default() };
+    let (devices, limits_cpu) = (config.devices.clone(), unlimited.iter().all(|it| it.limit != Limit::Cpu));
+    let drivers = HostDrivers {
+        cell: Arc::new(cell),
+        ports,
+        address,
+        networks,
+        devices,
+        limits_cpu,
+        kept,
+        drivers: Mutex::default(),
+    };
     let preloaded = config.rootfs.iter().map(|name| name.as_str().into()).collect();
     Ok(CellTools {
         zone: config.zone.as_str().into(),
@@ -236,9 +251,17 @@ impl Drivers for HostDrivers {
         async move { cell.volumes.delete(&name, cell.images.as_deref()).await }.boxed()
     }
 
-    fn resolve_image(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+    fn resolve_image(
+        &self,
+        query: ImageQuery,
+        image: String,
+    ) -> BoxFuture<'static, Result<String, ResolveError>> {
         let images = self.cell.images.clone();
-        async move { images.ok_or(ResolveError::NoCell)?.resolve(image).await }.boxed()
+        async move { images.ok_or(ResolveError::NoCell)?.resolve(query, image).await }.boxed()
+    }
+
+    fn address_pool(&self) -> Range<u32> {
+        self.range().of_instances()
     }
 
     fn follow_networks(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
@@ -277,6 +300,10 @@ struct Parts<'a> {
 }
 
 impl HostDrivers {
+    fn range(&self) -> AddressRange {
+        self.cell.images.as_ref().map(|images| images.range).unwrap_or_default()
+    }
+
     fn take_kept(&self, guid: u128) -> Option<Allocation> {
         self.kept.lock().expect("no holder panics").remove(&guid)
     }
@@ -298,14 +325,25 @@ impl HostDrivers {
     }
 
     fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, String> {
-        let Parts { work, output, identity, env, resources, place } = parts;
+        let Parts { work, output, identity, env, mut resources, place } = parts;
         let Allocation { ports, door, own_network, last_number } = place;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
         match &mut contents.container {
             Some(container) => {
-                (container.door, environment.inside) = (door, Some(capstan_container::ADDRESS));
+                let is_refused =
+                    |device: &&String| last_number.is_none() && !self.devices.contains(&device.into());
+                if let Some(device) = container.extras.devices.values().find(is_refused) {
+                    return Err(format!(
+                        "the device {device} is not allowed on this cell: add it to cell.devices"
+                    ));
+                }
+                // Otherwise the launcher warns.
+                if self.limits_cpu {
+                    resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
+                }
+                (container.door, environment.inside) = (door, Some(self.range().common()));
             }
             None if !own_network => bind_fixed_ports(&mut environment, work.publish),
             None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),
@@ -336,7 +374,7 @@ fn bind_fixed_ports(environment: &mut Environment, publish: &[Publish]) {
 }
 
 fn resources(memory_mb: u32, cpu_weight: u32) -> Resources {
-    Resources { memory_bytes: u64::from(memory_mb) * 1024 * 1024, cpu_weight }
+    Resources { memory_bytes: u64::from(memory_mb) * 1024 * 1024, cpu_weight, cpu_millis: 0 }
 }
 
 #[cfg(test)]

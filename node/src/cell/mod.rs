@@ -17,7 +17,7 @@ pub(crate) mod report;
 mod shutdown;
 pub(crate) mod volumes;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use capstan_api::ports::ResolveError;
 use capstan_model::{
@@ -35,6 +35,7 @@ use tokio::sync::Semaphore;
 pub use self::shutdown::Shutdown;
 use crate::{
     exec::ExecProcess,
+    image_tags::ImageQuery,
     instance::driver::{Driver, Running},
     link::Link,
 };
@@ -90,8 +91,12 @@ pub trait Drivers: Send + Sync {
     /// Deletes the directory of a volume, if it has one.
     fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
 
-    /// The present digest of an image's tag.
-    fn resolve_image(&self, _image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+    /// The present digest of an image's tag, or its configuration.
+    fn resolve_image(
+        &self,
+        _query: ImageQuery,
+        _image: String,
+    ) -> BoxFuture<'static, Result<String, ResolveError>> {
         ready(Err(ResolveError::NoCell)).boxed()
     }
 
@@ -99,6 +104,11 @@ pub trait Drivers: Send + Sync {
     /// process ends with the node.
     fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
         ready(Err("this cell runs no commands".to_owned())).boxed()
+    }
+
+    /// The addresses that instances may get in their networks.
+    fn address_pool(&self) -> Range<u32> {
+        0..0
     }
 
     /// Keeps the files in which containers find the members of their networks, as long as the future is polled.

@@ -1,12 +1,13 @@
 //! Reports the events of this cell. Each report is repeated until it is committed, or refused as stale.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::Report,
+    assignment::{Address, Report},
     failpoint,
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo},
+        addresses::Attach,
         guid::Guid,
     },
     mutant, sometimes,
@@ -28,6 +29,7 @@ pub(crate) struct Reporter {
     pub(crate) counted: Counted,
 }
 
+#[derive(Clone)]
 pub(crate) struct Subject {
     pub(crate) key: ActualKey,
     pub(crate) instance: InstanceKey,
@@ -50,11 +52,32 @@ impl Reporter {
         }
     }
 
+    /// Gets the address of an instance that needs one. The error is a message for its owner.
+    pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), String> {
+        let (key, instance_guid) = (subject.key.clone(), subject.instance.instance_guid);
+        let Some(door) = subject.net.door else { return Ok(()) };
+        let is_missing = || {
+            self.link
+                .assignment()
+                .instances
+                .get(&instance_guid)
+                .is_some_and(|it| it.address == Address::Missing)
+        };
+        let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), door, pool });
+        self.commit(Report::Attach { key, instance_guid, attach }, is_missing).await;
+        if is_missing() { Err("no address is free: enlarge cell.container_range".to_owned()) } else { Ok(()) }
+    }
+
     /// Reports that an instance could not be started at all.
     pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
         self.counted.crashes.increment(1);
         let crashed = Report::Crashed { key, instance_guid: instance.instance_guid, reason: reason.into() };
         self.commit(crashed, || true).await;
+    }
+
+    /// Reports an instance as idle that must not start, because its index has had its only run.
+    pub(crate) async fn idle(&self, subject: &Subject) {
+        self.commit(subject.report(Observation::Idle), || true).await;
     }
 
     pub(crate) async fn disown(&self, key: ActualKey, instance: InstanceKey) {

@@ -26,7 +26,10 @@ pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool
     };
     let shares_volume =
         new_key.guid == old_key.guid && new.volumes.iter().any(|name| old.volumes.contains(name));
-    shares_volume || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
+    let shares_data = new_key == old_key && (new.has_local_data() || old.has_local_data());
+    shares_data
+        || shares_volume
+        || new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
 }
 
 /// Makes sure that a volume has its directory. The error is a message for the owner of the instance.
@@ -113,9 +116,9 @@ mod tests {
         let (key, instance) =
             (ActualKey::new(&guid.parse().unwrap(), 0), InstanceKey { instance_guid: 1, cell });
         let bindings = Bindings {
-            cell: None,
             volumes: vec![volume.parse().unwrap()],
             ports: vec![port.parse().unwrap()],
+            ..Bindings::default()
         };
         (Unit::Instance { key, instance }, bindings)
     }

@@ -260,6 +260,9 @@ pub struct CellSettings {
     #[arg(id = "cell.folders", long, value_name = "PATH", value_delimiter = ',')]
     #[arg(default_value = "/etc/localtime,/etc/timezone,/usr/share/zoneinfo")]
     pub folders: Vec<PathBuf>,
+    /// Devices of this machine that containers may use
+    #[arg(id = "cell.devices", long, value_name = "PATH", value_delimiter = ',')]
+    pub devices: Vec<PathBuf>,
     /// Run container images, which needs the package capstan-containers
     #[arg(id = "cell.images", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub images: bool,
@@ -275,6 +278,9 @@ pub struct CellSettings {
     /// Allow containers to call link-local addresses, such as the metadata service of a cloud
     #[arg(id = "cell.link_local", long, value_name = "BOOL", action = Set, default_value_t = false)]
     pub link_local: bool,
+    /// Private addresses for containers [default: 172.17.0.0/16, or another range if the machine has a route there]
+    #[arg(id = "cell.container_range", long, value_name = "CIDR")]
+    pub container_range: Option<capstan_container::AddressRange>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Args)]

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::lrp::{action::Action, version::Health};
+use capstan_types::words::UNHEALTHY_LINE;
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -98,7 +99,7 @@ impl Monitor<'_> {
                     if failures > QUIET_FAILURES_MAX && shown.as_ref() != Some(&failure) {
                         let output = held.text();
                         let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
-                        scope.say_again(driver, Stream::Stderr, &format!("Health check fails: {reason}\n"));
+                        scope.say_again(driver, Stream::Stderr, &format!("{UNHEALTHY_LINE}{reason}\n"));
                         shown = Some(failure);
                     }
                 }

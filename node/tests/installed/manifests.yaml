@@ -115,6 +115,60 @@ stop: {after: 0s, within: 1s}
 #$ await prints hello capstan exec site -- wget -qO- "http://alias-$ID/"
 #$ prints hello inside 'wget -qO- http://site:8080/'
 
+--- # networks, needs an image
+run: httpd -f -p 80 -h /www
+network: {name: own-$ID}
+networks: [{name: rows, names: [further-$ID]}]
+endpoint_mode: dnsrr
+internal: true
+extra_hosts: {printer: [10.0.0.77]}
+dns: [10.0.0.1]
+dns_search: [rows.test]
+dns_options: ["ndots:1"]
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ await prints hello capstan exec site -- wget -qO- "http://further-$ID/"
+#$ inside 'grep "10.0.0.77.*printer" /etc/hosts && grep rows.test /etc/resolv.conf && grep ndots:1 /etc/resolv.conf'
+#$ fails wget inside 'wget -T 3 -qO- http://10.0.0.1:8000/'
+
+--- # docker, needs an image
+run: echo start >>/kept/starts; until test -e /dev/shm/crash; do sleep 1; done; exit 1
+ports: [80]
+like_docker: true
+image_volumes: [/kept]
+max_restarts: 1
+sysctls: {net.core.somaxconn: "777"}
+cpu_millis: 500
+pids_limit: 50
+devices: {/dev/own: /dev/zero}
+group_add: ["4321"]
+stop: {after: 0s, within: 1s}
+#$ apply
+#$ inside 'test -z "${PORT:-}" && test -c /dev/own && id -G | grep 4321 && grep 777 /proc/sys/net/core/somaxconn'
+#$ inside 'grep "processes *50 " /proc/self/limits'
+#$ inside 'grep "^50000 " /sys/fs/cgroup/cpu.max' || logs 'cannot limit CPU'
+#$ inside 'touch /dev/shm/crash' || true
+#$ await prints '^2$' inside 'grep -c start /kept/starts'
+#$ inside 'touch /dev/shm/crash' || true
+#$ await prints 'does not restart' capstan lrp explain "$ID"
+
+--- # paths, needs an image
+cell: $CELL
+run: exec sleep 600
+volumes: [{name: $ID, path: /www}]
+files: [{path: /www/conf, text: mounted}]
+secret_files: {key: rows/password}
+paths:
+  /www: {subpath: part, nocopy: true}
+  /www/conf: {mount: ro}
+  /www/empty: {directory: true}
+  /etc/key: {secret: key, mode: "0400", uid: 70, gid: 71}
+stop: {within: 1s}
+#$ capstan volume create "$ID" --cell "$CELL"
+#$ apply
+#$ prints '^conf empty 400:70:71$' inside 'echo $(ls /www) $(stat -c %a:%u:%g /etc/key)'
+#$ fails Read-only inside 'touch /www/conf'
+
 --- # diego
 process_guid: $ID
 domain: rows

@@ -199,6 +199,7 @@ fn driver(cell: Arc<HostCell>, given: &Given, ports: PortLease, last_number: Opt
     let resources = Resources {
         memory_bytes: u64::from(definition.memory_mb) * 1024 * 1024,
         cpu_weight: definition.cpu_weight,
+        cpu_millis: 0,
     };
     let output = output_name("some-app", 3);
     let contents = Contents { user: "root".into(), ..Contents::default() };

@@ -21,6 +21,7 @@ impl Containers for SimContainers {
             dir: PathBuf::new(),
             name,
             container: Default::default(),
+            extras: Default::default(),
             idle: false,
             env: vec![],
             inherit: vec![],
@@ -30,6 +31,7 @@ impl Containers for SimContainers {
             network: None,
             cluster_dns: None,
             link_local: false,
+            range: Default::default(),
         }
     }
 }

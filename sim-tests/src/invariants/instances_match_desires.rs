@@ -60,6 +60,9 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
         let is_right = match (&group.instance, &group.evacuating, runs.as_slice()) {
             _ if !state.lrps.is_desired(key) => false,
             (Some(actual), None, [one]) => actual.is_running() && actual.instance() == Some(*one),
+            (Some(actual), None, []) if actual.phase == Phase::Crashed => {
+                capstan_model::lrp::crash::Restarts::of(actual).are_used_up(actual.crash_count)
+            }
             (Some(actual), None, []) => actual.is_idle() || finds_no_room(actual),
             // The drain is over, and no cell ever had room for another copy.
             (Some(actual), Some(copy), [one]) => finds_no_room(actual) && copy.instance() == Some(*one),

@@ -98,11 +98,13 @@ impl LastCopiesAreKept {
                 _ => {}
             }
         }
-        // Only the end of its incarnation gives up a pinned instance. Its node may return before convergence.
+        // Only the end of its incarnation gives up a pinned instance, or one with its own volume. Its
+        // node may return before convergence.
         let lrps = &committed.after.lrps;
-        for record in committed.before.records().flat_map(|record| lrps.pinned_to(record.incarnation.node)) {
-            if record.actual.instance().is_some_and(|instance| lrps.host_of(instance.cell).is_none()) {
-                self.forget(record.actual);
+        let records = lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
+        for actual in records.filter(|it| it.bindings.as_ref().is_some_and(|it| it.outlasts_silence())) {
+            if actual.instance().is_some_and(|instance| lrps.host_of(instance.cell).is_none()) {
+                self.forget(actual);
             }
         }
         for (key, instance) in given_up {
@@ -159,5 +161,11 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         .is_some_and(|group| group.records().any(|(_, actual)| healthy(actual).is_some_and(is_other)));
     let is_cell_gone =
         [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
-    is_told || is_replaced || has_other || is_cell_gone
+    // The next instance on the same cell needs its data.
+    let has_data = |actual: &Actual| actual.bindings.as_ref().is_some_and(|it| it.has_local_data());
+    let next = committed.after.lrps.group(key).and_then(|group| group.instance.as_deref());
+    let makes_way =
+        next.and_then(Actual::instance).is_some_and(|it| is_other(it) && it.cell.node == gone.cell.node)
+            && next.into_iter().chain(record_of(&committed.before, key, gone)).any(has_data);
+    is_told || makes_way || is_replaced || has_other || is_cell_gone
 }

@@ -55,7 +55,7 @@ impl VolumesHaveOneWriter {
                 has.ports.iter().any(|port| uses.ports.iter().any(|own| own.collides_with(port)));
             other.node == process.node
                 && other.unit.id() != process.unit.id()
-                && (shares_volume || shares_port)
+                && (shares_volume || shares_port || of == key && has.writes_to_host && uses.writes_to_host)
         };
         if let Some(other) = self.running.values().find(collides) {
             return Err(format!("{process:?} starts beside {other:?}"));

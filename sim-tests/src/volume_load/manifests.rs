@@ -13,6 +13,8 @@ pub(super) enum Kind {
     Volume,
     FixedPort,
     Cell,
+    /// As a service of a compose file: a volume for each index, or a writable host path.
+    LikeDocker,
 }
 
 pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell: &str) -> Value {
@@ -28,10 +30,11 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
     if program == "quits" {
         manifest["restart"] = json!("on-failure");
     }
-    let has_image = rng.random_bool(0.4);
+    let has_image = kind == Kind::LikeDocker || rng.random_bool(0.4);
     if has_image {
         manifest["rootfs"] = json!(["docker:///present", "docker:///slow", "docker:///flaky"].choose(rng));
         manifest["container"] = json!({ "entrypoint": [program] });
+        manifest["network"] = json!({ "name": "shop" });
     } else {
         manifest["rootfs"] = json!("preloaded:sim");
         manifest["action"] = json!({ "run": { "path": program, "user": "app" } });
@@ -45,6 +48,14 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
                 json!([{ "name": volume, "path": if has_image { "/data" } else { "data" } }]);
         }
         Kind::FixedPort => manifest["publish"] = json!([PORTS.choose(rng)]),
+        Kind::LikeDocker => {
+            manifest["like_docker"] = json!(true);
+            manifest["image_volumes"] = json!(["/data"]);
+            manifest["max_restarts"] = json!((program == "quits").then_some(0));
+            if rng.random_bool(0.2) {
+                manifest["volumes"] = json!([{ "host": "/srv", "path": "/data" }]);
+            }
+        }
         Kind::Cell => manifest["cell"] = json!(cell),
     }
     manifest

@@ -1,7 +1,8 @@
 //! Clients that run LRPs, tasks and steps with images, volumes, pins and fixed ports. They update these LRPs,
 //! and create, move and remove the volumes.
 //!
-//! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs` and `jobs_find_images.rs`,
+//! The invariants are `volumes_have_one_writer.rs`, `volumes_keep_their_data.rs`, `indexes_keep_their_past.rs`
+//! and `jobs_find_images.rs`,
 //! and in `model` `pinned_stay.rs`. `endpoint_lists.rs` checks that fixed ports are listed.
 
 pub mod directories;
@@ -26,7 +27,8 @@ use crate::{
 
 const VOLUMES: [&str; 2] = ["data", "logs"];
 /// The LRPs, each with its usual volume. Two share one.
-const LRPS: [(&str, Kind, &str); 6] = [
+const LRPS: [(&str, Kind, &str); 7] = [
+    ("cache", Kind::LikeDocker, "logs"),
     ("db", Kind::Volume, "data"),
     ("archiver", Kind::Volume, "data"),
     ("queue", Kind::Volume, "logs"),
@@ -124,6 +126,8 @@ impl VolumeClient {
 
     async fn apply(&mut self, guid: &str, kind: Kind, volume: &str) {
         let cell = cell_id(self.any_node());
+        let is_early = kind == Kind::LikeDocker && !self.state().allows(versions::V5);
+        let kind = if is_early { Kind::Cell } else { kind };
         let manifest = manifests::lrp(&mut self.rng, guid, kind, volume, &cell);
         self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
     }

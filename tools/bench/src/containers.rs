@@ -109,6 +109,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         dir: dir.join("container"),
         name: "bench".to_owned(),
         container: serde_json::from_value(serde_json::json!({"entrypoint": SHELL}))?,
+        extras: Default::default(),
         idle: false,
         env: Vec::new(),
         inherit: Vec::new(),
@@ -118,6 +119,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         network: None,
         cluster_dns: None,
         link_local: false,
+        range: Default::default(),
     };
     Ok(capstan(program, launch.invocation()))
 }

@@ -44,16 +44,24 @@ pub(crate) async fn apply(
 ) -> Result<Response, ApiError> {
     let is_plan = query::bare_flag(head.query, "plan")?;
     let if_version = headers::expected_version(head.headers)?;
-    let manifest = manifest::read(&decode_segment(guid)?, body)?;
+    let mut manifest = manifest::read(&decode_segment(guid)?, body)?;
     let mut apply = apply::command(api, head, &manifest, if_version)?;
-    let resolved = images::add_digest(api, &mut apply).await;
+    let resolved = async {
+        images::add_digest(api, &mut apply).await?;
+        manifest.lrp.rootfs = apply.definition.rootfs.to_string();
+        let image = images::add_volumes(api, &mut manifest, is_plan).await?;
+        if manifest.extras.like_docker {
+            apply = apply::command(api, head, &manifest, if_version)?;
+        }
+        Ok::<_, InputError>(image)
+    };
+    let resolved = resolved.await;
     if is_plan {
-        resolved?;
-        return plan::plan(api, head, apply).await;
+        return plan::plan(api, head, apply, resolved?).await;
     }
     let (guid, definition) = (apply.guid.clone(), apply.definition.clone());
     let response = match resolved {
-        Ok(()) => propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?,
+        Ok(_) => propose(api, head, &guid, body, LrpCommand::Apply(Arc::new(apply))).await?,
         Err(error) => first_response(api, head, &guid, body).await?.ok_or(error)?,
     };
     if !response.status().is_success() {

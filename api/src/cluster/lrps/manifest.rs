@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::spec::did_you_mean;
 use capstan_types::{
+    Extended, Extras,
     cluster::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names},
     receptor::DesiredLrpCreate,
     short::{ShortForms, without_env_map},
@@ -36,12 +37,16 @@ const GROUPS: [(&str, Names); 3] = [
 ///
 /// # Errors
 /// [`InputError::Body`], which names the member.
-pub(super) fn read(guid: &str, body: &[u8]) -> Result<LrpManifest, InputError> {
+pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
     let short: ShortForms = json_body::read(body)?;
     let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;
     let members: Members = json_body::read(body)?;
-    let known =
-        [member_names::<DesiredLrpCreate>(), member_names::<OwnMembers>(), member_names::<ShortForms>()];
+    let known = [
+        member_names::<DesiredLrpCreate>(),
+        member_names::<OwnMembers>(),
+        member_names::<ShortForms>(),
+        member_names::<Extras>(),
+    ];
     let known: Vec<&str> = BTreeSet::from_iter(known.concat()).into_iter().collect();
     check("the manifest", &members, &known)?;
     for (name, known) in GROUPS {
@@ -57,7 +62,7 @@ pub(super) fn read(guid: &str, body: &[u8]) -> Result<LrpManifest, InputError> {
         let reason = format!("the manifest has the process_guid {named}, but the path names {guid}");
         return Err(InputError::Body { reason });
     }
-    Ok(manifest)
+    Ok(Extended::new(manifest, json_body::read(body)?))
 }
 
 fn check(of: &str, members: &Members, known: &[&str]) -> Result<(), InputError> {
@@ -72,7 +77,7 @@ mod tests {
     use super::*;
 
     fn of(body: &str) -> Result<LrpManifest, String> {
-        read("web", body.as_bytes()).map_err(|error| error.to_string())
+        read("web", body.as_bytes()).map(|manifest| manifest.base).map_err(|error| error.to_string())
     }
 
     #[test]

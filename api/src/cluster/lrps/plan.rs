@@ -7,7 +7,7 @@ use capstan_model::{
     versions,
 };
 use capstan_raft_store::handle::ProposeError;
-use capstan_types::cluster::LrpPlan;
+use capstan_types::cluster::{ImageDefaults, LrpPlan};
 use http::StatusCode;
 
 use crate::{
@@ -22,29 +22,41 @@ use crate::{
 };
 
 /// Responds with the plan of an update, and proposes nothing.
-pub(super) async fn plan(api: &Context, head: &Head<'_>, apply: Apply) -> Result<Response, ApiError> {
+pub(super) async fn plan(
+    api: &Context,
+    head: &Head<'_>,
+    apply: Apply,
+    image: Option<ImageDefaults>,
+) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let (version, index) = (view.state().version(), view.index());
-    if version < versions::UPDATES {
-        return Err(ProposeError::NotYet { since: versions::UPDATES, version }.into());
+    let since = if apply.definition.sandbox.extras.is_some() { versions::V5 } else { versions::UPDATES };
+    if version < since {
+        return Err(ProposeError::NotYet { since, version }.into());
     }
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
-    let planned = busy::elsewhere(move || planned(view.state(), &apply)).await;
+    let planned = busy::elsewhere(move || planned(view.state(), &apply, image)).await;
     Ok(match planned.map_err(ArchiveError::from)? {
         Ok(plan) => at_index(response::json(StatusCode::OK, &plan), index),
         Err(rejection) => refused(rejection, index),
     })
 }
 
-fn planned(state: &State, apply: &Apply) -> Result<LrpPlan, Rejection> {
+fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result<LrpPlan, Rejection> {
     let plan = rollout::plan(state, state.log_time(), apply)?;
     let (unplaced, placement_error) = plan.unplaced.map(|(index, error)| (index, error.to_string())).unzip();
+    let before = plan.replaces.and_then(|version| rollout::manifest(state, &apply.guid, version));
+    let (before, before_extras) = before.map(|before| (before.base, before.extras)).unzip();
+    let after = rollout::manifest_after(state, apply);
     Ok(LrpPlan {
         process_guid: apply.guid.to_string(),
         replaces: plan.replaces,
         version: plan.version,
-        before: plan.replaces.and_then(|version| rollout::manifest(state, &apply.guid, version)),
-        after: rollout::manifest_after(state, apply),
+        before,
+        after: after.base,
+        before_extras: before_extras.unwrap_or_default(),
+        after_extras: after.extras,
+        image,
         replaced: plan.replaced,
         more_memory_mb: plan.more_memory_mb,
         cells: plan.cells.into_iter().map(|cell| cell_id(cell.node)).collect(),

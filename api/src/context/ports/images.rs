@@ -1,11 +1,17 @@
 //! Resolves the tags of images. Only cells with images have the tools and the logins for that.
 
-use futures::future::BoxFuture;
+use capstan_types::cluster::ImageDefaults;
+use futures::future::{BoxFuture, ready};
 use serde::{Deserialize, Serialize};
 
 pub trait ImageTags: Send + Sync + 'static {
     /// The present digest of a reference such as `postgres:16`, as `sha256:` and 64 hex digits.
     fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>>;
+
+    /// The configuration of an image with a digest. A bare tag means the image that a cell has for it.
+    fn inspect(&self, _image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
+        Box::pin(ready(Err(ResolveError::NoCell)))
+    }
 }
 
 /// Why a tag has no digest. Nodes exchange it, so new variants go at the end.

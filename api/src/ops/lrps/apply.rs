@@ -9,7 +9,7 @@ use capstan_model::{
         validate::{self, ValidManifest},
     },
 };
-use capstan_types::LrpManifest;
+use capstan_types::{Extended, LrpManifest};
 
 use crate::{
     context::Context,
@@ -26,10 +26,10 @@ use crate::{
 pub(crate) fn command(
     api: &Context,
     head: &Head<'_>,
-    manifest: &LrpManifest,
+    manifest: &Extended<LrpManifest>,
     if_version: Option<u32>,
 ) -> Result<Apply, InputError> {
-    let valid = validate::manifest(manifest).map_err(Refusal::Lrp)?;
+    let valid = validate::extended_manifest(manifest, &manifest.extras).map_err(Refusal::Lrp)?;
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
     let (by, draw) = (author(api, head)?, draw(&*api.parts.entropy));
     Ok(Apply {

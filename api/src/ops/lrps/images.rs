@@ -1,10 +1,14 @@
-//! Replaces the tag of an image by its digest, so that all instances of a version run the same files.
+//! Replaces the tag of an image by its digest, so that all instances of a version run the same files. Also reads
+//! the paths of its `VOLUME`.
 
 use std::sync::Arc;
 
-use capstan_model::lrp::command::Apply;
-use capstan_types::{Image, cluster::RESOLVE_TIME_MAX};
-use tokio::time::timeout;
+use capstan_model::{lrp::command::Apply, versions};
+use capstan_types::{
+    Extended, Image, LrpManifest,
+    cluster::{ImageDefaults, RESOLVE_TIME_MAX},
+};
+use tokio::time::{error::Elapsed, timeout};
 
 use crate::{
     context::{Context, ports::ResolveError},
@@ -22,20 +26,68 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
     };
     let image = tagged.to_string();
     let resolved = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.resolve(image.clone())).await;
-    let late = |_| ResolveError::Unreachable(format!("no response within {}s", RESOLVE_TIME_MAX.as_secs()));
-    match resolved.map_err(late).flatten() {
+    let mut resolved = resolved.map_err(late).flatten();
+    // As with Docker, a present image will do. It must not replace a stored digest, which may be newer.
+    if matches!(resolved, Err(ResolveError::Unreachable(_)))
+        && apply.definition.sandbox.extras.as_ref().is_some_and(|extras| extras.like_docker)
+        && api.parts.cluster.view().state().allows(versions::V5)
+        && !has_digest(api, apply)
+        && let Ok(Ok(present)) = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await
+    {
+        resolved = Ok(present.digest);
+    }
+    match resolved {
         Ok(digest) => {
             let rootfs = Image { digest: Some(digest), ..tagged }.rootfs();
             Arc::make_mut(&mut apply.definition).rootfs = rootfs.into();
             Ok(())
         }
-        // The bare tag would be a new version, whose instances follow the tag.
-        Err(ResolveError::NoCell) if has_digest(api, apply) => {
-            Err(InputError::RegistryUnreachable { image, reason: "no cell runs images now".to_owned() })
+        // After a digest, the bare tag would be a new version, whose instances follow the tag.
+        Err(ResolveError::NoCell) if !has_digest(api, apply) => Ok(()),
+        Err(error) => Err(failure(image, error)),
+    }
+}
+
+/// Sets the default of `image_volumes`. Returns the configuration of the image, if it had to be read.
+pub(crate) async fn add_volumes(
+    api: &Context,
+    manifest: &mut Extended<LrpManifest>,
+    is_plan: bool,
+) -> Result<Option<ImageDefaults>, InputError> {
+    let (lrp, extras, view) = (&manifest.base.lrp, &mut manifest.extras, api.parts.cluster.view());
+    let is_needed = extras.like_docker && extras.image_volumes.is_none() && view.state().allows(versions::V5);
+    let Some(Ok(image)) = Image::from_rootfs(&lrp.rootfs).filter(|_| is_needed) else { return Ok(None) };
+    // An unchanged image needs no registry.
+    let stored =
+        view.state().lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
+    extras.image_volumes = stored.and_then(|it| it.definition.sandbox.to_extras().image_volumes);
+    if extras.image_volumes.is_some() {
+        return Ok(None);
+    }
+    let image = image.to_string();
+    match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await.map_err(late).flatten()
+    {
+        Ok(defaults) => {
+            extras.image_volumes = Some(defaults.volumes.clone());
+            Ok(Some(defaults))
         }
-        Err(ResolveError::NoCell) => Ok(()),
-        Err(ResolveError::Refused(reason)) => Err(InputError::NoSuchImage { image, reason }),
-        Err(ResolveError::Unreachable(reason)) => Err(InputError::RegistryUnreachable { image, reason }),
+        // The plan says that no cell takes the instances.
+        Err(ResolveError::NoCell) if is_plan => Ok(None),
+        Err(error) => Err(failure(image, error)),
+    }
+}
+
+fn late(_: Elapsed) -> ResolveError {
+    ResolveError::Unreachable(format!("no response within {}s", RESOLVE_TIME_MAX.as_secs()))
+}
+
+fn failure(image: String, error: ResolveError) -> InputError {
+    match error {
+        ResolveError::NoCell => {
+            InputError::RegistryUnreachable { image, reason: "no cell runs images now".to_owned() }
+        }
+        ResolveError::Refused(reason) => InputError::NoSuchImage { image, reason },
+        ResolveError::Unreachable(reason) => InputError::RegistryUnreachable { image, reason },
     }
 }
 

@@ -20,13 +20,15 @@ pub(crate) fn versions(state: &State, guid: &ProcessGuid, limit: usize) -> Optio
     let mut stored: Vec<_> = state.lrps.versions_of(guid).collect();
     stored.reverse();
     let versions = stored.into_iter().take(limit).filter_map(|(number, version)| {
+        let manifest = rollout::manifest(state, guid, number)?;
         Some(LrpVersion {
             version: number,
             created_at: utc(version.at),
             by: version.by.to_string(),
             complete: version.was_complete,
             running: running(state, guid, number),
-            manifest: rollout::manifest(state, guid, number)?,
+            manifest: manifest.base,
+            extras: manifest.extras,
         })
     });
     Some(LrpVersions { process_guid: guid.to_string(), update, versions: versions.collect() })

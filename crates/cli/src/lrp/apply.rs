@@ -52,7 +52,7 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
     }
     for (at, lrp) in lrps.iter().enumerate() {
         let applied = async {
-            let applied = client.apply_lrp(&lrp.manifest, args.given.if_version).await;
+            let applied = client.apply_extended_lrp(&lrp.manifest, args.given.if_version, None).await;
             let (applied, not_enforced) = applied.map_err(|error| lrp.refused(error))?;
             note_not_enforced(&not_enforced, console)?;
             wait_and_show(&applied, args.wait, options, console).await
@@ -81,7 +81,9 @@ async fn plan_all(
 ) -> Result<Vec<LrpPlan>, Failure> {
     let mut plans = Vec::new();
     for lrp in lrps {
-        plans.push(client.plan_lrp(&lrp.manifest, if_version).await.map_err(|error| lrp.refused(error))?);
+        plans.push(
+            client.plan_extended_lrp(&lrp.manifest, if_version).await.map_err(|error| lrp.refused(error))?,
+        );
     }
     Ok(plans)
 }
@@ -105,7 +107,7 @@ fn interrupted(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) ->
 
 /// The response has every field that the manifest leaves out.
 fn rules(plan: &LrpPlan) -> Rules {
-    validate::manifest(&plan.after).map(|valid| valid.rules).unwrap_or_default()
+    validate::extended_manifest(&plan.after, &plan.after_extras).map(|valid| valid.rules).unwrap_or_default()
 }
 
 /// Fails if an instance of the plan finds no cell.
@@ -124,7 +126,10 @@ pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
 
 pub(crate) fn show_plan(plan: &LrpPlan, console: &mut Console) -> Result<(), Failure> {
     let LrpPlan { process_guid: guid, version, before, after, .. } = plan;
-    let changes = before.as_ref().map(|before| differences::of(before, after)).unwrap_or_default();
+    let changes = plan
+        .extended_before()
+        .map(|before| differences::of(&before, &plan.extended_after()))
+        .unwrap_or_default();
     let new = words::version(*version, after.own.label.as_deref());
     console.line(match plan.replaces {
         None => format!("{guid}: {new} of a new LRP"),

@@ -31,7 +31,7 @@ pub(super) async fn run(diff: &Diff, options: &CallOptions, console: &mut Consol
     let found = found.map_err(|error| about_update(error, &diff.guid))?;
     let to = diff.to.unwrap_or(found.update.version);
     let (older, newer) = (version(&found, diff.from)?, version(&found, to)?);
-    let differences = differences::of(&older.manifest, &newer.manifest);
+    let differences = differences::of(&older.extended(), &newer.extended());
     match options.output {
         Output::Json => {
             console.json(&json!({ "from": diff.from, "to": to, "differences": differences }))?;

@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use capstan_client::{CallError, Image, cluster::LrpManifest, short::HOST_ROOTFS};
+use capstan_client::{CallError, Extended, Image, cluster::LrpManifest, short::HOST_ROOTFS};
 
 use super::{desire::note_misspelt_routes, settle::about_update};
 use crate::{
@@ -33,7 +33,7 @@ pub(super) struct Given {
 /// An LRP, and the document that it was read from.
 pub(super) struct GivenLrp {
     source: Manifest,
-    pub(super) manifest: LrpManifest,
+    pub(super) manifest: Extended<LrpManifest>,
 }
 
 impl Given {
@@ -69,7 +69,7 @@ impl Given {
             let message = format!("{}: the LRP has no name", source.place());
             return Err(Failure::new(Exit::Usage, message, "add name, or process_guid"));
         }
-        manifest.own.label = self.label.clone().or(manifest.own.label);
+        manifest.own.label = self.label.clone().or(manifest.own.label.take());
         Ok(GivenLrp { source, manifest })
     }
 }

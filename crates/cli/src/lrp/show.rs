@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use capstan_client::{
-    Client, Network,
+    Client, Extended, Network,
     cluster::{Health, LrpManifest, LrpVersions, OwnMembers},
-    receptor::{ActualLrp, DesiredLrp, DesiredLrpCreate, Rollout},
+    receptor::{ActualLrp, DesiredLrp, Rollout},
     short::yaml,
 };
 use clap::{
@@ -71,7 +71,7 @@ impl clap::FromArgMatches for Format {
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if show.format.is_yaml {
-        let yaml = yaml::of_lrp(&target_manifest(&client, &show.guid).await?);
+        let yaml = yaml::of_extended_lrp(&target_manifest(&client, &show.guid).await?);
         return Ok(console.line(yaml.trim_end_matches('\n'))?);
     }
     let desired = client.desired_lrp(&show.guid).await.map_err(about_lrp)?;
@@ -120,8 +120,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
     let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
-    console
-        .line(facts(described.into_iter().chain(attachments(&desired.manifest, pinned_to)).chain(next)))?;
+    console.line(facts(described.into_iter().chain(attachments(&desired, pinned_to)).chain(next)))?;
     if !actual.is_empty() {
         console.line(format!("\n{}", instances::table(&actual, &version, &name, now).draw(console)))?;
     }
@@ -129,21 +128,20 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
 }
 
 /// The manifest of the target version, or that of an LRP without versions.
-async fn target_manifest(client: &Client, guid: &str) -> Result<LrpManifest, Failure> {
+async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpManifest>, Failure> {
     match client.lrp_versions(guid, None).await {
         Ok(LrpVersions { update, versions, .. }) => {
             let target = versions.into_iter().find(|of| of.version == update.version).ok_or_else(|| {
                 let message = format!("the node does not list version {} of {guid}", update.version);
                 Failure::new(Exit::NotFound, message, format!("capstan lrp history {guid}"))
             });
-            Ok(target?.manifest)
+            Ok(target?.extended())
         }
         Err(error) if error.is_not_found() => {
-            let lrp = client.desired_lrp(guid).await.map_err(about_lrp)?.manifest;
-            Ok(LrpManifest {
-                own: OwnMembers { instances: Some(lrp.instances), ..OwnMembers::default() },
-                lrp,
-            })
+            let DesiredLrp { manifest: lrp, extras, .. } =
+                client.desired_lrp(guid).await.map_err(about_lrp)?;
+            let own = OwnMembers { instances: Some(lrp.instances), ..OwnMembers::default() };
+            Ok(Extended::new(LrpManifest { lrp, own }, extras))
         }
         Err(error) => Err(error.into()),
     }
@@ -182,7 +180,7 @@ fn described(
 ) -> [(&'static str, String); 12] {
     let list = |items: Vec<String>| or_dash(&items.join(", "));
     let size = |mib: i64| if mib == 0 { "unlimited".to_owned() } else { format!("{mib} MiB") };
-    let DesiredLrp { manifest, modification_tag: tag } = desired;
+    let DesiredLrp { manifest, modification_tag: tag, .. } = desired;
     [
         ("guid", escape::line(&manifest.process_guid)),
         ("domain", escape::line(&manifest.domain)),
@@ -204,7 +202,7 @@ fn described(
 
 /// The pin, volumes, files, fixed ports and network, as far as the LRP has them.
 fn attachments(
-    lrp: &DesiredLrpCreate,
+    DesiredLrp { manifest: lrp, extras, .. }: &DesiredLrp,
     pinned_to: Option<String>,
 ) -> impl Iterator<Item = (&'static str, String)> {
     let network = |network: &Network| {
@@ -224,9 +222,13 @@ fn attachments(
                 .collect(),
         ),
         ("volumes", lrp.volumes.iter().map(words::mount).collect()),
+        (
+            "keeps",
+            extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).into_iter().map(str::to_owned).collect(),
+        ),
         ("files", lrp.files.iter().map(|file| file.path.clone()).collect()),
         ("publish", lrp.publish.clone()),
-        ("network", lrp.network.iter().map(network).collect()),
+        ("network", lrp.network.iter().chain(&extras.networks).map(network).collect()),
     ];
     let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
     given.map(|(name, list)| (name, escape::line(&list.join(", "))))

@@ -2,6 +2,7 @@
 //! for an LRP with versions those of Capstan.
 
 use capstan_client::{
+    Extended, Extras,
     cluster::{LrpManifest, OwnMembers, member_names},
     receptor::{DesiredLrpCreate, TaskCreate},
     short::{InvalidShortForm, ShortForms},
@@ -22,18 +23,18 @@ pub(super) fn lrp(tree: &Tree, text: &str) -> Result<DesiredLrpCreate, Malformed
     expanded(tree, text, &[], ShortForms::expand_lrp)
 }
 
-pub(super) fn task(tree: &Tree, text: &str) -> Result<TaskCreate, Malformed> {
-    expanded(tree, text, &[], ShortForms::expand_task)
+pub(super) fn task(tree: &Tree, text: &str) -> Result<Extended<TaskCreate>, Malformed> {
+    let task = expanded(tree, text, member_names::<Extras>(), ShortForms::expand_task)?;
+    let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
+    Ok(Extended::new(task, value::read(tree, text, &read)?))
 }
 
-pub(super) fn versioned_lrp(tree: &Tree, text: &str) -> Result<LrpManifest, Malformed> {
-    let lrp = expanded(tree, text, member_names::<OwnMembers>(), ShortForms::expand_lrp)?;
-    let own = value::read(
-        tree,
-        text,
-        &[member_names::<ShortForms>(), member_names::<DesiredLrpCreate>()].concat(),
-    )?;
-    Ok(LrpManifest { lrp, own })
+pub(super) fn versioned_lrp(tree: &Tree, text: &str) -> Result<Extended<LrpManifest>, Malformed> {
+    let (of_own, of_extras) = (member_names::<OwnMembers>(), member_names::<Extras>());
+    let lrp = expanded(tree, text, &[of_own, of_extras].concat(), ShortForms::expand_lrp)?;
+    let beside = |others| [member_names::<ShortForms>(), member_names::<DesiredLrpCreate>(), others].concat();
+    let own = value::read(tree, text, &beside(of_extras))?;
+    Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, text, &beside(of_own))?))
 }
 
 fn expanded<T: DeserializeOwned>(
@@ -119,7 +120,7 @@ mod tests {
 
     fn given(text: &str) -> Result<LrpManifest, String> {
         let tree: Tree = yaml::read(text).unwrap();
-        versioned_lrp(&tree, text).map_err(|error| error.to_string())
+        versioned_lrp(&tree, text).map(|manifest| manifest.base).map_err(|error| error.to_string())
     }
 
     #[test]

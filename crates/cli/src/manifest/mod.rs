@@ -16,6 +16,7 @@ mod yaml;
 use std::path::Path;
 
 use capstan_client::{
+    Extended,
     cluster::LrpManifest,
     receptor::{DesiredLrpCreate, TaskCreate},
 };
@@ -56,7 +57,7 @@ pub fn lrp_of_text(text: &str) -> Result<DesiredLrpCreate, Malformed> {
 ///
 /// # Errors
 /// The text is neither YAML nor JSON, or has other members than such a manifest.
-pub fn versioned_lrp_of_text(text: &str) -> Result<LrpManifest, Malformed> {
+pub fn versioned_lrp_of_text(text: &str) -> Result<Extended<LrpManifest>, Malformed> {
     forms::versioned_lrp(&tree_of(text)?, text)
 }
 
@@ -106,11 +107,11 @@ impl Manifest {
         self.read_with(forms::lrp)
     }
 
-    pub(crate) fn read_versioned(&self) -> Result<LrpManifest, Failure> {
+    pub(crate) fn read_versioned(&self) -> Result<Extended<LrpManifest>, Failure> {
         self.read_with(forms::versioned_lrp)
     }
 
-    pub(crate) fn read_task(&self) -> Result<TaskCreate, Failure> {
+    pub(crate) fn read_task(&self) -> Result<Extended<TaskCreate>, Failure> {
         self.read_with(forms::task)
     }
 

@@ -82,7 +82,7 @@ fn an_lrp_from_the_api_is_a_manifest() {
 fn texts_are_as_written_in_the_file() {
     let yaml = b"env:\n  - {name: PORT, value: 8080}\n  - {name: DEBUG, value: yes}\n  - {name: RATE, value: 1.50}\n\
         \x20 - {name: MODE, value: 0644}\n  - {name: EMPTY, value: \"\"}\nannotation: 2026-11-20\n";
-    let create = given(yaml, Manifest::read_task).unwrap();
+    let create = given(yaml, Manifest::read_task).unwrap().base;
     let values: Vec<_> = create.env.iter().map(|variable| variable.value.as_str()).collect();
     assert_eq!(values, ["8080", "yes", "1.50", "0644", ""]);
     assert_eq!(create.annotation, "2026-11-20");
@@ -91,7 +91,7 @@ fn texts_are_as_written_in_the_file() {
 #[test]
 fn line_ends_of_windows_become_those_of_unix() {
     let yaml = b"action:\r\n  run:\r\n    path: sh\r\n    args:\r\n      - -c\r\n      - |\r\n        a\r\n        b\r\n";
-    let create = given(yaml, Manifest::read_task).unwrap();
+    let create = given(yaml, Manifest::read_task).unwrap().base;
     assert_eq!(create.action.unwrap().run.unwrap().args, ["-c", "a\nb\n"]);
 }
 
@@ -140,7 +140,7 @@ fn an_illegal_guid_is_refused_with_the_legal_characters() {
 #[test]
 fn short_forms_keep_values_as_they_are_written() {
     let yaml = b"name: once\r\nrun: [sleep, 1.50]\r\nenv: {Z: 1.10, DEBUG: yes, MODE: 0644, HEX: 0x1F}\r\n";
-    let task = given(yaml, Manifest::read_task).unwrap();
+    let task = given(yaml, Manifest::read_task).unwrap().base;
     let values: Vec<_> = task.env.iter().map(|variable| variable.value.as_str()).collect();
     assert_eq!(values, ["1.10", "yes", "0644", "0x1F"]);
     assert_eq!((&*task.task_guid, &*task.domain), ("once", "default"));
@@ -152,7 +152,7 @@ fn after_set(assignments: &[&str]) -> Result<serde_json::Value, String> {
     let mut manifest = Manifest::parse("web.yaml".to_owned(), text).unwrap();
     let set =
         ["name=web"].iter().chain(assignments).try_for_each(|given| manifest.set(&given.parse().unwrap()));
-    match set.and_then(|()| manifest.read_versioned()) {
+    match set.and_then(|()| manifest.read_versioned()).map(|read| read.base) {
         Ok(read) => Ok(serde_json::json!(read)),
         Err(Failure::Message(message)) => Err(message.text),
         Err(other) => panic!("{other:?} has no message"),

@@ -1,6 +1,9 @@
 //! Tests that the commands read a printed manifest back unchanged.
 
-use capstan_client::{cluster::LrpManifest, short::yaml::of_lrp};
+use capstan_client::{
+    cluster::LrpManifest,
+    short::yaml::{of_extended_lrp, of_lrp},
+};
 use serde_json::json;
 
 use super::versioned_lrp_of_text;
@@ -33,7 +36,7 @@ stop:
 routes:
   r: [1.50,{\"b\":null}]
 ";
-    assert_eq!(of_lrp(&versioned_lrp_of_text(text).unwrap()), text);
+    assert_eq!(of_extended_lrp(&versioned_lrp_of_text(text).unwrap()), text);
 }
 
 #[test]

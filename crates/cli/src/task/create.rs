@@ -51,7 +51,7 @@ pub(super) async fn run(
         return Err(Failure::new(Exit::Usage, message, "add name, or give one with --set name=NAME"));
     }
     let (client, guid) = (options.client()?, &draft.task_guid);
-    client.create_task(&draft).await.map_err(|error| {
+    client.create_extended_task(&draft).await.map_err(|error| {
         let exists = error.status() == Some(409);
         let failure = Failure::from(error);
         if exists { failure.suggesting(format!("capstan task show {guid}")) } else { failure }

@@ -1,6 +1,6 @@
 //! Calls about the versions of LRPs, and their updates.
 
-use capstan_types::Image;
+use capstan_types::{Extended, Image};
 use http::Method;
 
 use super::{Client, ReadOptions, call::HttpRequest, error::CallError, receptor::not_enforced, segment};
@@ -18,9 +18,7 @@ impl Client {
         manifest: &LrpManifest,
         if_version: Option<u32>,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
-        let call = self.put_manifest(manifest)?;
-        let answer = self.call(&call.only_if(if_version)).await?;
-        Ok((answer.json()?, not_enforced(&answer)))
+        self.apply_extended_lrp(&manifest.clone().into(), if_version, None).await
     }
 
     /// The same for a job. The history of the LRP names the request with this id, and its user.
@@ -29,9 +27,19 @@ impl Client {
         manifest: &LrpManifest,
         request: &str,
     ) -> Result<(LrpApplied, Vec<String>), CallError> {
+        self.apply_extended_lrp(&manifest.clone().into(), None, Some(request)).await
+    }
+
+    /// As [`Self::apply_lrp`] and [`Self::apply_lrp_for`], with further fields.
+    pub async fn apply_extended_lrp(
+        &self,
+        manifest: &Extended<LrpManifest>,
+        if_version: Option<u32>,
+        request: Option<&str>,
+    ) -> Result<(LrpApplied, Vec<String>), CallError> {
         let mut call = self.put_manifest(manifest)?;
-        call.query.push(("request", request.to_owned()));
-        let answer = self.call(&call).await?;
+        call.query.extend(request.map(|request| ("request", request.to_owned())));
+        let answer = self.call(&call.only_if(if_version)).await?;
         Ok((answer.json()?, not_enforced(&answer)))
     }
 
@@ -39,6 +47,15 @@ impl Client {
     pub async fn plan_lrp(
         &self,
         manifest: &LrpManifest,
+        if_version: Option<u32>,
+    ) -> Result<LrpPlan, CallError> {
+        self.plan_extended_lrp(&manifest.clone().into(), if_version).await
+    }
+
+    /// The same with further fields.
+    pub async fn plan_extended_lrp(
+        &self,
+        manifest: &Extended<LrpManifest>,
         if_version: Option<u32>,
     ) -> Result<LrpPlan, CallError> {
         let mut call = self.put_manifest(manifest)?;
@@ -84,10 +101,14 @@ impl Client {
         self.read_json(path(guid, "/versions")?, query, ReadOptions::default()).await
     }
 
-    fn put_manifest(&self, manifest: &LrpManifest) -> Result<HttpRequest, CallError> {
+    fn put_manifest(&self, manifest: &Extended<LrpManifest>) -> Result<HttpRequest, CallError> {
         let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
         if matches!(Image::from_rootfs(&manifest.lrp.rootfs), Some(Ok(Image { digest: None, .. }))) {
             call.extra_time = RESOLVE_TIME_MAX;
+        }
+        if manifest.extras.like_docker {
+            // The node may look for a present image, and read its configuration.
+            call.extra_time += 2 * RESOLVE_TIME_MAX;
         }
         Ok(call)
     }

@@ -5,6 +5,7 @@
 
 mod archive;
 mod config;
+mod inspect;
 mod pull;
 mod skopeo;
 mod store;
@@ -80,6 +81,7 @@ pub fn main(request: ImageRequest) -> ExitCode {
         ImageRequest::Pull { store, image, progress } => {
             (format!("pull {image}"), pull(store, image, progress.as_deref()))
         }
+        ImageRequest::Inspect { store, image } => (format!("inspect {image}"), inspect::print(store, image)),
         ImageRequest::Remove { dir } => (format!("remove {}", dir.display()), remove(dir)),
     };
     let Err(error) = result else { return ExitCode::SUCCESS };

@@ -88,8 +88,12 @@ impl<'a> Pull<'a> {
         let digest = self.digest.clone().map_or_else(|| self.resolve(), Ok)?;
         self.digest = Some(digest.clone());
         let local = self.store.open(&digest)?.map_or_else(|| self.fetch(&digest), Ok)?;
+        let tagged = Image { digest: None, ..self.image.clone() };
         if self.image.digest.is_none() {
-            self.store.remember_digest(&self.image, &digest)?;
+            self.store.remember_digest(&tagged, &digest)?;
+        } else if tagged.tag.is_some() && self.store.last_image(&tagged)?.is_none() {
+            // Another cell may have read the tag. A failure costs only the fallback.
+            let _ = self.store.remember_digest(&tagged, &digest);
         }
         Ok(local)
     }

@@ -66,6 +66,13 @@ pub(super) fn resolve(store: &Store, image: &Image, time_max: Duration) -> Resul
     Ok(format!("sha256:{}", sha256(&manifest)))
 }
 
+/// Asks the registry for the configuration of an image with a digest, for this machine's platform.
+pub(super) fn config(store: &Store, image: &Image, time_max: Duration) -> Result<Vec<u8>, ImageError> {
+    let mut command = skopeo(store, image, &["inspect", "--raw", "--config"], "--tls-verify=false")?;
+    command.arg(format!("docker://{}", Image { tag: None, ..image.clone() }));
+    run(&mut command, time_max, false, || Ok(0))
+}
+
 /// Downloads the image for this machine's platform into `dir`: `layout/index.json` names its manifest, and
 /// `blobs/sha256` gets the blobs that it lacks. `progress` returns the bytes so far, or ends the download.
 pub(super) fn download(

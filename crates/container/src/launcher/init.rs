@@ -16,10 +16,13 @@ use nix::{
     unistd::dup2_stdin,
 };
 
-use super::{Plan, crun, filter_cache, mounts, oci, process::Template, signals, supervisor::Supervisor};
+use super::{
+    Plan, bundle, crun, filter_cache, mounts, oci, process::Template, signals, supervisor::Supervisor,
+};
 use crate::{
     channel::{receive, receive_fd},
-    network, relay,
+    network::{self, Network},
+    relay,
     streams::Streams,
 };
 
@@ -38,13 +41,12 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     let plan: Plan = receive(&channel)?;
     dup2_stdin(receive_fd(&channel)?)?;
     let entrance = receive_fd(&channel)?.into();
-    let listeners =
-        network::tcp_ports(&plan.launch).map(|(_, inside)| Ok((receive_fd(&channel)?.into(), inside)));
-    let listeners = listeners.collect::<io::Result<_>>()?;
+    let descriptors = (0..network::descriptors(&plan.launch)).map(|_| receive_fd(&channel));
+    let descriptors = descriptors.collect::<io::Result<_>>()?;
 
     let template = Template::new(&plan.launch)?;
     let identity = template.identify(&mounts::mount_root(&plan)?, "", "")?;
-    let binds = mounts::prepare(&plan, &identity)?;
+    let binds = bundle::prepare(&plan, &identity)?;
     let process = template.process(&identity, &plan.command, &[], None)?;
     let mut config = oci::config(&plan.launch, process, binds, template.capabilities())?;
     let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
@@ -61,11 +63,12 @@ pub(crate) fn second_stage() -> io::Result<u8> {
     if let Some(code) = super::program::failure(container, &config["process"]) {
         return Ok(code);
     }
+    template.limit(container)?;
     if let Some(filter) = missing_filter {
         // After an error the next container compiles it again.
         let _ = filter.store(&crun::filter());
     }
-    let slirp = network::start(&plan.launch, container, listeners, connections)?;
+    let network = Network::start(&plan.launch, container, descriptors, connections)?;
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let stop_signal = match plan.launch.container.stop_signal.to_ascii_uppercase() {
@@ -73,5 +76,5 @@ pub(crate) fn second_stage() -> io::Result<u8> {
         name => name,
     };
     drop(plan);
-    Supervisor { container, slirp, template, stop_signal, signals, entrance }.run()
+    Supervisor { container, network, template, stop_signal, signals, entrance }.run()
 }

@@ -4,6 +4,8 @@
 //! starts the second stage ([`init`]) as process 1 of a new pid namespace. The kernel kills that stage with
 //! this one, and everything in the namespace with that stage. All mounts end with them.
 
+mod access;
+mod bundle;
 mod crun;
 mod filter_cache;
 mod init;
@@ -53,7 +55,7 @@ use crate::{
     invocation::{PROGRAM, SECOND_STAGE},
     network,
     request::{BindSource, FileContent, INHERITED, Launch, Store},
-    tools, userns,
+    tools,
 };
 
 /// The path of catatonit in a container.
@@ -87,6 +89,9 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
             ));
         }
     }
+    if launch.extras.cpu_millis > 0 {
+        report("warning: this cell cannot limit CPU time\nnext: capstan cell show has the reason");
+    }
     if image.config.has_start_period() {
         report(format_args!(
             "note: the image's --start-period has no effect; failed checks count only after the first success"
@@ -107,6 +112,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         dir,
         name: "trial".into(),
         container: Container::default(),
+        extras: Default::default(),
         idle: true,
         env: Vec::new(),
         inherit: Vec::new(),
@@ -116,6 +122,7 @@ pub(crate) fn trial(dir: PathBuf) -> io::Result<u8> {
         network: None,
         cluster_dns: None,
         link_local: false,
+        range: Default::default(),
     };
     let command = vec![INIT.into(), "--version".into()];
     run(&Plan { launch, command, layers: vec![layer], copies: Vec::new() }, entrance)
@@ -191,7 +198,7 @@ fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
     prctl::set_name(c"capstan-launch")?;
     // In the namespace, this process loses its right to low ports.
     let listeners = network::listen(&plan.launch)?;
-    userns::enter_launcher_namespace()?;
+    let bridges = network::Bridges::enter(&plan.launch)?;
     let loans = plan.launch.mounts.iter().filter_map(|mount| match &mount.source {
         BindSource::Shared(dir) => Some(Loan::new(dir).cannot(format_args!("share {}", dir.display()))),
         _ => None,
@@ -215,6 +222,7 @@ fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
     send_fd(&channel, io::stdin())?;
     send_fd(&channel, entrance)?;
     listeners.into_iter().try_for_each(|listener| send_fd(&channel, listener))?;
+    bridges.namespaces.iter().try_for_each(|bridge| send_fd(&channel, bridge))?;
 
     let code = wait(stage);
     // The node removes the directory anyway, but may need another process for these files.

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, io, path::Path};
 use serde_json::{Value, json};
 
 use super::{
-    mounts::{BUNDLE, ROOT, Staged},
+    bundle::Staged,
+    mounts::{BUNDLE, ROOT},
     seccomp,
 };
 use crate::{
@@ -37,6 +38,8 @@ pub(super) fn config(
     let ids = [json!({"containerID": 0, "hostID": CONTAINER_ROOT, "size": IDS})];
     let namespaces =
         ["user", "mount", "pid", "network", "ipc", "uts", "cgroup"].map(|kind| json!({"type": kind}));
+    let mut sysctls = BTreeMap::from(network::SYSCTLS);
+    sysctls.extend(launch.extras.sysctls.iter().map(|(name, value)| (&**name, &**value)));
     Ok(json!({
         "ociVersion": "1.0.2",
         "root": {"path": Path::new(BUNDLE).join(ROOT), "readonly": launch.container.read_only},
@@ -47,7 +50,7 @@ pub(super) fn config(
             "namespaces": namespaces,
             "uidMappings": ids,
             "gidMappings": ids,
-            "sysctl": BTreeMap::from(network::SYSCTLS),
+            "sysctl": sysctls,
             "maskedPaths": Vec::from_iter(MASKED.split_whitespace()),
             "readonlyPaths": Vec::from_iter(READ_ONLY.split_whitespace()),
             "seccomp": seccomp::of_machine(capabilities)?,
@@ -78,7 +81,9 @@ fn mounts(launch: &Launch, binds: &[Staged]) -> Vec<Value> {
         let is_lifted =
             |default: &str| options.clone().any(|option| default.strip_prefix("no") == Some(option));
         let defaults = ["nosuid", "nodev", "noexec"].into_iter().filter(|default| !is_lifted(default));
-        let options = defaults.chain(options.clone());
+        // The default of crun depends on its version.
+        let lacks_mode = kind == "tmpfs" && !options.clone().any(|option| option.starts_with("mode="));
+        let options = defaults.chain(options.clone()).chain(lacks_mode.then_some("mode=1777"));
         let mount =
             json!({"destination": path, "type": kind, "source": kind, "options": Vec::from_iter(options)});
         mounts.insert(Path::new(path), mount);

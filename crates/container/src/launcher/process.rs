@@ -8,7 +8,11 @@ use std::{
 };
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
-use rustix::{fs::OFlags, thread::CapabilitySet};
+use rustix::{
+    fs::OFlags,
+    process::{self, Rlimit, prlimit},
+    thread::CapabilitySet,
+};
 use serde_json::{Value, json};
 
 use super::{mounts::open_in_root, shared};
@@ -60,6 +64,8 @@ pub(super) struct Template {
     /// Soft and hard, by their names in C.
     limits: BTreeMap<String, (u64, u64)>,
     has_shared_dir: bool,
+    group_add: Vec<String>,
+    pids_limit: Option<u64>,
 }
 
 impl Template {
@@ -80,6 +86,14 @@ impl Template {
             }
             limits.insert(constant, (soft.min(most), hard.min(most)));
         }
+        let pids_limit = match u64::from(launch.extras.pids_limit) {
+            0 => None,
+            wanted => {
+                let (_, most) =
+                    limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
+                Some(wanted.min(most))
+            }
+        };
         let usual = [("PATH", SYSTEM_PATH), ("HOSTNAME", launch.hostname())];
         let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Ok(Self {
@@ -90,8 +104,22 @@ impl Template {
             capabilities: capabilities(&container.cap_add, &container.cap_drop)?,
             no_new_privileges: container.no_new_privileges,
             limits,
+            pids_limit,
+            group_add: launch.extras.group_add.clone(),
             has_shared_dir: launch.mounts.iter().any(|mount| matches!(mount.source, BindSource::Shared(_))),
         })
+    }
+
+    /// Applies `pids_limit` to a new process. Linux counts by user namespace. A cgroup, or a limit that crun sets
+    /// before it enters that namespace, would count the threads of the launcher too.
+    pub(super) fn limit(&self, new: nix::unistd::Pid) -> io::Result<()> {
+        if self.pids_limit.is_none() {
+            return Ok(());
+        }
+        let limit = Rlimit { current: self.pids_limit, maximum: self.pids_limit };
+        prlimit(process::Pid::from_raw(new.as_raw()), process::Resource::Nproc, limit)
+            .map(drop)
+            .cannot("set pids_limit")
     }
 
     /// With the prefix `CAP_`.
@@ -104,6 +132,9 @@ impl Template {
         let user = if user.is_empty() { &self.user } else { user };
         let mut identity = find_user(user, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)?;
         identity.groups.extend(self.has_shared_dir.then_some(shared::GROUP));
+        for group in &self.group_add {
+            identity.groups.push(find_user(&format!(":{group}"), "", &read(root, "/etc/group")?)?.gid);
+        }
         let is_at_home = self.starts_at_home
             && matches!(open_in_root(root, &identity.home, OFlags::DIRECTORY), Ok(Some(_)));
         let home = if is_at_home { &*identity.home } else { "" };

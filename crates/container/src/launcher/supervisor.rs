@@ -1,6 +1,6 @@
 //! Starts a created container and waits for its end. Meanwhile it serves the callers of [`crate::enter`].
 //!
-//! One thread starts and reaps all processes, so no process id is used again while this module knows it.
+//! One thread starts and reaps all its processes, so no process id is used again while this module knows it.
 
 use std::{
     collections::BTreeMap,
@@ -32,15 +32,19 @@ use crate::{
     channel::{receive, receive_fd, send, send_fd},
     enter::{Call, Identity, Reply},
     failure::report,
+    network::Network,
     request::Enter,
 };
 
 /// The longest wait for the call on a new connection.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 
+/// The network waits for its own programs.
+const OF_THIS_THREAD: WaitOptions = WaitOptions::from_bits_retain(nix::libc::__WNOTHREAD.cast_unsigned());
+
 pub(super) struct Supervisor {
     pub(super) container: Pid,
-    pub(super) slirp: Pid,
+    pub(super) network: Network,
     pub(super) template: Template,
     pub(super) stop_signal: String,
     pub(super) signals: SignalFd,
@@ -57,12 +61,13 @@ impl Supervisor {
         crun::start()?;
         let mut callers = BTreeMap::<Pid, UnixStream>::new();
         loop {
-            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | OF_THIS_THREAD) {
                 let pid = Pid::from_raw(pid.as_raw_pid());
                 let code = exit_code(status.exit_status(), status.terminating_signal());
                 if pid == self.container {
+                    self.network.linger();
                     return Ok(code);
-                } else if pid == self.slirp {
+                } else if pid == self.network.slirp {
                     return Err(io::Error::other(format!("slirp4netns exited with {code}")));
                 } else if let Some(caller) = callers.remove(&pid) {
                     // The caller may be gone.
@@ -125,6 +130,8 @@ impl Supervisor {
         }
         match crun::exec(&process, pipes)? {
             (Ok(program), terminal) => {
+                // It has worked for process 1, so it fails only if the program has ended.
+                let _ = self.template.limit(program);
                 // If the caller is gone, the next poll shows it, and the program is killed.
                 let _ = send(caller, &Reply::Started);
                 let _ = terminal.map(|terminal| send_fd(caller, terminal));

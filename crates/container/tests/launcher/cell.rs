@@ -86,6 +86,7 @@ impl Cell {
             dir: self.at(name),
             name: name.into(),
             container: Container { args: Some(shell(script)), ..Container::default() },
+            extras: Default::default(),
             idle: script.is_empty(),
             env: vec![],
             inherit: vec![],
@@ -95,6 +96,7 @@ impl Cell {
             network: None,
             cluster_dns: None,
             link_local: false,
+            range: Default::default(),
         }
     }
 

@@ -78,6 +78,83 @@ fn a_volume_gets_the_files_of_the_image_and_of_the_manifest() {
 }
 
 #[test]
+fn a_mount_hides_what_is_below_it_and_changes_nothing_there() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let (data, secrets) = (cell.dir("data"), cell.dir("secrets"));
+    fs::write(secrets.join("key"), "secret\n").unwrap();
+    let script =
+        "cat /data/seed /www/conf/a && ls /www && stat -c '%a %u' /www/conf/a /www/empty /key /scratch &&
+        echo shared >/www/part/file && cat /data/sub/dir/file &&
+        for file in /data/seed /www/new /www/conf/a; do touch $file 2>&1 | grep -c Read-only; done";
+    let mut launch = cell.launch("box", script);
+    launch.container.tmpfs = vec!["/www".into(), "/scratch".into()];
+    launch.mounts = vec![
+        bind(BindSource::Volume(data.clone()), "/data"),
+        bind(BindSource::Volume(data.clone()), "/www/part"),
+        bind(BindSource::CopyOf("SECRETS".into()), "/run/secrets"),
+    ];
+    launch.files = vec![file("/data/seed", "mounted\n"), file("/www/conf/a", "a\n")];
+    let paths = json!({
+        "/data/seed": {"mount": "ro"}, "/www": {"mount": "ro"}, "/www/empty": {"directory": true, "mode": "0700"},
+        "/www/part": {"subpath": "sub/dir"}, "/key": {"secret": "key", "mode": "0400", "uid": 70},
+    });
+    launch.extras.paths = serde_json::from_value(paths).unwrap();
+    let seen = stdout(cell.command(launch.invocation()).env("SECRETS", &secrets).output().unwrap());
+    assert_eq!(seen, "mounted\na\nconf\nempty\npart\n600 0\n700 0\n400 70\n1777 0\nshared\n1\n1\n1\n");
+    assert_eq!(fs::read_to_string(data.join("seed")).unwrap(), "seed\n");
+}
+
+#[test]
+fn with_nocopy_the_first_writer_gets_only_the_files_of_the_manifest() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let data = cell.dir("data");
+    for (read_only, script) in
+        [(true, "ls /data"), (false, "ls /data && echo >>/data/own && touch /data/new")]
+    {
+        let mut launch = cell.launch("box", script);
+        launch.container.user = "app".into();
+        launch.mounts = vec![Bind { read_only, ..bind(BindSource::Volume(data.clone()), "/data") }];
+        launch.files = vec![file("/data/own", "")];
+        launch.extras.paths.entry("/data".into()).or_default().nocopy = true;
+        assert_eq!(stdout(cell.command(launch.invocation()).output().unwrap()), "own\n");
+    }
+}
+
+#[test]
+fn a_host_path_works_or_the_output_has_the_remedy() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let host = cell.dir("host").join("new/media");
+    let mut launch = cell.launch("box", "touch /media/file && rm /media/file");
+    launch.container.user = "1000:1000".into();
+    launch.mounts = vec![bind(BindSource::Host(host.clone()), "/media")];
+    launch.extras.paths.entry("/media".into()).or_default().directory = true;
+    stdout(cell.command(launch.invocation()).output().unwrap());
+    let owner = fs::metadata(&host).unwrap().uid();
+    chown(&host, Some(1000), Some(1000)).unwrap();
+    let remedy = format!("chown -R {owner}:{owner} '{}'", host.display());
+    for source in [BindSource::Host(host.clone()), BindSource::Volume(host)] {
+        launch.mounts[0].source = source;
+        let (_, output) = cell.failure(launch.invocation());
+        assert!(output.contains(&remedy), "{output}");
+    }
+}
+
+#[test]
+fn a_container_gets_its_sysctls_groups_devices_and_limit_of_processes() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let script = "cat /proc/sys/net/ipv4/ip_unprivileged_port_start; id -G; head -c 3 /dev/own | wc -c
+        for number in 2 3 4 5 6; do sleep 600 & echo $number; done";
+    let mut launch = cell.launch("box", script);
+    let extras = json!({
+        "sysctls": {"net.ipv4.ip_unprivileged_port_start": "77"}, "group_add": ["4321"],
+        "devices": {"/dev/own": "/dev/zero"}, "pids_limit": 4,
+    });
+    launch.extras = serde_json::from_value(extras).unwrap();
+    let output = cell.command(launch.invocation()).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "77\n0 4321\n3\n2\n3\n4\n", "{output:?}");
+}
+
+#[test]
 fn root_in_a_container_cannot_read_the_files_of_the_cell() {
     for user in [ROOT, NOBODY] {
         let Some(cell) = Cell::new(user) else { return };

@@ -197,7 +197,11 @@ impl<'a> Prepared<'a> {
             enter()?;
         }
         if let Some(user) = &self.user {
-            user.assume(streams).map_err(failed_io(StartStep::User))?;
+            let assume = || user.assume(streams);
+            let keeps_low_ports =
+                plan.withheld.serves_containers && geteuid().is_root() && !user.uid.is_root();
+            let assumed = if keeps_low_ports { capabilities::keep_low_ports(assume) } else { assume() };
+            assumed.map_err(failed_io(StartStep::User))?;
         }
         if !geteuid().is_root() {
             capabilities::give_up().map_err(failed(StartStep::User))?;

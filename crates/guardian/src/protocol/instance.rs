@@ -101,6 +101,8 @@ pub struct Resources {
     pub memory_bytes: u64,
     /// The share of the processors among instances that compete, from 1 to 100; zero is the usual share.
     pub cpu_weight: u32,
+    /// The limit of CPU time, in thousandths of a core; zero is no limit.
+    pub cpu_millis: u32,
 }
 
 /// Whether a process counts as part of its instance.

@@ -12,7 +12,7 @@ use crate::{
     rejection::Rejection,
     state::State,
     task::definition::TaskDefinition,
-    volumes,
+    versions, volumes,
 };
 
 /// [`Bindings`] with the present places of their volumes, and the fields `where` and `per_cell`.
@@ -22,6 +22,8 @@ pub struct Constraints {
     pub ports: Vec<Publish>,
     pub selector: Selector,
     pub per_cell: Option<PerCell>,
+    /// Whether the work has fields that a worker of 0.3.0 would ignore.
+    pub has_extras: bool,
 }
 
 /// The limit of an LRP's indexes on one cell.
@@ -55,6 +57,7 @@ impl Constraints {
     pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
         Self {
             selector: definition.sandbox.selector.clone(),
+            has_extras: definition.sandbox.extras.is_some(),
             ..Self::of(state, definition.bindings().as_deref())
         }
     }
@@ -75,6 +78,16 @@ impl Constraints {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
         }
+        constraints.has_extras = definition.sandbox.extras.is_some();
+        // Neither a short silence nor a lack of room is a reason to leave the data behind.
+        if constraints.pin == Pin::Anywhere
+            && !definition.sandbox.kept_paths().is_empty()
+            && let Some((_, volume)) = volumes::instance::attached(&state.volumes, key)
+            && state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.evacuating)
+            && constraints.still_allow(state, volume.node)
+        {
+            constraints.pin = Pin::To(volume.node);
+        }
         constraints.per_cell =
             definition.per_cell.filter(|_| !mutant!("per-cell-ignored")).map(|indexes_max| {
                 let own = state
@@ -88,7 +101,13 @@ impl Constraints {
 
     /// Whether the pin and the selector allow a node that an auction has chosen.
     pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
-        self.allow(node) && (state.matches(node, &self.selector) || mutant!("labels-not-rechecked"))
+        self.allow(node)
+            && !self.is_too_new_for(state, node)
+            && (state.matches(node, &self.selector) || mutant!("labels-not-rechecked"))
+    }
+
+    pub fn is_too_new_for(&self, state: &State, node: NodeId) -> bool {
+        self.has_extras && state.workers.get(node).is_some_and(|worker| worker.newest < versions::V5)
     }
 
     /// Whether the pin allows this node.

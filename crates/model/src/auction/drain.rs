@@ -3,6 +3,7 @@
 use super::{
     bid::Standing,
     cells::Auction,
+    constraints::Pin,
     plan::{Outcome, plan},
     work::Work,
 };
@@ -12,7 +13,11 @@ use crate::{ids::Incarnation, lrp::convergence, state::State};
 /// would stay until another cell has room.
 pub fn after_drain(state: &State, cell: Incarnation) -> Vec<Outcome> {
     let to_move = convergence::to_move(&state.lrps, cell);
-    let work: Vec<Work> = to_move.filter_map(|record| Work::of_index(state, record.key)).collect();
+    let mut work: Vec<Work> = to_move.filter_map(|record| Work::of_index(state, record.key)).collect();
+    // The volume of an instance holds it only while its cell is open.
+    for work in &mut work {
+        work.constraints.pin = Pin::Anywhere;
+    }
     let mut auction = Auction::of(state);
     if let Some(drained) = auction.cells.get_mut(&cell.node).filter(|bidder| bidder.incarnation == cell) {
         drained.standing = Standing::Evacuating;

@@ -26,6 +26,7 @@ const CANDIDATES: usize = 64;
 const NO_CELL: &str = "found no compatible cell";
 /// No cell provides the rootfs.
 const NO_ROOTFS: &str = "found no compatible cell for required rootfs";
+const TOO_OLD: &str = "runs Capstan 0.3.0, and needs an upgrade for this manifest";
 /// Cells provide the rootfs, but none has room. The resources that all of them lack follow.
 pub(crate) const NO_ROOM: &str = "insufficient resources";
 
@@ -154,6 +155,11 @@ impl Auction {
         if cells().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
         }
+        let cells =
+            || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
+        if cells().next().is_none() {
+            return format!("{NO_CELL}: each {TOO_OLD}");
+        }
         let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
         if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
             return format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max);
@@ -196,6 +202,7 @@ impl Auction {
             (Reason::Silent, _) => "is unreachable".to_owned(),
             (Reason::Evacuating, _) => "is drained".to_owned(),
             (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
+            (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => TOO_OLD.to_owned(),
             (Reason::Rootfs, _) => "does not provide the rootfs".to_owned(),
             (Reason::PerCell, _) => "has the limit of per_cell".to_owned(),
             (Reason::Port(port), _) | (_, Some(port)) => {
@@ -207,6 +214,9 @@ impl Auction {
 
     /// Why an open cell with the rootfs and the labels has no place for the work.
     pub(super) fn obstacle(&self, cell: &Bidder, work: &Work) -> Option<Reason> {
+        if work.constraints.is_too_new_for(&self.state, cell.incarnation.node) {
+            return Some(Reason::Rootfs);
+        }
         if self.is_at_limit(cell.incarnation.node, work) {
             return Some(Reason::PerCell);
         }

@@ -174,6 +174,14 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &Actual, cell: &Cell) 
         return false;
     }
     let Some(bindings) = &actual.bindings else { return true };
+    let own = crate::volumes::instance::attached(&state.volumes, key).filter(|_| bindings.has_own_volume);
+    let is_open = |home| state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating);
+    let is_held = own.is_some_and(|(_, own)| own.node != node && is_open(own.node)) && !bindings.is_pinned();
+    // Only work with further fields has rules for restarts.
+    let is_old = state.workers.get(node).is_some_and(|worker| worker.newest < crate::versions::V5);
+    if is_held || is_old && bindings.restarts.is_some() {
+        return false;
+    }
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
     let has_volumes =
         volumes.all(|volume| key.index == 0 && volume.is_some_and(|it| it.node == node && !it.is_removing));

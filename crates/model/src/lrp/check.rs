@@ -3,7 +3,7 @@
 use super::{
     Lrps,
     actual::{Actual, ActualKey, Group, Phase, Presence},
-    crash,
+    addresses, crash,
     restart::Restart,
     rollout,
 };
@@ -26,6 +26,7 @@ pub(crate) fn check(state: &State) -> Result<(), String> {
         }
     }
     rollout::check(lrps)?;
+    addresses::check(lrps)?;
     for (key, group) in lrps.groups() {
         check_group(lrps, key, group).map_err(|reason| format!("{key}: {reason}"))?;
     }
@@ -101,6 +102,7 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
 
 fn check_phase(actual: &Actual) -> Result<(), String> {
     match actual.phase {
+        Phase::Crashed if crash::Restarts::of(actual).are_used_up(actual.crash_count) => Ok(()),
         Phase::Crashed if actual.crash_count < crash::WAITS_FROM => {
             Err(format!("it waits after crash {}", actual.crash_count))
         }

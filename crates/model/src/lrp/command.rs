@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     actual::{ActualKey, InstanceKey, NetInfo},
+    addresses::Attach,
     cell::Announcement,
     definition::{Changeable, Definition, Update},
     guid::ProcessGuid,
@@ -98,6 +99,8 @@ pub enum LrpCommand {
         moves: Vec<Placement>,
         draw: u128,
     },
+    /// Gives an instance its [address](super::addresses).
+    Attach { key: ActualKey, instance: InstanceKey, attach: Box<Attach> },
 }
 
 /// The manifest of an LRP with versions.
@@ -181,6 +184,7 @@ impl LrpCommand {
             | Self::CellSilent { .. }
             | Self::CellHeard { .. }
             | Self::Place(_)
+            | Self::Attach { .. }
             | Self::Running { .. }
             | Self::Crashed { .. }
             | Self::Stopped { .. }
@@ -203,6 +207,9 @@ impl LrpCommand {
     /// See [`crate::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Attach { .. } => versions::V5,
+            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
+            Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => versions::V5,
             Self::Rebalance { .. } => versions::BUDGETS,
             Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
             Self::Apply(apply)

@@ -9,8 +9,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Lrps,
-    actual::{ActualKey, InstanceKey, Presence, StopCause},
+    actual::{ActualKey, InstanceKey, Phase, Presence, StopCause},
     consequences,
+    crash::Restarts,
     desired::Desired,
     draft::Draft,
     event::LrpEvent,
@@ -139,9 +140,11 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
             ConvergenceStep::Replace { key, presence } => {
                 sometimes!("a lost cell's instance is replaced", presence == Presence::Ordinary);
                 sometimes!("an evacuating instance is lost with its cell", presence == Presence::Evacuating);
-                draft.replace(&key, presence, draw);
+                without_second_run(&mut draft, &key, |draft| draft.replace(&key, presence, draw));
             }
-            ConvergenceStep::Evacuate { key } => evacuate(&mut draft, &key, draw),
+            ConvergenceStep::Evacuate { key } => {
+                without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw))
+            }
             ConvergenceStep::Restart { key } => {
                 sometimes!("an instance is started again after its wait");
                 draft.unclaim(&key);
@@ -151,6 +154,25 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
         }
     }
     draft.into_events()
+}
+
+/// Takes an index from its cell. If it runs only once and has done so, its next record says that.
+fn without_second_run(draft: &mut Draft, key: &ActualKey, take: impl FnOnce(&mut Draft)) {
+    let done = draft.actual(key, Presence::Ordinary).filter(|actual| {
+        let Restarts { count_max, has_run, .. } = Restarts::of(actual);
+        count_max == Some(0) && (has_run || actual.is_idle()) && actual.stopping().is_none()
+    });
+    take(draft);
+    if let Some((done, next)) = done.zip(draft.actual(key, Presence::Ordinary))
+        && matches!(next.phase, Phase::Unclaimed { .. })
+        && next.version == done.version
+        && !Restarts::of(&next).has_run
+    {
+        draft.change(key, |next| {
+            Arc::make_mut(next.bindings.get_or_insert_default()).restarts.get_or_insert_default().has_run =
+                true
+        });
+    }
 }
 
 /// Places an index elsewhere. Its running instance stays until the new one runs, without a time limit; Diego

@@ -14,12 +14,13 @@ pub(crate) trait Convert<To> {
 }
 
 /// Implements [`Convert`] in both directions. The value after `..` fills the fields that the stored type does
-/// not have. A field after `+` is a struct whose own fields are beside the others in JSON.
+/// not have. A field after `+` is a struct whose own fields are beside the others in JSON. One after `-` comes
+/// from another wire type.
 macro_rules! both_ways {
-    ($($stored:ident = $sent:ident { $($field:ident),* $(; + $flat:ident)? $(; ..$rest:expr)? })*) => {$(
+    ($($stored:ident = $sent:ident { $($field:ident),* $(; + $flat:ident)? $(; - $unsent:ident)? $(; ..$rest:expr)? })*) => {$(
         impl Convert<$stored> for capstan_types::$sent {
             fn convert(&self) -> $stored {
-                $stored { $($field: self.$field.convert(),)* $($flat: self.convert())? }
+                $stored { $($field: self.$field.convert(),)* $($flat: self.convert())? $($unsent: None)? }
             }
         }
 

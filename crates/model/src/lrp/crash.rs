@@ -1,6 +1,8 @@
-//! The waits before a crashed instance restarts. The numbers are Diego's.
+//! The waits before a crashed instance restarts. The numbers are Diego's, unless [`Restarts`] differ.
 
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::actual::{Actual, Phase};
 use crate::{ids::NodeId, time::Timestamp};
@@ -13,6 +15,49 @@ pub const WAIT_MAX: Duration = Duration::from_secs(16 * 60);
 pub const GIVES_UP_FROM: u32 = 200;
 /// The count starts again after an instance has run for longer than this.
 pub const FORGOTTEN_AFTER: Duration = Duration::from_secs(5 * 60);
+
+/// With quick restarts, this crash in a row fails an update. The waits before it take 23 s.
+const QUICK_FAILS_FROM: u32 = 8;
+
+/// How the restarts of an index differ from Diego's.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restarts {
+    /// The field `max_restarts`.
+    pub count_max: Option<u32>,
+    /// As with Docker, the waits are short and never end. Such a service often crashes until its database is ready.
+    pub are_quick: bool,
+    /// The index runs only once, and had exited with 0 when it lost its cell. Its next cell reports it as idle.
+    pub has_run: bool,
+}
+
+impl Restarts {
+    pub fn of(actual: &Actual) -> Self {
+        actual.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default()
+    }
+
+    /// Whether `max_restarts` forbids a restart after crash number `count`.
+    pub fn are_used_up(self, count: u32) -> bool {
+        self.count_max.is_some_and(|count_max| count > count_max)
+    }
+
+    /// Whether an update fails if its instance waits after crash number `count`.
+    pub(super) fn fail_update(self, count: u32) -> bool {
+        !self.are_quick || count >= QUICK_FAILS_FROM || self.are_used_up(count)
+    }
+
+    pub(super) fn phase_after(self, count: u32) -> Phase {
+        if self.are_used_up(count) { Phase::Crashed } else { phase_after(count) }
+    }
+
+    fn wait(self, count: u32) -> Option<Duration> {
+        match count {
+            _ if self.are_used_up(count) => None,
+            WAITS_FROM..20 if self.are_quick => Some(Duration::from_secs(1 << (count - WAITS_FROM).min(3))),
+            20.. if self.are_quick => Some(Duration::from_secs(60)),
+            _ => wait(count),
+        }
+    }
+}
 
 /// The crashes in a row, including one at `at`.
 pub fn count_after(crashed: &Actual, at: Timestamp) -> u32 {
@@ -36,7 +81,7 @@ pub(crate) fn node_without_key(reason: &str) -> Option<NodeId> {
     reason.strip_prefix(NO_KEY)?.split_once(':')?.0.parse().ok().map(NodeId)
 }
 
-pub(super) fn phase_after(count: u32) -> Phase {
+fn phase_after(count: u32) -> Phase {
     if mutant!("backoff-off-by-one") && count == WAITS_FROM {
         return Phase::unclaimed();
     }
@@ -61,7 +106,7 @@ pub fn wait(count: u32) -> Option<Duration> {
 /// `None` if the record has not crashed, or crashed too often.
 pub fn restart_at(actual: &Actual) -> Option<Timestamp> {
     match actual.phase {
-        Phase::Crashed => wait(actual.crash_count).map(|wait| actual.since.after(wait)),
+        Phase::Crashed => Restarts::of(actual).wait(actual.crash_count).map(|wait| actual.since.after(wait)),
         Phase::Unclaimed { .. } | Phase::Claimed { .. } | Phase::Running { .. } => None,
     }
 }

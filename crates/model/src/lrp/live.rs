@@ -195,7 +195,8 @@ impl Lrps {
     /// counts while its cell is silent, because no other cell could take its place.
     pub(super) fn is_hosted(&self, actual: &Actual) -> bool {
         let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
-        let stays = actual.is_pinned() && !mutant!("pinned-replaced");
+        let stays =
+            actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()) && !mutant!("pinned-replaced");
         self.is_present(cell) || (stays && self.cell_of(cell).is_some())
     }
 
@@ -321,6 +322,12 @@ impl Lrps {
                 let record = self.record(key, *presence).expect("only an instance that exists is stopped");
                 let asked = Arc::new(record.actual.asked_to_stop(*cause));
                 self.set_actual(key, *presence, Some(&asked), sink);
+            }
+            LrpEvent::Attached { key, attachment } => {
+                let record = self.record(key, Presence::Ordinary).expect("only an instance gets an address");
+                let attached =
+                    Actual { attachment: Some(attachment.clone()), ..Actual::clone(record.actual) };
+                self.set_actual(key, Presence::Ordinary, Some(&Arc::new(attached)), sink);
             }
             LrpEvent::DomainFresh { domain, until } => {
                 let before = self.domains.set(domain, *until);

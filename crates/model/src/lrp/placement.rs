@@ -38,6 +38,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
         sometimes!("a placement finds its cell full or gone", !fits);
         if fits {
             draft.claim(&placement.key, placement.instance);
+            make_way(&mut draft, placement, &actual);
         }
     }
     for failure in &place.failures {
@@ -50,6 +51,16 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Dec
         }
     }
     Ok(draft.into_events())
+}
+
+/// After an undrain, an index may return to the cell of its evacuating copy. If they share data, the new instance
+/// waits for the end of that copy, which therefore cannot wait for the new one.
+fn make_way(draft: &mut Draft, placement: &Placement, new: &Actual) {
+    let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
+    let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data());
+    if shares_data && copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node) {
+        draft.remove(&placement.key, Presence::Evacuating);
+    }
 }
 
 /// Evacuates running instances to the cells that a [rebalance](crate::auction::rebalance()) has chosen.
@@ -75,7 +86,11 @@ impl Lrps {
     /// Whether an index has one healthy instance that another cell could run, and no update is replacing it.
     pub(crate) fn may_rebalance(&self, key: &ActualKey) -> bool {
         let is_steady = |record: Record<'_>| {
-            record.actual.is_running() && !record.actual.is_idle() && convergence::is_movable(self, &record)
+            let has_data = record.actual.bindings.as_ref().is_some_and(|bindings| bindings.has_local_data());
+            !has_data
+                && record.actual.is_running()
+                && !record.actual.is_idle()
+                && convergence::is_movable(self, &record)
         };
         self.record(key, Presence::Ordinary).is_some_and(is_steady)
             && self.record(key, Presence::Evacuating).is_none()

@@ -65,7 +65,7 @@ pub(super) fn crashed(state: &State, at: Timestamp, end: End<'_>, reason: &Arc<s
         draft.record(LrpEvent::CrashedAgain { key: end.key.clone(), reason: reason.clone(), at });
     }
     draft.change(end.key, |actual| {
-        actual.phase = crash::phase_after(count);
+        actual.phase = crash::Restarts::of(actual).phase_after(count);
         actual.crash_count = count;
         actual.crash_reason = reason.clone();
         actual.since = at;
@@ -80,7 +80,7 @@ pub(super) fn stopped(state: &State, at: Timestamp, end: End<'_>) -> Decision {
     Ok(draft.into_events())
 }
 
-fn find<'a>(
+pub(super) fn find<'a>(
     state: &'a State,
     key: &ActualKey,
     instance: InstanceKey,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use capstan_types::{self as wire, Container};
+use capstan_types::{self as wire, Container, Extras};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -31,6 +31,9 @@ pub struct Sandbox {
     /// The field `where`.
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub selector: Selector,
+    /// Only with an image, and never empty. Needs [`crate::versions::V5`], also of the worker that runs it.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub extras: Option<Arc<Extras>>,
 }
 
 /// Membership in a [network](super::network).
@@ -67,6 +70,27 @@ pub struct File {
 }
 
 impl Sandbox {
+    pub fn set_extras(&mut self, extras: &Extras) {
+        self.extras = (!extras.is_empty()).then(|| Arc::new(extras.clone()));
+    }
+
+    pub fn to_extras(&self) -> Extras {
+        self.extras.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// The paths that each instance keeps in [its own volume](crate::volumes::instance), with writable files.
+    pub fn kept_paths(&self) -> Vec<&str> {
+        let Some(extras) = &self.extras else { return Vec::new() };
+        let mounts: Vec<wire::Mount> = self.volumes.convert();
+        let mut kept = extras.kept_paths(&mounts, self.container.as_deref());
+        let writable =
+            extras.paths.iter().filter(|(_, it)| it.mount == "rw" && extras.image_volumes.is_some());
+        // A mounted file replaces a `VOLUME` at its path.
+        kept.retain(|path| !self.files.iter().any(|file| *file.path == **path));
+        kept.extend(writable.map(|(path, _)| &**path));
+        kept
+    }
+
     /// The volumes that it mounts, without paths of the host.
     pub fn volume_names(&self) -> impl Iterator<Item = &VolumeName> {
         self.volumes.iter().filter_map(|mount| match &mount.source {
@@ -102,8 +126,8 @@ pub(super) fn mode_of(file: &wire::File) -> Option<u32> {
 }
 
 both_ways! {
-    Sandbox = DesiredLrpCreate { container, network, volumes, files, cell, selector; ..Default::default() }
-    Sandbox = TaskCreate { container, network, volumes, files, cell, selector; ..Default::default() }
+    Sandbox = DesiredLrpCreate { container, network, volumes, files, cell, selector; - extras; ..Default::default() }
+    Sandbox = TaskCreate { container, network, volumes, files, cell, selector; - extras; ..Default::default() }
     Network = Network { name, names }
 }
 

@@ -65,5 +65,7 @@ impl Lrps {
 
 /// Whether a start takes too long, or follows so many crashes that another crash is likely.
 fn is_late(actual: &Actual, at: Timestamp, starts_within: Duration) -> bool {
-    actual.crash_count >= crash::WAITS_FROM || at.since(actual.since) > starts_within
+    actual.crash_count >= crash::WAITS_FROM
+        || crash::Restarts::of(actual).are_used_up(actual.crash_count)
+        || at.since(actual.since) > starts_within
 }

@@ -91,6 +91,7 @@ impl TaskCommand {
     /// See [`crate::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
+            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
             Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
             Self::Desire(_)
             | Self::Cancel { .. }

@@ -1,6 +1,6 @@
 //! Checks tasks, and answers in the words that Diego's clients know.
 
-use capstan_types::TaskCreate;
+use capstan_types::{Extras, TaskCreate};
 
 use super::definition::TaskDefinition;
 use crate::lrp::{
@@ -14,11 +14,17 @@ use crate::lrp::{
 /// # Errors
 /// Only the callback, if it is not a URI; otherwise all faults.
 pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
+    extended_task(task, &Extras::default())
+}
+
+/// The same with further fields.
+pub fn extended_task(task: &TaskCreate, extras: &Extras) -> Result<(Guid, TaskDefinition), Faults> {
     let callback = &task.completion_callback_url;
     if !callback.is_empty() && !is_request_uri(callback) {
         return Err(Faults::only(format!("parse {callback}: invalid URI for request")));
     }
-    let definition: TaskDefinition = task.convert();
+    let mut definition: TaskDefinition = task.convert();
+    definition.sandbox.set_extras(extras);
     let mut faults = Faults::default();
     let guid = faults.guid("task_guid", &task.task_guid);
     faults.field_unless("domain", !task.domain.is_empty());
@@ -33,7 +39,7 @@ pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
     faults.count("disk_mb", task.disk_mb);
     faults.env(&definition.env);
     faults.secrets(&task.secrets, &task.secret_files);
-    faults.sandbox_of_task(task, &definition);
+    faults.sandbox_of_task(task, extras, &definition);
     faults.downloads("action", Some(&definition.action), &task.secrets);
     faults.none()?;
     Ok((guid.expect("a text that is not a guid is a fault"), definition))

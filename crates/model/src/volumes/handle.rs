@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Users, VOLUMES_MAX, Volume, VolumeName, pin, placed_users, users};
-use crate::{ids::NodeId, lrp::bindings::Bindings, rejection::Rejection, state::State};
+use crate::{ids::NodeId, lrp::bindings::Bindings, rejection::Rejection, state::State, versions};
 
 /// The most volumes that a refusal names.
 const NAMED: usize = 5;
@@ -63,7 +63,11 @@ pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<Vo
             if let Some(user) = first(&users(state, name)) {
                 return Err(Rejection::VolumeInUse { name: name.clone(), user });
             }
-            (!state.is_gone(volume.node)).then_some(Volume { is_removing: true, ..volume })
+            (!state.is_gone(volume.node)).then_some(Volume {
+                is_removing: true,
+                is_attached: false,
+                ..volume
+            })
         }
         VolumeCommand::Removed { revision, .. } => {
             before.filter(|volume| !volume.is_removing || volume.revision != revision)
@@ -86,7 +90,7 @@ fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Reje
         None => {}
     }
     check_cell(state, node)?;
-    Ok(Volume { node, revision: state.index(), was_used: false, is_removing: false })
+    Ok(Volume { node, revision: state.index(), was_used: false, is_removing: false, is_attached: false })
 }
 
 /// An unreachable cell may still run an instance that State has given up.
@@ -96,6 +100,10 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
         return Ok(volume);
     }
     check_cell(state, to)?;
+    // A worker of 0.3.0 cannot run its index.
+    if volume.is_attached && state.workers.get(to).is_some_and(|worker| worker.newest < versions::V5) {
+        return Err(Rejection::NoSuchCell { node: to });
+    }
     let is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
     if !is_reachable && !state.is_gone(volume.node) {
         return Err(Rejection::VolumeUnreachable { name: name.clone(), node: volume.node });

@@ -4,6 +4,7 @@
 //! So a partition creates no second writer, and no lease is needed. `docs/design/adr/0041-pins.md` has the reasons.
 
 mod handle;
+pub mod instance;
 
 use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
@@ -14,6 +15,7 @@ pub use self::handle::{VolumeCommand, VolumeEvent};
 pub(crate) use self::handle::{check_none_on, handle, require};
 use crate::{
     assignment::diff,
+    encoding::added,
     ids::NodeId,
     lrp::{bindings::Bindings, guid::Guid},
     rejection::Rejection,
@@ -46,6 +48,9 @@ pub struct Volume {
     pub was_used: bool,
     /// Whether its cell has to delete the directory. Nothing else allows that.
     pub is_removing: bool,
+    /// Whether it is the present [volume of an index](instance).
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_attached: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -159,6 +164,9 @@ pub fn pin(volumes: &Volumes, bindings: &Bindings) -> Result<Option<NodeId>, Rej
 pub fn users(state: &State, name: &VolumeName) -> Users {
     let mut users = placed_users(state, name);
     users.lrps.extend(state.lrps.mounting(name).cloned());
+    let is_attached = state.volumes.get(name.as_str()).is_some_and(|volume| volume.is_attached);
+    let owner = instance::owner(name.as_str()).filter(|key| is_attached && state.lrps.group(key).is_some());
+    users.lrps.extend(owner.map(|key| key.guid));
     let pending = state.tasks.pending().filter(|task| task.definition.sandbox.mounts(name));
     users.tasks.extend(pending.map(|task| task.guid.clone()));
     users
@@ -169,8 +177,13 @@ fn placed_users(state: &State, name: &VolumeName) -> Users {
     let Some(volume) = state.volumes.get(name.as_str()) else { return Users::default() };
     let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
     let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
+    let owner = instance::owner(name.as_str()).filter(|key| {
+        let copies = state.lrps.group(key).into_iter().flat_map(|group| group.records());
+        copies.filter_map(|(_, actual)| actual.instance()).any(|instance| instance.cell.node == volume.node)
+            && instance::in_use(state.volumes.on_node(volume.node), key).is_some_and(|(used, _)| used == name)
+    });
     Users {
-        lrps: records.map(|record| record.key.guid.clone()).collect(),
+        lrps: records.map(|record| record.key.guid.clone()).chain(owner.map(|key| key.guid)).collect(),
         tasks: tasks.map(|task| task.guid.clone()).collect(),
     }
 }

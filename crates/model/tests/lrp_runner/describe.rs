@@ -44,6 +44,7 @@ pub(crate) fn describe_event(event: &LrpEvent) -> String {
         LrpEvent::StopAsked { key, presence, cause } => {
             format!("{} is to stop: {cause:?}", name(key, presence))
         }
+        LrpEvent::Attached { key, .. } => format!("{key} has an address"),
         LrpEvent::CrashedAgain { key, .. } => format!("{key} crashed again"),
         LrpEvent::Adopted { key, presence, cell } => {
             format!("{} now belongs to {}.{}", name(key, presence), cell.node, cell.boot)
@@ -166,6 +167,9 @@ fn describe_actual(actual: &Actual) -> String {
     }
     if actual.crash_count > 0 {
         write!(text, ", crash {} {:?}", actual.crash_count, actual.crash_reason).unwrap();
+    }
+    if capstan_model::lrp::crash::Restarts::of(actual).has_run {
+        text += ", has run";
     }
     if let Some(cause) = actual.stopping() {
         write!(text, ", is to stop: {cause:?}").unwrap();

@@ -12,7 +12,7 @@ use capstan_model::{
         convergence,
         definition::{Definition, Update},
         rollout::{self, OnFailure, Order, Plan, Rules, Status},
-        sandbox::Network,
+        sandbox::{Mount, Network, Source},
         version::Health,
     },
     time::Timestamp,
@@ -38,6 +38,7 @@ impl Runner {
         };
         let (mut health, mut instances, mut if_version) = (None, None, None);
         let mut rules = Rules::default();
+        let mut further = capstan_types::Extras::default();
         for (name, value) in members {
             let millis = || value.parse::<u64>().map(|secs| secs * 1_000);
             match name.as_str() {
@@ -55,6 +56,13 @@ impl Runner {
                     let names = text("names").map(Arc::from).into_iter().chain(numbered).collect();
                     definition.sandbox.network = Some(Network { name: value.as_str().into(), names });
                 }
+                "like_docker" => further.like_docker = value.parse()?,
+                "keeps" => further.image_volumes = Some(vec![format!("/{value}")]),
+                "max_restarts" => further.max_restarts = Some(value.parse()?),
+                "host" => {
+                    let source = Source::Host(format!("/{value}").into());
+                    definition.sandbox.volumes.push(Mount { source, path: "/host".into(), read_only: false });
+                }
                 "instances" => instances = Some(value.parse()?),
                 "if" => if_version = Some(value.parse()?),
                 "order" if value == "stop-first" => rules.order = Order::StopFirst,
@@ -66,6 +74,9 @@ impl Runner {
                 "on_failure" if value == "stop" => rules.on_failure = OnFailure::Stop,
                 _ => return Err(format!("a manifest has no {name}={value}").into()),
             }
+        }
+        if !further.is_empty() {
+            definition.sandbox.set_extras(&further);
         }
         Ok(Apply {
             guid: guid.parse()?,

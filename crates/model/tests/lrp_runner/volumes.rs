@@ -59,7 +59,8 @@ impl Runner {
         for (name, volume) in state.volumes.iter() {
             let Users { lrps, tasks } = volumes::users(state, name);
             let users: Vec<&str> = lrps.iter().chain(&tasks).map(Guid::as_str).collect();
-            writeln!(text, "{name}: {volume:?}, users {users:?}").unwrap();
+            let volume = format!("{volume:?}").replace(", is_attached: false", "");
+            writeln!(text, "{name}: {volume}, users {users:?}").unwrap();
         }
         if text.is_empty() { "none\n".to_owned() } else { text }
     }

@@ -1,6 +1,6 @@
 //! The manifest of one version of a process, as the YAML that `capstan lrp apply` reads.
 
-use capstan_types::{LrpManifest, short::yaml};
+use capstan_types::{Extended, LrpManifest, short::yaml};
 use maud::html;
 
 use super::text::encoded;
@@ -13,7 +13,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct VersionManifest {
     /// It has the names of secrets, and never their values.
-    pub manifest: LrpManifest,
+    pub manifest: Extended<LrpManifest>,
     pub version: u32,
     /// The version that the process should run.
     pub target: u32,
@@ -22,7 +22,7 @@ pub struct VersionManifest {
 }
 
 pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifest) -> Page {
-    let (guid, yaml) = (&manifest.lrp.process_guid, yaml::of_lrp(manifest));
+    let (guid, yaml) = (&manifest.lrp.process_guid, yaml::of_extended_lrp(manifest));
     let title = format!("Manifest of {guid}, version {version}");
     let address = format!("/ui/processes/{}", encoded(guid));
     let names: Vec<(u32, String)> =

@@ -74,8 +74,8 @@ pub use triggers::{
     DueTime, HookAccepted, HookDelivery, TriggerEntry, TriggerEvent, TriggerList, TriggerMiss, TriggerRun,
 };
 pub use updates::{
-    FailedVersion, InstanceMove, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion, LrpVersions,
-    RESOLVE_TIME_MAX, Rebalance, Rebalanced, UpdateStage,
+    FailedVersion, ImageDefaults, InstanceMove, LrpApplied, LrpPlan, LrpRevert, LrpUpdate, LrpVersion,
+    LrpVersions, RESOLVE_TIME_MAX, Rebalance, Rebalanced, UpdateStage,
 };
 pub use usage::{UsageHistory, UsageSample};
 pub use variables::{VariableEntry, VariableList, VariablePut};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{LrpManifest, spin_cycle::UtcTime};
+use crate::{Extended, Extras, LrpManifest, spin_cycle::UtcTime};
 
 /// The longest time that a node waits for the digest of a tag, before it applies or plans a manifest.
 pub const RESOLVE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -123,6 +123,16 @@ pub struct LrpVersion {
     pub running: u32,
     /// The manifest, with the present values of the fields that do not belong to a version.
     pub manifest: LrpManifest,
+    /// The further fields of `manifest`. Add them to it before you apply it.
+    #[serde(default, skip_serializing_if = "Extras::is_empty")]
+    pub extras: Extras,
+}
+
+impl LrpVersion {
+    /// The whole manifest.
+    pub fn extended(&self) -> Extended<LrpManifest> {
+        Extended::new(self.manifest.clone(), self.extras.clone())
+    }
 }
 
 /// The response to `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that the manifest would have now.
@@ -139,6 +149,15 @@ pub struct LrpPlan {
     pub before: Option<LrpManifest>,
     /// The manifest afterwards.
     pub after: LrpManifest,
+    /// The further fields of `before`. Add them to it before you apply it.
+    #[serde(default, skip_serializing_if = "Extras::is_empty")]
+    pub before_extras: Extras,
+    /// The further fields of `after`. Add them to it before you apply it.
+    #[serde(default, skip_serializing_if = "Extras::is_empty")]
+    pub after_extras: Extras,
+    /// The configuration of the image, if the node had to read it for `image_volumes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageDefaults>,
     /// The instances that would be replaced or created, in order, up to the first that finds no cell or waits
     /// for a promotion.
     pub replaced: Vec<u32>,
@@ -155,6 +174,36 @@ pub struct LrpPlan {
     /// The shortest duration of the update, in seconds, without the starts of instances and without a
     /// promotion.
     pub lasts_secs: u64,
+}
+
+impl LrpPlan {
+    /// The whole present manifest.
+    pub fn extended_before(&self) -> Option<Extended<LrpManifest>> {
+        Some(Extended::new(self.before.clone()?, self.before_extras.clone()))
+    }
+
+    /// The whole manifest afterwards.
+    pub fn extended_after(&self) -> Extended<LrpManifest> {
+        Extended::new(self.after.clone(), self.after_extras.clone())
+    }
+}
+
+/// A part of the configuration of an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ImageDefaults {
+    /// Its digest.
+    pub digest: String,
+    /// Its `ENTRYPOINT`.
+    pub entrypoint: Vec<String>,
+    /// Its `CMD`.
+    pub cmd: Vec<String>,
+    /// The absolute paths of `VOLUME`.
+    pub volumes: Vec<String>,
+    /// Whether it has a `HEALTHCHECK`.
+    pub has_healthcheck: bool,
 }
 
 /// The body of `POST /cluster/v1/rebalance`, which is optional.

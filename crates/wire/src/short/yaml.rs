@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::HOST_ROOTFS;
-use crate::{EnvironmentVariable, Image, LrpManifest, TaskCreate};
+use crate::{EnvironmentVariable, Extended, Image, LrpManifest, TaskCreate};
 
 /// These fields come first. The others follow by name.
 const FIRST: [&str; 10] =
@@ -13,6 +13,11 @@ const FIRST: [&str; 10] =
 
 /// The file for `capstan lrp apply`.
 pub fn of_lrp(manifest: &LrpManifest) -> String {
+    of_extended_lrp(&manifest.clone().into())
+}
+
+/// The same with further fields.
+pub fn of_extended_lrp(manifest: &Extended<LrpManifest>) -> String {
     let mut manifest = manifest.clone();
     // The cluster sets this number in a system LRP.
     manifest.own.instances = manifest.own.instances.filter(|_| manifest.lrp.everywhere.is_none());
@@ -28,13 +33,19 @@ pub fn of_lrp(manifest: &LrpManifest) -> String {
 
 /// The file for `capstan task create`.
 pub fn of_task(task: &TaskCreate) -> String {
+    of_extended_task(&task.clone().into())
+}
+
+/// The same with further fields.
+pub fn of_extended_task(task: &Extended<TaskCreate>) -> String {
     document(json!(task), "task_guid", &task.env)
 }
 
 fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
-    fields.retain(|name, value| name == "instances" || name == "everywhere" || !empty.contains(value));
+    let counts_if_empty = ["instances", "everywhere", "max_restarts", "image_volumes"];
+    fields.retain(|name, value| counts_if_empty.contains(&name.as_str()) || !empty.contains(value));
     if let Some(guid) = fields.remove(guid_field) {
         fields.insert("name".to_owned(), guid);
     }

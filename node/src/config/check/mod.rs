@@ -289,9 +289,12 @@ fn cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>)
 /// Checks the paths of a cell. Processes with other working directories use them.
 fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
     let folders = given.folders.iter().map(|path| ("cell.folders", path));
+    let devices = given.devices.iter().map(|path| ("cell.devices", path));
     let volumes = given.volumes.iter().map(|path| ("cell.volumes", path));
     let auth_file = given.auth_file.iter().map(|path| ("cell.auth_file", path));
-    for (name, path) in folders.chain(volumes).chain(auth_file).filter(|(_, path)| !path.is_absolute()) {
+    for (name, path) in
+        folders.chain(devices).chain(volumes).chain(auth_file).filter(|(_, path)| !path.is_absolute())
+    {
         problems.push(format!("{name}: \"{}\" is not an absolute path", path.display()));
     }
     let data = data.and_then(|data| path::absolute(data).ok());

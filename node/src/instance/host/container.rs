@@ -3,7 +3,11 @@
 //! The image's command is process 1, and its step is the launcher itself. Any other action gets an idle
 //! container before its first step. Each of its programs then enters the container, as health commands do.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use capstan_container::{
     PROGRAM,
@@ -106,6 +110,34 @@ impl HostDriver {
         self.cell.folders.instance(self.id).join(CONTAINER)
     }
 
+    /// `address` is that of an instance.
+    fn membership(
+        &self,
+        images: &Images,
+        contents: &ContainerContents,
+        address: Option<Ipv4Addr>,
+    ) -> Option<Membership> {
+        let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
+        let listen = listen_address(self.environment.address);
+        let door = contents.door.as_ref().map(|door| Door {
+            address: listen,
+            port: door.host_port(),
+            ticket: door.ticket,
+        });
+        let names = first
+            .names
+            .iter()
+            .map(|name| name.to_string())
+            .chain(further.iter().flat_map(|it| it.names.clone()));
+        Some(Membership {
+            file: images.networks.file(&first.name),
+            names: names.chain(door.map(|_| self.contents.name.clone())).collect(),
+            door,
+            address: if door.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
+            further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
+        })
+    }
+
     fn describe(
         &self,
         images: &Images,
@@ -113,7 +145,13 @@ impl HostDriver {
         contents: &ContainerContents,
         mut mounts: Vec<Bind>,
     ) -> Launch {
-        let (mut env, listen) = (self.environment.of_process(&[]), listen_address(self.environment.address));
+        let (address, name) = images.networks.identity(self.id.0).unzip();
+        let network = self.membership(images, contents, address);
+        let environment = self.environment.with_inside(network.as_ref().and_then(|network| network.address));
+        let (mut env, listen) = (environment.of_process(&[]), listen_address(self.environment.address));
+        if contents.extras.like_docker && !self.environment.env.iter().any(|own| *own.name == *"PORT") {
+            env.retain(|(name, _)| name != "PORT");
+        }
         if self.secrets().has_files() {
             let source = BindSource::CopyOf(SECRETS_DIRECTORY.to_owned());
             mounts.push(Bind { source, path: SECRETS.to_owned(), read_only: true });
@@ -124,19 +162,9 @@ impl HostDriver {
             inside: port.container,
             udp: false,
         };
-        let network = contents.network.as_ref().map(|network| {
-            let door = contents.door.as_ref();
-            let door = door.map(|door| Door { address: listen, port: door.host_port(), ticket: door.ticket });
-            let own = door
-                .map(|_| &*self.contents.name)
-                .into_iter()
-                .chain(network.names.iter().map(|name| &**name));
-            Membership {
-                names: own.map(str::to_ascii_lowercase).collect(),
-                door,
-                ..images.membership(&network.name)
-            }
-        });
+        let mut extras = contents.extras.clone();
+        let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
+        gateways.for_each(|address| *address = self.environment.address.to_string());
         Launch {
             container: contents.options.clone(),
             idle: contents.is_idle,
@@ -146,7 +174,12 @@ impl HostDriver {
             files: self.contents.files.clone(),
             ports: self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied()).collect(),
             network,
-            ..images.launch(image.to_string(), self.container_directory(), self.contents.name.clone())
+            extras,
+            ..images.launch(
+                image.to_string(),
+                self.container_directory(),
+                name.unwrap_or_else(|| self.contents.name.clone()),
+            )
         }
     }
 }

@@ -11,7 +11,7 @@ use capstan_model::lrp::{
     sandbox::{Mount, Network, Source},
     version::Health,
 };
-use capstan_types::{Container, Image};
+use capstan_types::{Container, Extras, Image};
 use tokio::task::spawn_blocking;
 
 use super::{
@@ -46,6 +46,7 @@ pub struct Contents {
 pub struct ContainerContents {
     pub image: Image,
     pub options: Container,
+    pub extras: Extras,
     /// Whether process 1 only waits, because the action is not the image's command.
     pub is_idle: bool,
     pub network: Option<Network>,
@@ -105,9 +106,13 @@ impl HostDriver {
     async fn mounts(&self) -> Result<Vec<Bind>, String> {
         let (mounts, volumes) = (self.contents.mounts.clone(), self.cell.volumes.clone());
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
+        let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
         let bind = move |Mount { source, path, read_only }| {
+            let may_be_missing = paths.get(&*path).is_some_and(|options| options.directory);
             let source = match source {
-                Source::Host(host) => BindSource::Host(allowed_path(&host, &volumes.allowed)?),
+                Source::Host(host) => {
+                    BindSource::Host(allowed_path(&host, &volumes.allowed, may_be_missing)?)
+                }
                 Source::Volume(name) => {
                     let handed =
                         host_user.as_ref().map_or(Ok(()), |user| volumes.hand_over(name.as_str(), user));

@@ -60,7 +60,10 @@ impl Volumes {
     pub(crate) async fn create(&self, name: &str) -> Result<(), String> {
         // Under root, host processes run as the users in their manifests, who have to pass through.
         let mode = if geteuid().is_root() { 711 } else { 700 };
-        let script = format!(r#"chmod {mode} . && mkdir -p -m 700 "$1" && sync "$1" ."#);
+        // An existing directory may belong to a user of containers.
+        let script = format!(
+            r#"chmod {mode} . && mkdir -p -m 700 "$1" && {{ [ ! -r "$1" ] || sync "$1"; }} && sync ."#
+        );
         self.shell(&self.user, &script, &[self.path(name)], COMMAND_MAX).await.map(drop)
     }
 
@@ -121,15 +124,20 @@ impl Volumes {
 }
 
 /// Resolves the symlinks in a host path, and checks that it is at or below an allowed one. Blocks.
-pub(super) fn allowed_path(path: &str, allowed: &[PathBuf]) -> Result<PathBuf, String> {
+pub(super) fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result<PathBuf, String> {
     let refused = || format!("the host path {path} is not allowed on this cell: add it to cell.folders");
-    let resolved = Path::new(path).canonicalize().map_err(|error| {
+    let is_missing =
+        |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+    let is_new = |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|top| top == path);
+    let existing = Path::new(path).ancestors().find(|path| !is_new(path)).unwrap_or(Path::new(path));
+    let mut resolved = existing.canonicalize().map_err(|error| {
         // Manifests must not learn which other paths exist.
         let is_listed = allowed.iter().any(|folder| Path::new(path).starts_with(folder));
         if is_listed { format!("the host path {path}: {error}") } else { refused() }
     })?;
     let is_allowed =
         allowed.iter().flat_map(|folder| folder.canonicalize()).any(|top| resolved.starts_with(top));
+    resolved.extend(Path::new(path).components().skip(existing.components().count()));
     if is_allowed { Ok(resolved) } else { Err(refused()) }
 }
 
@@ -148,12 +156,18 @@ mod tests {
         }
         symlink(at("keys"), at("media/link")).unwrap();
         symlink(at("media"), at("listed")).unwrap();
-        let check = |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")]);
+        let check =
+            |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], false);
         assert_eq!(check("media"), Ok(at("media")));
         assert_eq!(check("listed/films"), Ok(at("media/films")));
         for name in ["media/link", "media/../keys", "media-private", "unknown"] {
             assert!(check(name).unwrap_err().ends_with("add it to cell.folders"), "{name}");
         }
         assert!(check("listed/music").unwrap_err().contains("No such file"));
+        let new = |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], true);
+        assert_eq!(new("listed/music/new"), Ok(at("media/music/new")));
+        for name in ["media/link/new", "unknown", "absent/new"] {
+            assert!(new(name).is_err(), "{name}");
+        }
     }
 }

@@ -63,7 +63,8 @@ fn apply(args: &JsonMap) -> Result<Order, String> {
         manifest.lrp.routes = routes;
     }
     // The caller who starts the request learns of all faults at once.
-    validate::manifest(&manifest).map_err(|faults| format!("arg lrp: {faults}"))?;
+    validate::extended_manifest(&manifest, &manifest.extras)
+        .map_err(|faults| format!("arg lrp: {faults}"))?;
     Ok(Order::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
 }
 

@@ -2,6 +2,7 @@
 
 use capstan_cli::manifest::versioned_lrp_of_text;
 use capstan_client::{
+    Extended,
     cluster::LrpManifest,
     short::{InvalidShortForm, ShortForms, without_env_map},
 };
@@ -17,7 +18,7 @@ fn run(input: &[u8]) -> Verdict {
     let line_lengths = |text: &[u8]| text.split(|byte| *byte == b'\n').map(<[u8]>::len).collect::<Vec<_>>();
     assert_eq!(line_lengths(&without_env_map(input)), line_lengths(input), "errors get wrong positions");
 
-    let lrp: Expand<LrpManifest> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
+    let lrp: Expand<Extended<LrpManifest>> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
     let yaml = str::from_utf8(input).ok().and_then(|text| versioned_lrp_of_text(text).ok());
     let understood = [
         check(yaml, lrp),

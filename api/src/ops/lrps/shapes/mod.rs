@@ -21,7 +21,11 @@ pub(crate) use capstan_model::lrp::cell::cell_id;
 pub(crate) use self::task::task;
 
 pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
-    wire::DesiredLrp { manifest: desired.manifest(), modification_tag: tag::shown(desired.tag) }
+    wire::DesiredLrp {
+        manifest: desired.manifest(),
+        extras: desired.definition.sandbox.to_extras(),
+        modification_tag: tag::shown(desired.tag),
+    }
 }
 
 /// One record of an index, which has two while it is evacuated.

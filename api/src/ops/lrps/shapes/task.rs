@@ -12,6 +12,7 @@ pub(crate) fn task(task: &Task) -> wire::Task {
     let cell = task.cell().filter(|_| task.completed().is_none());
     wire::Task {
         manifest,
+        extras: task.definition.sandbox.to_extras(),
         cell_id: cell.map(|cell| cell_id(cell.node)).unwrap_or_default(),
         created_at: unix_nanos(task.created_at),
         failed: outcome.failed,

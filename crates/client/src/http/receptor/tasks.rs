@@ -3,11 +3,19 @@
 use http::Method;
 
 use super::super::{Client, ReadOptions, error::CallError, segment};
-use crate::receptor::{Task, TaskCreate};
+use crate::{
+    Extended,
+    receptor::{Task, TaskCreate},
+};
 
 impl Client {
     /// Creates a task. If the guid is taken, the status is 409.
     pub async fn create_task(&self, create: &TaskCreate) -> Result<(), CallError> {
+        self.create_extended_task(&create.clone().into()).await
+    }
+
+    /// The same with further fields. A server of 0.3.0 ignores them.
+    pub async fn create_extended_task(&self, create: &Extended<TaskCreate>) -> Result<(), CallError> {
         let call = self.keyed(Method::POST, "/v1/tasks".to_owned()).with_json(create);
         self.call(&call).await.map(drop)
     }

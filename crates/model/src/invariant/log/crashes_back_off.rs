@@ -1,5 +1,5 @@
 //! An instance that crashed restarts at once twice, then after 30 s, and then after twice as long each time,
-//! up to 16 minutes of log time.
+//! up to 16 minutes of log time. With `like_docker` the waits are seconds, and `max_restarts` ends them.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use crate::{
     lrp::{
         actual::{Actual, Phase, Presence},
         command::LrpCommand,
+        crash::Restarts,
         event::LrpEvent,
     },
     time::Timestamp,
@@ -73,7 +74,21 @@ fn has_crashed(committed: &Committed, before: &Actual) -> bool {
 }
 
 fn is_due(now: Timestamp, crashed: &Actual) -> bool {
-    wait(crashed.crash_count).is_some_and(|wait| now >= crashed.since.after(wait))
+    let count = crashed.crash_count;
+    let quick_secs = match count {
+        3 => 1,
+        4 => 2,
+        5 => 4,
+        6..20 => 8,
+        _ => 60,
+    };
+    let wait =
+        if Restarts::of(crashed).are_quick { Some(Duration::from_secs(quick_secs)) } else { wait(count) };
+    may_restart(crashed) && wait.is_some_and(|wait| now >= crashed.since.after(wait))
+}
+
+fn may_restart(crashed: &Actual) -> bool {
+    Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
 }
 
 fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
@@ -84,7 +99,7 @@ fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
     let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
     let count = if has_run_long { 1 } else { before.crash_count + 1 };
     let waits = matches!(after.phase, Phase::Crashed);
-    after.crash_count == count && waits == (count > AT_ONCE) && after.since == now
+    after.crash_count == count && waits == (count > AT_ONCE || !may_restart(after)) && after.since == now
 }
 
 fn wait(count: u32) -> Option<Duration> {

@@ -95,7 +95,9 @@ fn commanded_ends(committed: &Committed, domain: &str) -> impl Iterator<Item = O
 /// Whether an instance is pinned to a node that an operator is removing.
 fn is_evicted(committed: &Committed, key: &ActualKey) -> bool {
     let record = committed.before.lrps.group(key).and_then(|group| group.get(Presence::Ordinary));
-    let pinned = record.filter(|record| record.is_pinned()).and_then(|record| record.instance());
+    let pinned = record
+        .filter(|record| record.bindings.as_ref().is_some_and(|it| it.outlasts_silence()))
+        .and_then(|record| record.instance());
     pinned.is_some_and(|instance| committed.before.is_leaving(instance.cell.node))
 }
 

@@ -24,7 +24,12 @@ impl Invariant for PinnedStay {
             else {
                 continue;
             };
-            let Some(instance) = actual.instance().filter(|_| actual.is_pinned()) else { continue };
+            let Some(instance) = actual
+                .instance()
+                .filter(|_| actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()))
+            else {
+                continue;
+            };
             let is_silent = |state: &State| state.lrps.cell_of(instance.cell).is_some_and(|cell| cell.silent);
             let stays = is_silent(&committed.before) && is_silent(&committed.after);
             if stays && is_replaced(committed, key) && !is_reported(committed, instance) {

@@ -7,6 +7,7 @@ use crate::{
     event::Event,
     lrp::{
         actual::{Actual, ActualKey, Phase, Presence},
+        crash::Restarts,
         event::LrpEvent,
     },
 };
@@ -86,7 +87,9 @@ fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
         }
         _ if is_renewed => false,
         (Phase::Unclaimed { .. }, Phase::Claimed { stopping: None, .. }) => true,
-        (Phase::Unclaimed { .. }, Phase::Unclaimed { placement_error }) => !placement_error.is_empty(),
+        (Phase::Unclaimed { .. }, Phase::Unclaimed { placement_error }) => {
+            !placement_error.is_empty() || Restarts::of(after).has_run && !Restarts::of(before).has_run
+        }
         (
             Phase::Claimed { instance: was, stopping: None }
             | Phase::Running { instance: was, stopping: None, .. },

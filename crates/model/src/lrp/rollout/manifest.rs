@@ -1,6 +1,6 @@
 //! Manifests that describe the LRPs in State.
 
-use capstan_types::{self as wire, LrpManifest, OwnMembers, StopRules, UpdateRules};
+use capstan_types::{self as wire, Extended, LrpManifest, OwnMembers, StopRules, UpdateRules};
 
 use super::{OnFailure, Order, Rules};
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 
 /// The manifest of a version, with the present values of the members that do not belong to a version. Members
 /// with their default value are left out. `None` if the version does not exist.
-pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<LrpManifest> {
+pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<Extended<LrpManifest>> {
     let desired = state.lrps.desired(guid.as_str())?;
     let rollout = state.lrps.rollout(guid.as_str());
     let program = state.lrps.program(guid, version)?;
@@ -27,7 +27,7 @@ pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<LrpMa
 }
 
 /// The manifest that an LRP would have after a command.
-pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
+pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
     let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
     let before = before.unwrap_or_else(|| Changeable::of_new(definition));
@@ -40,7 +40,7 @@ pub fn manifest_after(state: &State, apply: &Apply) -> LrpManifest {
     shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules, label)
 }
 
-fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> LrpManifest {
+fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {
     let lrp = Desired { definition: program.definition.clone(), ..desired.clone() }.manifest();
     let own = OwnMembers {
         instances: (!desired.is_system()).then(|| desired.instances().into()),
@@ -49,7 +49,7 @@ fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> Lr
         update: update(rules),
         label: unless("", label).map(str::to_owned),
     };
-    LrpManifest { lrp, own }
+    Extended::new(LrpManifest { lrp, own }, program.definition.sandbox.to_extras())
 }
 
 fn health(health: &Health) -> wire::Health {

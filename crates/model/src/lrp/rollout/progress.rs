@@ -149,7 +149,9 @@ fn standing(wanted: u32, group: &Group) -> Option<Standing> {
         (None, _, Some(copy)) if copy.version == wanted => {
             return Some(Standing::Healthy { since: copy.since });
         }
-        (None, Phase::Crashed, _) => Motion::Crashed,
+        (None, Phase::Crashed, _) if crash::Restarts::of(actual).fail_update(actual.crash_count) => {
+            Motion::Crashed
+        }
         (None, ..) => Motion::Starting,
     };
     Some(Standing::Moving(motion))
@@ -161,7 +163,7 @@ fn service(actual: &Actual) -> Service {
         matches!(&actual.phase, Phase::Unclaimed { placement_error } if !placement_error.is_empty());
     if actual.is_running() {
         Service::Up
-    } else if found_no_cell || actual.crash_count >= crash::WAITS_FROM {
+    } else if found_no_cell || actual.phase == Phase::Crashed || actual.crash_count >= crash::WAITS_FROM {
         Service::Stuck
     } else {
         Service::Down

@@ -2,7 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use capstan_types::{self as wire, DesiredLrpCreate, LrpManifest, Routes, StopRules, UpdateRules};
+use capstan_types::{self as wire, DesiredLrpCreate, Extras, LrpManifest, Routes, StopRules, UpdateRules};
 
 use super::{
     Faults, ValidDesired, checked,
@@ -48,20 +48,26 @@ pub struct ValidManifest {
 /// # Errors
 /// All faults.
 pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
+    extended_manifest(manifest, &Extras::default())
+}
+
+/// The same with further fields.
+pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<ValidManifest, Faults> {
     let LrpManifest { lrp, own } = manifest;
     let mut lrp = DesiredLrpCreate { instances: own.instances.unwrap_or_default(), ..lrp.clone() };
     if lrp.rootfs.is_empty() {
         lrp.rootfs = ROOTFS.to_owned();
     }
     let mut faults = Faults::new(Wording::Manifest);
-    let desired = checked(&lrp, &mut faults);
+    let desired = checked(&lrp, extras, &mut faults);
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
     let (stop, update) = (own.stop.clone().unwrap_or_default(), own.update.clone().unwrap_or_default());
     let mut rules = faults.rules(&stop, &update);
     let bindings = desired.as_ref().and_then(|desired| desired.definition.bindings());
-    if bindings.is_some_and(|bindings| bindings.is_exclusive()) {
-        let starts_first = update.order.as_deref() == Some("start-first");
+    if let Some(bindings) = bindings.filter(|bindings| bindings.is_exclusive()) {
+        // The author of a manifest may not know that its image has a `VOLUME`.
+        let starts_first = update.order.as_deref() == Some("start-first") && !bindings.has_local_data();
         faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");
         rules.order = Order::StopFirst;
     }

@@ -10,6 +10,7 @@ mod container;
 mod destination;
 mod download;
 mod egress;
+mod extras;
 mod faults;
 mod manifest;
 mod routes;
@@ -18,13 +19,14 @@ mod secrets;
 mod url;
 mod variable;
 
-use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate};
+use capstan_types::{DesiredLrpCreate, DesiredLrpUpdate, Extras};
 
 pub(crate) use self::url::{has_scheme, is_request_uri};
 pub use self::{
     download::HEADERS_MAX,
+    extras::{FURTHER_NETWORKS_MAX, PATHS_MAX},
     faults::Faults,
-    manifest::{HEALTH_RETRIES_MAX, LABEL_BYTES_MAX, ValidManifest, manifest},
+    manifest::{HEALTH_RETRIES_MAX, LABEL_BYTES_MAX, ValidManifest, extended_manifest, manifest},
     sandbox::{FILES_MAX, FIXED_PORTS_MAX, MANIFEST_BYTES_MAX, MOUNTS_MAX},
 };
 use self::{faults::Wording, routes::compacted};
@@ -56,15 +58,21 @@ pub struct ValidDesired {
 /// # Errors
 /// All faults.
 pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
+    extended_desired(lrp, &Extras::default())
+}
+
+/// The same with further fields.
+pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
     let mut faults = Faults::new(Wording::Diego);
-    let desired = checked(lrp, &mut faults);
+    let desired = checked(lrp, extras, &mut faults);
     faults.none()?;
     Ok(desired.expect("an LRP without faults has a guid"))
 }
 
 /// The rules for an LRP, in Diego's order. The result is valid only if they add no fault.
-fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> {
-    let definition: Definition = lrp.convert();
+fn checked(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Option<ValidDesired> {
+    let mut definition: Definition = lrp.convert();
+    definition.sandbox.set_extras(extras);
     faults.must(!lrp.domain.is_empty(), "domain", "the name of a group of LRPs", "missing");
     let process_guid = faults.guid("process_guid", &lrp.process_guid);
     faults.rootfs(&lrp.rootfs);
@@ -81,7 +89,7 @@ fn checked(lrp: &DesiredLrpCreate, faults: &mut Faults) -> Option<ValidDesired> 
     faults.number("start_timeout", lrp.start_timeout_secs, 0..=u32::MAX.into());
     faults.env(&definition.env);
     faults.secrets(&lrp.secrets, &lrp.secret_files);
-    faults.sandbox_of_lrp(lrp, &definition);
+    faults.sandbox_of_lrp(lrp, extras, &definition);
     let Definition { setup, action, monitor, .. } = &definition;
     for (field, action) in
         [("setup", setup.as_ref()), ("action", Some(action)), ("monitor", monitor.as_ref())]

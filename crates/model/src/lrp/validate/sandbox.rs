@@ -1,9 +1,9 @@
 //! Checks the fields for containers, volumes, files, fixed ports and labels. Diego has none of them, so all
 //! faults have the wording of manifests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_types::{self as wire, Container, DesiredLrpCreate, Image, TaskCreate};
+use capstan_types::{self as wire, Container, DesiredLrpCreate, Extras, Image, TaskCreate};
 use serde::Serialize;
 
 use super::faults::{Faults, Wording, shown};
@@ -20,7 +20,7 @@ use crate::{
         publish::Publish,
         sandbox::{content_of, mode_of},
     },
-    volumes::{VOLUME_NAME_BYTES_MAX, VolumeName},
+    volumes::{VOLUME_NAME_BYTES_MAX, VolumeName, instance::OWNER_BYTES_MAX},
 };
 
 /// The largest LRP or task with a container, a network, volumes or files, in stored bytes.
@@ -33,13 +33,14 @@ pub const FIXED_PORTS_MAX: usize = 256;
 const PATH_BYTES: usize = 4_095;
 
 /// The fields that LRPs and tasks share.
-struct Sent<'a> {
-    rootfs: &'a str,
+pub(super) struct Sent<'a> {
+    pub(super) rootfs: &'a str,
     has_action: bool,
-    container: Option<&'a Container>,
-    network: Option<&'a wire::Network>,
-    volumes: &'a [wire::Mount],
-    files: &'a [wire::File],
+    pub(super) container: Option<&'a Container>,
+    pub(super) network: Option<&'a wire::Network>,
+    pub(super) volumes: &'a [wire::Mount],
+    pub(super) files: &'a [wire::File],
+    pub(super) secret_files: &'a BTreeMap<String, String>,
     cell: &'a str,
 }
 
@@ -52,14 +53,20 @@ macro_rules! sent {
             network: $manifest.network.as_ref(),
             volumes: &$manifest.volumes,
             files: &$manifest.files,
+            secret_files: &$manifest.secret_files,
             cell: &$manifest.cell,
         }
     };
 }
 
 impl Faults {
-    pub(super) fn sandbox_of_lrp(&mut self, lrp: &DesiredLrpCreate, definition: &Definition) {
-        let mut found = self.sandbox(&sent!(lrp), definition);
+    pub(super) fn sandbox_of_lrp(
+        &mut self,
+        lrp: &DesiredLrpCreate,
+        extras: &Extras,
+        definition: &Definition,
+    ) {
+        let mut found = self.sandbox(&sent!(lrp), extras, definition);
         found.publish(&lrp.publish, is_image(&lrp.rootfs));
         found.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
         let policy: RestartPolicy = lrp.restart.convert();
@@ -68,22 +75,52 @@ impl Faults {
         let fits = lrp.instances <= 1 || !definition.sandbox.has_volumes();
         found.must(fits, "instances", "0 or 1 with a volume", lrp.instances);
         found.placement(lrp, definition);
+        if !definition.sandbox.kept_paths().is_empty() {
+            let guid = &lrp.process_guid;
+            let form = format!(
+                "at most {OWNER_BYTES_MAX} characters with a letter or digit first for image_volumes"
+            );
+            found.must(
+                guid.len() <= OWNER_BYTES_MAX && !guid.starts_with(['_', '-']),
+                "process_guid",
+                &form,
+                shown(guid),
+            );
+        }
         self.messages.append(&mut found.messages);
     }
 
-    pub(crate) fn sandbox_of_task(&mut self, task: &TaskCreate, definition: &impl Serialize) {
-        let mut found = self.sandbox(&sent!(task), definition);
+    pub(crate) fn sandbox_of_task(
+        &mut self,
+        task: &TaskCreate,
+        extras: &Extras,
+        definition: &impl Serialize,
+    ) {
+        let mut found = self.sandbox(&sent!(task), extras, definition);
         found.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
         let has_names = task.network.as_ref().is_some_and(|network| !network.names.is_empty());
-        found.must(!has_names, "network.names", "left out in a task", "set");
+        let of_lrps = [
+            ("network.names", has_names),
+            ("names in networks", extras.networks.iter().any(|network| !network.names.is_empty())),
+            ("endpoint_mode", !extras.endpoint_mode.is_empty()),
+            ("image_volumes", extras.image_volumes.is_some()),
+            ("max_restarts", extras.max_restarts.is_some()),
+        ];
+        for (field, is_set) in of_lrps {
+            found.must(!is_set, field, "left out in a task", "set");
+        }
         found.selector("where", &task.selector);
         self.messages.append(&mut found.messages);
     }
 
-    fn sandbox(&self, sent: &Sent<'_>, definition: &impl Serialize) -> Self {
-        let Sent { rootfs, has_action, container, network, volumes, files, cell } = *sent;
+    fn sandbox(&self, sent: &Sent<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
+        let Sent { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
         let mut found = Self::new(Wording::Manifest);
-        let is_used = container.is_some() || network.is_some() || !volumes.is_empty() || !files.is_empty();
+        let is_used = container.is_some()
+            || network.is_some()
+            || !volumes.is_empty()
+            || !files.is_empty()
+            || !extras.is_empty();
         // Diego's clients may send any URL.
         if let Some(Err(fault)) = Image::from_rootfs(rootfs)
             && (is_used || !has_action || self.wording == Wording::Manifest)
@@ -98,11 +135,18 @@ impl Faults {
             found.container(container, has_action);
         }
         if let Some(network) = network {
-            found.network(network);
+            found.network("network", network);
         }
         found.mounts(volumes, has_image);
         found.files(files, has_image);
-        let paths = volumes.iter().map(|mount| &mount.path).chain(files.iter().map(|file| &file.path));
+        found.extras(extras, sent);
+        // A subpath may be a file, with its first content in `files`.
+        let is_whole =
+            |path: &&String| extras.paths.get(*path).is_none_or(|options| options.subpath.is_empty());
+        let paths = volumes
+            .iter()
+            .map(|mount| &mount.path)
+            .chain(files.iter().map(|file| &file.path).filter(is_whole));
         let mut seen = BTreeSet::new();
         let mut paths = paths.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
         if let Some(twice) = paths.find(|path| !seen.insert(*path)) {
@@ -153,11 +197,11 @@ impl Faults {
         self.must(!is_set || !is_image_command, field, "left out without an action", "set");
     }
 
-    fn network(&mut self, network: &wire::Network) {
+    pub(super) fn network(&mut self, field: &str, network: &wire::Network) {
         // Cells name a file after it.
-        self.directory_name("network.name", &network.name);
+        self.directory_name(&format!("{field}.name"), &network.name);
         // The guid is a name too.
-        for (place, name) in self.entries("network.names", &network.names, NAMES_MAX - 1) {
+        for (place, name) in self.entries(&format!("{field}.names"), &network.names, NAMES_MAX - 1) {
             self.must(is_host_name(name), &place, "a host name such as db", shown(name));
         }
     }
@@ -167,6 +211,7 @@ impl Faults {
             match (mount.name.as_str(), mount.host.as_str()) {
                 ("", "") => self.messages.push(format!("{place} must have either name or host")),
                 (name, "") => self.directory_name(&format!("{place}.name"), name),
+                ("", "/") => {}
                 ("", host) => self.path(&format!("{place}.host"), host, true),
                 _ => self.messages.push(format!("{place} must have either name or host but has both")),
             }

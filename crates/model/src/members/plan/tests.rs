@@ -132,7 +132,13 @@ impl World {
     }
 
     fn with_volume(mut self, node: u64) -> Self {
-        let volume = Volume { node: NodeId(node), revision: 1, was_used: true, is_removing: false };
+        let volume = Volume {
+            node: NodeId(node),
+            revision: 1,
+            was_used: true,
+            is_removing: false,
+            is_attached: false,
+        };
         let event = VolumeEvent { name: "data".parse().unwrap(), now: Some(volume) };
         self.state.volumes.evolve(&event, &mut RowSink::new(1));
         self

@@ -230,9 +230,13 @@ impl StepsReader<'_, '_> {
 
 /// Checks only the names of the top-level fields. The job checks the values, which `set` may still change.
 fn check_manifest(manifest: &Data) -> Result<(), String> {
-    let known =
-        [member_names::<ShortForms>(), member_names::<DesiredLrpCreate>(), member_names::<OwnMembers>()]
-            .concat();
+    let known = [
+        member_names::<ShortForms>(),
+        member_names::<DesiredLrpCreate>(),
+        member_names::<OwnMembers>(),
+        member_names::<capstan_types::Extras>(),
+    ]
+    .concat();
     let names: Vec<&str> = manifest.fields().iter().map(|(name, _)| &**name).collect();
     if names.contains(&"services") {
         return Err(format!("this is a compose file, not a manifest; {COMPOSE_RECIPE}"));

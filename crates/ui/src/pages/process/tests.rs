@@ -109,7 +109,11 @@ pub(super) fn process(guid: &str, records: Vec<ExplainedRecord>) -> Process {
     };
     Process {
         explanation,
-        desired: Some(DesiredLrp { manifest, modification_tag: ModificationTag::default() }),
+        desired: Some(DesiredLrp {
+            manifest,
+            extras: Default::default(),
+            modification_tag: ModificationTag::default(),
+        }),
         index: 0,
         reachable: vec![],
         usage: None,

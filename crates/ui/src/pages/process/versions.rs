@@ -50,7 +50,7 @@ impl Version {
     }
 
     fn of(version: &LrpVersion, before: Option<&LrpVersion>) -> Self {
-        let differences = before.map(|before| differences::of(&before.manifest, &version.manifest));
+        let differences = before.map(|before| differences::of(&before.extended(), &version.extended()));
         let mut differences = differences.unwrap_or_default();
         differences.retain(|difference| difference.member != "label");
         let more = differences.len().saturating_sub(DIFFERENCES_MAX);
@@ -185,6 +185,7 @@ mod tests {
             "action": { "run": { "path": "/web", "user": "web" } },
         });
         LrpVersion {
+            extras: Default::default(),
             version: number,
             created_at: at(60 * u64::from(number)),
             by: if number > 6 { "ann".to_owned() } else { String::new() },

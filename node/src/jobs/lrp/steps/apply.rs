@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use capstan_client::{
-    Client,
+    Client, Extended,
     cluster::{Course, LrpManifest, LrpUpdate},
     receptor::ActualLrpState,
 };
@@ -15,13 +15,14 @@ use super::{Report, Watch, obstacle, show_output, text_of};
 /// A repetition finds the version that an earlier try has created, and waits for the same update.
 pub(super) async fn apply(
     client: &Client,
-    manifest: &LrpManifest,
+    manifest: &Extended<LrpManifest>,
     request: &str,
     wait_max: Duration,
     report: &mut impl Report,
 ) -> Result<(), String> {
     let guid = &manifest.lrp.process_guid;
-    let (applied, not_enforced) = client.apply_lrp_for(manifest, request).await.map_err(text_of)?;
+    let (applied, not_enforced) =
+        client.apply_extended_lrp(manifest, None, Some(request)).await.map_err(text_of)?;
     let version = applied.version;
     report.done(&format!("the current version of {guid} is {version}"));
     if !not_enforced.is_empty() {

@@ -1,0 +1,104 @@
+//! Opens the host paths of a container, and explains why its user cannot use one.
+//!
+//! The users of a container have other ids on the machine. Only root could map the owners of a mount.
+
+use std::{
+    fs, io,
+    os::{
+        fd::OwnedFd,
+        unix::{fs::MetadataExt, process::CommandExt},
+    },
+    path::Path,
+};
+
+use capstan_types::TIME_ZONE_PATHS;
+use rustix::{
+    fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags, mkdirat, openat2, statvfs},
+    io::Errno,
+};
+
+use crate::{
+    channel::path_of,
+    failure::{Context, report, with_remedy},
+    tools,
+};
+
+/// The owner of a file whose real owner has no id in this namespace.
+const UNMAPPED: u32 = 65_534;
+
+/// With `creates`, missing directories are created, and passed to `hand_over`.
+pub(super) fn open(
+    path: &Path,
+    creates: bool,
+    hand_over: &dyn Fn(&Path) -> io::Result<()>,
+) -> io::Result<OwnedFd> {
+    // A container may have put a symlink on the way since the node checked the path.
+    let opened = openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS);
+    let (Err(Errno::NOENT), Some(parent), Some(name), true) =
+        (&opened, path.parent(), path.file_name(), creates)
+    else {
+        return opened.cannot(format_args!("open {} without symlinks", path.display()));
+    };
+    match mkdirat(open(parent, true, hand_over)?, name, Mode::RWXU) {
+        Ok(()) => hand_over(&path_of(&open(path, false, hand_over)?))?,
+        Err(Errno::EXIST) => {}
+        Err(error) => {
+            let error = format!("cannot create the host path {}: {error}", path.display());
+            return Err(with_remedy(error, format_args!("on the cell, run mkdir -p {}", quoted(path))));
+        }
+    }
+    open(path, false, hand_over)
+}
+
+/// Warns if `user` cannot use the mount `staged` of `path`. It is no error, because the program may only read it.
+pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool) {
+    if TIME_ZONE_PATHS.iter().any(|zone| path.starts_with(zone)) {
+        return;
+    }
+    let (flag, verb, rights) = if read_only { ("-r", "read", "rX") } else { ("-w", "write to", "rwX") };
+    let is_denied = || {
+        let status = tools::command("test")
+            .and_then(|mut test| test.arg(flag).arg(staged).uid(user.0).gid(user.1).status());
+        status.is_ok_and(|status| !status.success())
+    };
+    let (shown, is_foreign) =
+        (quoted(path), fs::metadata(staged).is_ok_and(|found| [0, UNMAPPED].contains(&found.uid())));
+    if !read_only && statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+        report(format_args!(
+            "warning: the host path {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
+        ));
+    } else if is_foreign && is_denied() {
+        let (uid, chown) = (on_machine("uid", user.0), chown_command(path, user));
+        report(format_args!(
+            "warning: the host path {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
+             cell, share it with `setfacl -R -m u:{uid}:{rights},d:u:{uid}:{rights} {shown}`, or hand it over with `{chown}`"
+        ));
+    }
+}
+
+/// Adds the remedy to an error in a volume whose files came from elsewhere.
+pub(super) fn explain(error: io::Error, volume: &Path, user: (u32, u32)) -> io::Error {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return error;
+    }
+    let error = format!("{error}; its directory exists already, with an owner outside the container");
+    with_remedy(error, format_args!("on the cell, run {}", chown_command(volume, user)))
+}
+
+fn chown_command(path: &Path, (uid, gid): (u32, u32)) -> String {
+    format!("chown -R {}:{} {}", on_machine("uid", uid), on_machine("gid", gid), quoted(path))
+}
+
+/// Translates an id of this namespace; see user_namespaces(7).
+fn on_machine(kind: &str, id: u32) -> u32 {
+    let map = fs::read_to_string(format!("/proc/self/{kind}_map")).unwrap_or_default();
+    let numbers: Vec<u32> = map.split_whitespace().flat_map(str::parse).collect();
+    let range =
+        numbers.as_chunks().0.iter().find(|[inside, _, count]| (*inside..inside + count).contains(&id));
+    range.map_or(id, |[inside, outside, _]| id - inside + outside)
+}
+
+/// For a shell.
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
+}

@@ -1,0 +1,258 @@
+//! Puts the sources of a container's mounts into the bundle: volumes, host paths, devices and files.
+
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::unix::fs::{PermissionsExt, chown},
+    path::{Path, PathBuf},
+};
+
+use capstan_types::PathOptions;
+use rustix::{fs::OFlags, mount::mount_bind_recursive};
+
+use super::{
+    INIT, Plan, access,
+    mounts::{BUNDLE, ROOT, open_in_root},
+};
+use crate::{
+    channel::path_of,
+    enter::Identity,
+    failure::Context,
+    network,
+    request::{Bind, BindSource, FileContent, Launch},
+    tools,
+    userns::CONTAINER_ROOT,
+    volume::{self, Seed},
+};
+
+/// A file or directory of the bundle, and its place in the container.
+pub(super) struct Staged {
+    pub(super) source: PathBuf,
+    pub(super) path: String,
+    pub(super) read_only: bool,
+}
+
+struct Bundle<'a> {
+    launch: &'a Launch,
+    staged: Vec<Staged>,
+    /// The default owner of further files.
+    owner: (u32, u32),
+    /// The paths of read-only directories in memory, and their sources.
+    trees: Vec<(&'a str, PathBuf)>,
+}
+
+/// Fills the volumes, and stages all sources. Of two with the same path, the later one counts.
+pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<Staged>> {
+    let launch = &plan.launch;
+    let mut bundle =
+        Bundle { launch, staged: Vec::new(), owner: (CONTAINER_ROOT, CONTAINER_ROOT), trees: Vec::new() };
+    for (path, text) in network::files(launch) {
+        bundle.write(path, text.as_bytes(), 0o644, launch.container.read_only)?;
+    }
+    if launch.idle || launch.container.init {
+        bundle.bind(&tools::find("catatonit")?, INIT, true)?;
+    }
+    if launch.extras.like_docker {
+        // Entrypoints test for it.
+        bundle.write("/.dockerenv", b"", 0o755, launch.container.read_only)?;
+    }
+    bundle.owner = (user.uid + CONTAINER_ROOT, user.gid + CONTAINER_ROOT);
+    for path in launch.tmpfs_paths().filter(|path| launch.options(path).mount == "ro") {
+        bundle.tree(path).cannot(format_args!("create the directory {path}"))?;
+    }
+    for mount in &launch.mounts {
+        bundle.mount(mount)?;
+    }
+    for (path, device) in &launch.extras.devices {
+        let staged = bundle.bind(Path::new(device), path, false)?;
+        access::warn(&staged, Path::new(device), bundle.owner, false);
+    }
+    for file in launch.files.iter().filter(|file| launch.volume_of(file).is_none()) {
+        let mount = launch.options(&file.path).mount;
+        let read_only = if mount.is_empty() { launch.container.read_only } else { mount == "ro" };
+        bundle
+            .write(&file.path, &file.content()?, file.mode, read_only)
+            .cannot(format_args!("create {}", file.path))?;
+    }
+    for file in &plan.copies {
+        let moved =
+            launch.extras.paths.iter().filter(|(_, it)| file.path.rsplit('/').next() == Some(&it.secret));
+        let usual = moved.clone().next().is_none().then_some(&file.path);
+        for path in moved.map(|(path, _)| path).chain(usual) {
+            bundle.write(path, &file.content()?, file.mode, true)?;
+        }
+    }
+    bundle.create_mount_points();
+    Ok(bundle.staged)
+}
+
+impl Launch {
+    fn options(&self, path: &str) -> PathOptions {
+        self.extras.paths.get(path).cloned().unwrap_or_default()
+    }
+
+    fn tmpfs_paths(&self) -> impl Iterator<Item = &str> {
+        self.container.tmpfs.iter().filter_map(|tmpfs| tmpfs.split(':').next())
+    }
+
+    /// The deepest mount at or above a path, and the rest of the path.
+    fn holder<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
+        let tops = self.mounts.iter().map(|mount| &*mount.path).chain(self.tmpfs_paths());
+        tops.filter_map(|top| Some((top, path.strip_prefix(top).ok()?)))
+            .min_by_key(|(_, rest)| rest.as_os_str().len())
+    }
+
+    /// The mount of the volume that a file is copied into, and the path below it.
+    fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
+        let is_volume =
+            |top| self.mounts.iter().any(|it| it.path == top && matches!(it.source, BindSource::Volume(_)));
+        self.holder(file.path.as_ref())
+            .filter(|(top, _)| is_volume(*top) && self.options(&file.path).mount.is_empty())
+    }
+
+    /// The directories to create in the mount at `top`: their paths, and the parts below it.
+    fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
+        let all = self.extras.paths.iter().filter(|(_, options)| options.directory);
+        all.filter_map(move |(path, _)| {
+            Some((&**path, self.holder(path.as_ref()).filter(|it| it.0 == top)?.1))
+        })
+    }
+}
+
+impl<'a> Bundle<'a> {
+    fn mount(&mut self, mount: &Bind) -> io::Result<()> {
+        let Bind { source, path, read_only } = mount;
+        match source {
+            BindSource::Volume(dir) => {
+                self.volume(dir, mount).cannot(format_args!("prepare the volume at {path}"))?
+            }
+            BindSource::Host(host) => {
+                let creates = self.launch.options(path).directory;
+                let opened = access::open(host, creates, &|new| self.hand_over(new, path, 0o755))?;
+                let staged = self.bind(&path_of(&opened), path, *read_only)?;
+                access::warn(&staged, host, self.owner, *read_only);
+            }
+            BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
+            BindSource::CopyOf(_) => {}
+        }
+        Ok(())
+    }
+
+    fn volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
+        let (launch, options) = (self.launch, self.launch.options(&mount.path));
+        let subpath = Path::new(&options.subpath);
+        let in_image = open_in_root(&File::open(ROOT)?, &mount.path, OFlags::PATH)?;
+        let in_image = in_image.map(|dir| fs::read_link(path_of(&dir))).transpose()?;
+        let seed = Seed {
+            source: in_image.as_deref().filter(|source| source.is_dir() && options.uid.is_none()),
+            user: self.owner_of(&options),
+            read_only: mount.read_only,
+            options: &options,
+        };
+        let mut of_top = PathOptions::default();
+        of_top.nocopy = options.nocopy;
+        let top =
+            if options.subpath.is_empty() { seed } else { Seed { source: None, options: &of_top, ..seed } };
+        let files = Vec::from_iter(launch.files.iter().filter_map(|file| {
+            let (_, rest) = launch.volume_of(file).filter(|(top, _)| *top == mount.path)?;
+            let path: PathBuf = subpath.join(rest).components().collect();
+            Some(FileContent { path: path.to_string_lossy().into_owned(), ..file.clone() })
+        }));
+        let fill = || {
+            top.apply(dir, dir)?;
+            for (path, rest) in launch.directories(&mount.path) {
+                volume::open_below(
+                    dir,
+                    &subpath.join(rest),
+                    launch.options(path).permissions().unwrap_or(0o755),
+                )?;
+            }
+            volume::copy_files(dir, &files)?;
+            volume::open_below(dir, subpath, 0o755)
+        };
+        let opened = fill().map_err(|error| access::explain(error, dir, self.owner))?;
+        let staged = self.bind(&path_of(&opened), &mount.path, mount.read_only)?;
+        if !options.subpath.is_empty() && staged.is_dir() {
+            seed.apply(dir, &staged)?;
+        } else if staged.is_file() && options.uid.is_some() {
+            chown(&staged, Some(seed.user.0), Some(seed.user.1))?;
+        }
+        access::warn(&staged, dir, self.owner, mount.read_only);
+        Ok(())
+    }
+
+    /// Stages a read-only directory. [`Self::write`] adds its files.
+    fn tree(&mut self, top: &'a str) -> io::Result<()> {
+        let source = self.add(top, true);
+        for (path, rest) in [(top, Path::new(""))].into_iter().chain(self.launch.directories(top)) {
+            fs::create_dir_all(source.join(rest))?;
+            self.hand_over(&source.join(rest), path, 0o755)?;
+        }
+        self.trees.push((top, source));
+        Ok(())
+    }
+
+    /// The place of a path in a read-only directory.
+    fn in_tree(&self, path: &str) -> Option<(&Path, PathBuf)> {
+        let path = Path::new(path);
+        let (top, rest) = self.launch.holder(path.parent()?)?;
+        let (_, source) = self.trees.iter().find(|(tree, _)| *tree == top)?;
+        Some((source, rest.join(path.file_name()?)))
+    }
+
+    /// crun cannot create them in a read-only mount. If this fails too, it reports the path.
+    fn create_mount_points(&self) {
+        let staged = self.staged.iter().map(|staged| (&*staged.path, staged.source.is_dir()));
+        for (path, is_dir) in staged.chain(self.launch.tmpfs_paths().map(|path| (path, true))) {
+            let Some((top, _)) = Path::new(path).parent().and_then(|parent| self.launch.holder(parent))
+            else {
+                continue;
+            };
+            let is_host = self
+                .launch
+                .mounts
+                .iter()
+                .any(|it| it.path == top && matches!(it.source, BindSource::Host(_)));
+            if let Some(outer) = self.staged.iter().find(|outer| outer.path == top && !is_host)
+                && let Ok(rest) = Path::new(path).strip_prefix(top)
+            {
+                let _ = volume::create_mount_point(&outer.source, rest, is_dir);
+            }
+        }
+    }
+
+    fn add(&mut self, path: &str, read_only: bool) -> PathBuf {
+        let source = Path::new(BUNDLE).join(format!("m{}", self.staged.len()));
+        self.staged.push(Staged { source: source.clone(), path: path.to_owned(), read_only });
+        source
+    }
+
+    fn write(&mut self, path: &str, content: &[u8], mode: u32, read_only: bool) -> io::Result<()> {
+        let file = match self.in_tree(path).filter(|_| self.launch.options(path).mount != "rw") {
+            Some((tree, rest)) => volume::create_mount_point(tree, &rest, false).map(|()| tree.join(rest))?,
+            None => self.add(path, read_only),
+        };
+        fs::write(&file, content)?;
+        self.hand_over(&file, path, mode)
+    }
+
+    fn owner_of(&self, options: &PathOptions) -> (u32, u32) {
+        let id = |id: Option<u16>, default| id.map_or(default, |id| u32::from(id) + CONTAINER_ROOT);
+        (id(options.uid, self.owner.0), id(options.gid, self.owner.1))
+    }
+
+    /// Gives a new file the owner and the mode of its path in the container.
+    fn hand_over(&self, file: &Path, path: &str, default_mode: u32) -> io::Result<()> {
+        let options = self.launch.options(path);
+        let (uid, gid) = self.owner_of(&options);
+        chown(file, Some(uid), Some(gid))?;
+        fs::set_permissions(file, Permissions::from_mode(options.permissions().unwrap_or(default_mode)))
+    }
+
+    fn bind(&mut self, source: &Path, path: &str, read_only: bool) -> io::Result<PathBuf> {
+        let at = self.add(path, read_only);
+        if source.is_dir() { fs::create_dir(&at) } else { fs::write(&at, "") }?;
+        mount_bind_recursive(source, &at).cannot(format_args!("mount {} at {path}", source.display()))?;
+        Ok(at)
+    }
+}

@@ -1,0 +1,152 @@
+//! Checks the fields of [`Extras`].
+
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
+
+use capstan_types::{Extras, PathOptions};
+
+use super::{
+    faults::{Faults, shown},
+    sandbox::{MOUNTS_MAX, Sent, is_host_name, is_image},
+};
+
+/// The most entries of `networks`.
+pub const FURTHER_NETWORKS_MAX: usize = 15;
+/// The most entries of `paths`, and of `extra_hosts`.
+pub const PATHS_MAX: usize = 2_048;
+/// The beginnings of the sysctls that belong to a namespace, as in runc.
+const NAMESPACED: [&str; 6] =
+    ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm", "kernel.domainname"];
+
+impl Faults {
+    pub(super) fn extras(&mut self, extras: &Extras, sent: &Sent<'_>) {
+        if !extras.is_empty() && !is_image(sent.rootfs) {
+            for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
+                self.must(false, field, "left out without an image", "set");
+            }
+            return;
+        }
+        self.networks(extras, sent);
+        let kept = extras.image_volumes.as_deref().unwrap_or_default();
+        for (place, path) in self.entries("image_volumes", kept, MOUNTS_MAX) {
+            self.path(&place, path, true);
+        }
+        for (_, (path, options)) in self.entries("paths", &Vec::from_iter(&extras.paths), PATHS_MAX) {
+            self.path("a key of paths", path, true);
+            self.path_options(path, options, extras, sent);
+        }
+        for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
+            let is_own = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
+            let form = "a parameter of the container's namespaces such as net.core.somaxconn";
+            self.must(is_own, "a key of sysctls", form, shown(name));
+            self.must(
+                !value.is_empty() && !value.contains(['\0', '\n']),
+                "a value of sysctls",
+                "one line",
+                shown(value),
+            );
+        }
+        if extras.cpu_millis != 0 {
+            // The shortest quota of Linux is a hundredth of its period.
+            self.number("cpu_millis", extras.cpu_millis, 10..=10_000_000);
+        }
+        for (_, (path, device)) in self.entries("devices", &Vec::from_iter(&extras.devices), MOUNTS_MAX) {
+            self.path("a key of devices", path, true);
+            self.path("a value of devices", device, true);
+        }
+        for (field, words) in [("group_add", &extras.group_add), ("dns_options", &extras.dns_options)] {
+            for (place, word) in self.entries(field, words, MOUNTS_MAX) {
+                let is_word = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic());
+                self.must(is_word, &place, "one word", shown(word));
+            }
+        }
+    }
+
+    fn networks(&mut self, extras: &Extras, sent: &Sent<'_>) {
+        let Extras { networks, extra_hosts, dns, dns_search, endpoint_mode: mode, .. } = extras;
+        for (field, is_set) in [("networks", !networks.is_empty()), ("endpoint_mode", !mode.is_empty())] {
+            self.must(!is_set || sent.network.is_some(), field, "left out without network", "set");
+        }
+        let mut joined = BTreeSet::from_iter(sent.network.map(|network| &network.name));
+        for (place, network) in self.entries("networks", networks, FURTHER_NETWORKS_MAX) {
+            self.network(&place, network);
+            self.must(
+                joined.insert(&network.name),
+                &place,
+                "a further network",
+                format!("{} again", shown(&network.name)),
+            );
+        }
+        self.must(matches!(&**mode, "" | "vip" | "dnsrr"), "endpoint_mode", "vip or dnsrr", shown(mode));
+        let is_name = |name: &str| is_host_name(name.strip_suffix('.').unwrap_or(name));
+        for (_, (name, addresses)) in self.entries("extra_hosts", &Vec::from_iter(extra_hosts), PATHS_MAX) {
+            self.must(is_name(name), "a key of extra_hosts", "a host name such as db", shown(name));
+            let (field, form) = ("a value of extra_hosts", "a list of IP addresses or host-gateway");
+            self.must(!addresses.is_empty(), field, form, "empty");
+            for (_, address) in self.entries(field, addresses, MOUNTS_MAX) {
+                self.must(
+                    address == "host-gateway" || address.parse::<IpAddr>().is_ok(),
+                    field,
+                    form,
+                    shown(address),
+                );
+            }
+        }
+        self.entries("dns", dns, MOUNTS_MAX);
+        for (place, domain) in self.entries("dns_search", dns_search, MOUNTS_MAX) {
+            self.must(
+                domain == "." || is_name(domain),
+                &place,
+                "a domain such as example.org",
+                shown(domain),
+            );
+        }
+    }
+
+    /// Refuses options that would have no effect at their path.
+    fn path_options(&mut self, path: &str, options: &PathOptions, extras: &Extras, sent: &Sent<'_>) {
+        let PathOptions { subpath, nocopy, mount, directory, secret, mode, uid, gid, .. } = options;
+        let tmpfs =
+            || sent.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
+        let is_volume =
+            sent.volumes.iter().any(|it| it.path.trim_end_matches('/') == path && !it.name.is_empty());
+        let is_file = sent.files.iter().any(|file| file.path == path);
+        let is_mounted =
+            is_file && mount == "rw" || mount == "ro" && (is_file || tmpfs().any(|it| it == path));
+        let is_below = |top: &str| Path::new(path).starts_with(top);
+        let has_parent =
+            sent.volumes.iter().any(|it| it.path == path || it.host.is_empty() && is_below(&it.path))
+                || tmpfs()
+                    .any(|top| is_below(top) && extras.paths.get(top).is_some_and(|it| it.mount == "ro"));
+        let has_mode = is_volume || *directory || !secret.is_empty() || is_mounted && !is_file;
+        let is_plain =
+            subpath.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
+        let rules = [
+            (
+                "subpath",
+                subpath.is_empty() || is_volume && is_plain,
+                "a named volume there, and a relative path without . and ..",
+            ),
+            ("nocopy", !nocopy || is_volume, "a named volume there"),
+            ("mount", mount.is_empty() || is_mounted, "ro or rw for a file there, or ro for a tmpfs"),
+            (
+                "directory",
+                !directory || has_parent,
+                "a host path there, or a volume or a read-only tmpfs above",
+            ),
+            ("secret", secret.is_empty() || sent.secret_files.contains_key(secret), "a key of secret_files"),
+            (
+                "mode",
+                mode.is_empty() || has_mode && options.permissions().is_some(),
+                "an octal number, for a secret, a directory or a volume",
+            ),
+            (
+                "uid or gid",
+                uid.or(*gid).is_none() || has_mode || is_file,
+                "a file, a secret, a directory or a volume there",
+            ),
+        ];
+        for (field, _, needed) in rules.into_iter().filter(|(_, holds, _)| !holds) {
+            self.messages.push(format!("{field} of {} in paths needs {needed}", shown(path)));
+        }
+    }
+}
