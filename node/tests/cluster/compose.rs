@@ -141,3 +141,93 @@ async fn up_continues_after_failures_changes_only_what_differs_and_down_keeps_th
     .await;
     cluster.end().await;
 }
+
+/// `one` is healthy only after `two` runs, which depends on it and crashes four times.
+const ENTANGLED: &str = r#"name: shop
+x-box: &box {image: "$IMAGE", init: true, deploy: {update_config: {monitor: 1s}}}
+services:
+  one:
+    <<: *box
+    command: sleep 1000
+    volumes: [data:/data]
+    healthcheck: {test: "test -f /data/two", interval: 1s}
+  two:
+    <<: *box
+    command: [sh, -c, "echo -n x >>/data/tries; grep -q xxxxx /data/tries && touch /data/two && sleep 1000"]
+    volumes: [data:/data]
+    depends_on: [one]
+  many: {<<: *box, command: sleep 1000, scale: 2}
+  import: {<<: *box, profiles: [tools], restart: "no", command: [sh, -c, "echo row >>/data/rows; exit 1"], volumes: [data:/data], deploy: {}}
+volumes: {data: }
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_of_docker_work_on_single_services() {
+    if !allow_containers() {
+        return;
+    }
+    let registry = Registry::start();
+    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
+    fs::create_dir_all(&dir).unwrap();
+    fs::write(dir.join("compose.yaml"), ENTANGLED).unwrap();
+    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let shop = Project { dir, user, client, variables: [("IMAGE", image.clone())].into() };
+
+    assert_eq!(shop.run("config --services").await.out, "many\none\ntwo\n");
+    shop.ends("up none", 1, &["shop has no service none"]).await;
+    shop.ends("up -d --wait two", 0, &["one: its health check "]).await;
+    assert_eq!(Vec::from_iter(shop.instances().await.into_keys()), ["shop-one", "shop-two"]);
+    shop.ends("up import", 1, &["Exited with status 1"]).await;
+    assert_eq!(shop.run("exec -T -w /data one cat rows").await.out, "row\n");
+    shop.ends("exec -e A=b one env", 0, &["A=b\n"]).await;
+
+    assert_eq!(shop.run("run --rm -w /data two ls -p two").await.out, "two\n");
+    shop.ends("run --no-deps -e CODE=7 two sh -c exit\t$CODE", 7, &[]).await;
+    assert_eq!(shop.client.desired_lrps(Some("shop")).await.unwrap().len(), 3, "run leaves nothing");
+
+    shop.ends("up", 0, &["2 healthy"]).await;
+    let first = shop.instances().await;
+    shop.ends("stop many", 0, &["stopped"]).await;
+    shop.ends("exec many true", 1, &["many is not running"]).await;
+    shop.ends("plan", 0, &["it would start again"]).await;
+    shop.ends("start many", 0, &["2 healthy"]).await;
+    shop.ends("restart two", 0, &[]).await;
+    let second = shop.instances().await;
+    assert_eq!(["shop-one", "shop-two"].map(|guid| first[guid] == second[guid]), [true, false]);
+
+    registry.tag("web", "app:1");
+    shop.ends("pull many", 0, &["many: "]).await;
+    assert_eq!(shop.instances().await, second);
+    shop.ends("plan", 0, &["shop-many: version 2 would replace", "shop-one: no change"]).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn up_leaves_a_service_of_the_previous_release_until_it_is_recreated() {
+    if !allow_containers() {
+        return;
+    }
+    let registry = Registry::start();
+    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let (dir, image) = (cluster.directory.path().join("project"), registry.tag("busybox", "app:1"));
+    fs::create_dir_all(&dir).unwrap();
+    let file = "name: shop\nservices: {db: {image: $IMAGE, command: sleep 1000, init: true, restart: 'no'}}";
+    fs::write(dir.join("compose.yaml"), file).unwrap();
+    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let manifest = json!({
+        "name": "shop-db", "domain": "shop", "image": image, "restart": "on-failure",
+        "annotation": r#"{"compose_service":"db"}"#, "network": {"name": "shop", "names": ["db"]},
+        "container": {"args": ["sleep", "1000"], "init": true}, "update": {"healthy_for": "0s"},
+    });
+    fs::write(dir.join("db.json"), manifest.to_string()).unwrap();
+    user.done(&["lrp", "apply", dir.join("db.json").to_str().unwrap()]).await;
+    let shop = Project { dir, user, client, variables: [("IMAGE", image)].into() };
+
+    let first = shop.instances().await;
+    shop.ends("up", 0, &["still as 0.3.0 deployed them: db.", "--force-recreate"]).await;
+    assert_eq!(shop.instances().await, first);
+    shop.ends("up --force-recreate", 0, &[]).await;
+    assert_eq!(shop.client.desired_lrp("shop-db").await.unwrap().extras.max_restarts, Some(0));
+    cluster.end().await;
+}

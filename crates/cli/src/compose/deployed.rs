@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
     Client,
-    receptor::{DesiredLrpCreate, Task, TaskState},
+    receptor::{DesiredLrp, DesiredLrpCreate, DesiredLrpUpdate, Task, TaskState},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 
 /// The annotation of a service. It is stored, so its fields never change their meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,13 +22,28 @@ pub(super) struct Marker {
     /// The tasks that have succeeded for it, by service. The cluster forgets a task soon after its end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) tasks: BTreeMap<String, TaskVersion>,
+    /// Those of `depends_on` that must be healthy before it starts.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) healthy: BTreeSet<String>,
+    /// The number of its instances before `stop`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stopped: Option<i64>,
+    /// The images with digests that `pull` has found for the next `up`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) pulled: BTreeSet<String>,
+    /// Whether the project keeps the one network that 0.3.0 gave it, although its file has several.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) one_network: bool,
+    /// Whether it belongs to a `run`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) one_off: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TaskVersion {
     /// With the digest.
     pub(super) rootfs: String,
-    /// Of the manifest.
+    /// Of the manifest; empty if the task must run again.
     pub(super) sha256: String,
 }
 
@@ -36,9 +51,25 @@ pub(super) struct TaskVersion {
 pub(super) struct DeployedLrp {
     pub(super) marker: Marker,
     pub(super) lrp: DesiredLrpCreate,
+    /// Whether it has a manifest of 0.3.0.
+    pub(super) is_classic: bool,
+}
+
+impl DeployedLrp {
+    /// Stores the marker, which restarts nothing, and a new number of instances.
+    pub(super) async fn store(&self, client: &Client, instances: Option<i64>) -> Result<(), Failure> {
+        let update = DesiredLrpUpdate { instances, annotation: Some(self.marker.annotation()), routes: None };
+        Ok(client.update_lrp(&self.lrp.process_guid, &update).await?)
+    }
 }
 
 impl Marker {
+    /// Makes these tasks due, and returns whether it has one of them.
+    pub(super) fn forget(&mut self, is_stale: impl Fn(&String) -> bool) -> bool {
+        self.tasks.iter_mut().filter(|(name, _)| is_stale(name)).for_each(|(_, task)| task.sha256.clear());
+        self.tasks.keys().any(is_stale)
+    }
+
     fn of(annotation: &str) -> Option<Self> {
         serde_json::from_str(annotation).ok()
     }
@@ -49,8 +80,37 @@ impl Marker {
 }
 
 pub(super) async fn lrps(client: &Client, project: &str) -> Result<Vec<DeployedLrp>, Failure> {
-    let all = client.desired_lrps(Some(project)).await?.into_iter().map(|desired| desired.manifest);
-    Ok(all.filter_map(|lrp| Some(DeployedLrp { marker: Marker::of(&lrp.annotation)?, lrp })).collect())
+    let deployed = |DesiredLrp { manifest: lrp, extras, .. }| {
+        Some(DeployedLrp { marker: Marker::of(&lrp.annotation)?, lrp, is_classic: extras.is_empty() })
+    };
+    Ok(client.desired_lrps(Some(project)).await?.into_iter().filter_map(deployed).collect())
+}
+
+/// The LRPs of these services, or of all.
+pub(super) async fn named(
+    client: &Client,
+    project: &str,
+    names: &[String],
+) -> Result<Vec<DeployedLrp>, Failure> {
+    let mut all = lrps(client, project).await?;
+    all.retain(|lrp| names.contains(&lrp.marker.service) || (names.is_empty() && !lrp.marker.one_off));
+    match names.iter().find(|name| all.iter().all(|lrp| lrp.marker.service != **name)) {
+        Some(name) => Err(Failure::new(
+            Exit::Refused,
+            format!("{project} runs no service {name}"),
+            format!("capstan compose -p {project} ps"),
+        )),
+        None => Ok(all),
+    }
+}
+
+/// Takes the LRPs that none of the others depends on.
+pub(super) fn next_to_stop(lrps: &mut Vec<DeployedLrp>) -> Vec<DeployedLrp> {
+    let needed: BTreeSet<String> = lrps.iter().flat_map(|lrp| lrp.marker.depends_on.clone()).collect();
+    let is_free = |lrp: &DeployedLrp| !needed.contains(&lrp.marker.service);
+    // Markers of different runs of `up` can form a cycle.
+    let is_cycle = !lrps.iter().any(is_free);
+    lrps.extract_if(.., |lrp| is_cycle || is_free(lrp)).collect()
 }
 
 /// The tasks, each with the name of its service.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{CallError, Client, ReadOptions};
+use capstan_model::volumes::instance;
 use serde_json::json;
 
 use super::{
@@ -23,6 +24,9 @@ pub(super) struct Down {
     /// Also delete the volumes of the file with all their data, except external ones
     #[arg(short, long)]
     volumes: bool,
+    /// Accepted as in Docker; down always removes all services
+    #[arg(long = "remove-orphans")]
+    _remove_orphans: bool,
     #[command(flatten)]
     consent: Consent,
     /// Time limit for the stop of each service
@@ -93,9 +97,14 @@ async fn confirmed_volumes(
     own: &BTreeSet<String>,
     console: &mut Console,
 ) -> Result<Vec<String>, Failure> {
-    let declared = super::read_project(selection, console)?.volumes;
+    let project = super::read_project(selection, false, console)?;
+    let is_own =
+        |guid: &str| own.contains(guid) || project.services.iter().any(|service| service.guid() == guid);
     let mut volumes = client.volumes().await?;
-    volumes.retain(|volume| declared.get(&volume.name).is_some_and(|declared| !declared.is_external));
+    volumes.retain(|volume| match project.volumes.get(&volume.name) {
+        Some(declared) => !declared.is_external,
+        None => instance::owner(&volume.name).is_some_and(|owner| is_own(owner.guid.as_str())),
+    });
     for volume in &volumes {
         if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !own.contains(*user)) {
             let text = format!("the volume {} is also used by {other}", volume.name);
@@ -138,15 +147,9 @@ pub(super) async fn remove(
         if lrps.is_empty() {
             return Ok(());
         }
-        let needed: BTreeSet<String> = lrps.iter().flat_map(|lrp| lrp.marker.depends_on.clone()).collect();
-        let is_free = |lrp: &DeployedLrp| !needed.contains(&lrp.marker.service);
-        // Markers of different runs of `up` can form a cycle.
-        let is_cycle = !lrps.iter().any(is_free);
-        let (wave, rest): (Vec<_>, Vec<_>) = lrps.into_iter().partition(|lrp| is_cycle || is_free(lrp));
-        for deployed in wave {
+        for deployed in deployed::next_to_stop(&mut lrps) {
             unless_gone(client.remove_lrp(&deployed.lrp.process_guid).await)?;
         }
-        lrps = rest;
     }
 }
 

@@ -1,6 +1,11 @@
 //! Notes and errors about the keys of compose files. A command collects all of them before it reports any.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    fmt,
+    sync::Arc,
+};
 
 use crate::{
     console::{Console, Shade},
@@ -32,7 +37,11 @@ pub(super) type Checked<T = ()> = Result<T, Finding>;
 /// Notes come first, and both kinds are in the order of their lines. A key has at most one error, because
 /// further ones would only follow from the first.
 #[derive(Debug, Default)]
-pub(super) struct Findings(RefCell<BTreeMap<(bool, Origin, String), Finding>>);
+pub(super) struct Findings {
+    all: RefCell<BTreeMap<(bool, Origin, String), Finding>>,
+    /// Counts repeated errors too.
+    pub(super) errors: Cell<usize>,
+}
 
 impl Origin {
     pub(super) fn of_file(file: &str, line: u64) -> Self {
@@ -61,7 +70,8 @@ impl Findings {
     pub(super) fn add(&self, finding: Finding) {
         let is_error = finding.next.is_some();
         let text = if is_error { String::new() } else { finding.text.clone() };
-        self.0.borrow_mut().entry((is_error, finding.at.clone(), text)).or_insert(finding);
+        self.errors.set(self.errors.get() + usize::from(is_error));
+        self.all.borrow_mut().entry((is_error, finding.at.clone(), text)).or_insert(finding);
     }
 
     /// Returns the value, or records why there is none.
@@ -70,7 +80,7 @@ impl Findings {
     }
 
     pub(super) fn has_errors(&self) -> bool {
-        self.0.borrow().values().any(|finding| finding.next.is_some())
+        self.errors.get() > 0
     }
 
     /// The lines of the report. `paint` colours their first words.
@@ -82,7 +92,7 @@ impl Findings {
                 format!("{} {}", paint(Shade::Strong, "next:"), escape::line(next)),
             ],
         };
-        self.0.into_inner().into_values().flat_map(lines).collect()
+        self.all.into_inner().into_values().flat_map(lines).collect()
     }
 
     /// Prints all findings, and fails if one is an error.

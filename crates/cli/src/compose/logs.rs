@@ -26,7 +26,7 @@ pub(super) struct Logs {
     #[arg(short, long)]
     follow: bool,
     /// Maximum number of lines of each instance, counted from the end
-    #[arg(long, value_name = "LINES")]
+    #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<u64>,
     /// Compose file; before logs, -f names one too
     // It replaces the global flag of this id, whose short form means `--follow` here. `Selection` gets its values.
@@ -116,7 +116,7 @@ impl Writer {
 
 async fn writers(client: &Client, project: &str, wanted: &[String]) -> Result<Vec<Writer>, Failure> {
     let mut writers = Vec::new();
-    for deployed::DeployedLrp { marker, lrp } in deployed::lrps(client, project).await? {
+    for deployed::DeployedLrp { marker, lrp, .. } in deployed::lrps(client, project).await? {
         let has_several = lrp.instances != 1;
         writers.push(Writer { service: marker.service, guid: lrp.process_guid, is_task: false, has_several });
     }

@@ -1,9 +1,12 @@
 //! `capstan compose`: runs the services of a compose file (compose-spec.io) as LRPs and tasks.
 //!
 //! `load` merges the files, `convert` makes manifests of them, `place` chooses cells, `plan` compares the
-//! result with the cluster, and only `up` and `down` change anything. The cluster stores no project: a project
+//! result with the cluster, and `starter` executes that for `up`. The cluster stores no project: a project
 //! is a domain, and `deployed` keeps what later commands need in the annotations of its LRPs.
 
+mod classic;
+mod config;
+mod control;
 mod convert;
 mod deployed;
 mod down;
@@ -11,12 +14,16 @@ mod due;
 mod finding;
 mod load;
 mod logs;
+mod one_off;
 mod place;
 mod plan;
+mod planner;
 mod ps;
+mod starter;
 #[cfg(test)]
 mod tests;
 mod up;
+mod watch;
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +65,27 @@ enum ComposeCommand {
     #[command(after_help = crate::EXIT_CODES)]
     Down(down::Down),
     /// List the services with their states and addresses
-    Ps,
+    Ps {
+        /// Accepted as in Docker; the list always has stopped services
+        #[arg(short = 'a', long = "all")]
+        _all: bool,
+    },
+    /// Run a command in a new container of a service
+    #[command(after_help = crate::exec::EXIT_CODES)]
+    Run(one_off::RunOnce),
+    /// Run a command in a running container of a service
+    #[command(after_help = crate::exec::EXIT_CODES)]
+    Exec(one_off::ExecInService),
+    /// Restart services with the manifests that they have
+    Restart(control::Targets),
+    /// Stop services, and keep their manifests and volumes
+    Stop(control::Targets),
+    /// Start the services that have stopped
+    Start(control::Targets),
+    /// Read the tags of the images again, for the next `up`
+    Pull(control::Pull),
+    /// Check the files, and print them as one; needs no cluster
+    Config(config::ShowConfig),
     /// Show the output of services
     Logs(logs::Logs),
     /// Print the manifests of the services; needs no cluster
@@ -79,13 +106,26 @@ pub(crate) async fn run(
     let selection = &compose.selection;
     match &compose.command {
         ComposeCommand::Up(args) => up::run(args, selection, options, console).await,
-        ComposeCommand::Plan(wishes) => plan::run(*wishes, selection, options, console).await,
+        ComposeCommand::Plan(wishes) => plan::run(wishes, selection, options, console).await,
         ComposeCommand::Down(args) => down::run(args, selection, options, console).await,
-        ComposeCommand::Ps => ps::run(&project_name(selection, console)?, options, console).await,
+        ComposeCommand::Run(args) => Box::pin(one_off::run(args, selection, options, console)).await,
+        ComposeCommand::Exec(args) => {
+            one_off::exec(args, &project_name(selection, console)?, options, console).await
+        }
+        ComposeCommand::Restart(args) | ComposeCommand::Start(args) => {
+            let restarts = matches!(compose.command, ComposeCommand::Restart(_));
+            control::start(args, restarts, &project_name(selection, console)?, options, console).await
+        }
+        ComposeCommand::Stop(args) => {
+            control::stop(args, &project_name(selection, console)?, options, console).await
+        }
+        ComposeCommand::Pull(args) => control::pull(args, selection, options, console).await,
+        ComposeCommand::Config(args) => config::run(args, selection, options.output, console),
+        ComposeCommand::Ps { .. } => ps::run(&project_name(selection, console)?, options, console).await,
         ComposeCommand::Logs(args) => {
             logs::run(args, &project_name(selection, console)?, options, console).await
         }
-        ComposeCommand::Convert => show(&read_project(selection, console)?, options.output, console),
+        ComposeCommand::Convert => show(&read_project(selection, false, console)?, options.output, console),
     }
 }
 
@@ -95,14 +135,22 @@ fn local_loader(findings: &Findings) -> Result<Loader<'_>, Failure> {
     Ok(Loader::new(&LocalDisk, findings, variables.collect(), &env::current_dir()?))
 }
 
-fn converted(mut loader: Loader<'_>, selection: &Selection) -> Project {
-    loader.load(selection).map(|document| convert::project(&loader, &document)).unwrap_or_default()
+fn converted(mut loader: Loader<'_>, selection: &Selection, is_classic: bool) -> Project {
+    loader
+        .load(selection)
+        .map(|document| convert::project(&loader, &document, is_classic))
+        .unwrap_or_default()
+}
+
+/// The project as 0.3.0 converted it.
+fn classic_project(selection: &Selection) -> Result<Project, Failure> {
+    Ok(converted(local_loader(&Findings::default())?, selection, true))
 }
 
 /// Reports all findings, and fails if one is an error.
-fn read_project(selection: &Selection, console: &mut Console) -> Result<Project, Failure> {
+fn read_project(selection: &Selection, is_classic: bool, console: &mut Console) -> Result<Project, Failure> {
     let findings = Findings::default();
-    let project = converted(local_loader(&findings)?, selection);
+    let project = converted(local_loader(&findings)?, selection, is_classic);
     findings.report(console)?;
     Ok(project)
 }
@@ -144,8 +192,10 @@ fn as_yaml(project: &Project) -> String {
         project.volumes.keys().map(|name| format!("# capstan volume create {name} --cell {cell}\n"));
     let secrets = project.secrets.keys().map(|name| format!("# capstan secret put {name}\n"));
     let documents = project.services.iter().map(|service| match service.is_task {
-        true => format!("---\n# a task, for capstan task create\n{}", yaml::of_task(&service.task())),
-        false => format!("---\n{}", yaml::of_lrp(&service.manifest)),
+        true => {
+            format!("---\n# a task, for capstan task create\n{}", yaml::of_extended_task(&service.task()))
+        }
+        false => format!("---\n{}", yaml::of_extended_lrp(&service.manifest)),
     });
     volumes.chain(secrets).chain(documents).collect()
 }
@@ -155,6 +205,6 @@ fn as_yaml(project: &Project) -> String {
 pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<String>, Vec<String>) {
     let findings = Findings::default();
     let loader = Loader::new(files, &findings, Variables::new(), Path::new("/project"));
-    let project = converted(loader, &Selection::default());
+    let project = converted(loader, &Selection::default(), false);
     ((!findings.has_errors()).then(|| as_yaml(&project)), findings.into_lines(|_, word| word.to_owned()))
 }

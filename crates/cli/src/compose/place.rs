@@ -1,11 +1,11 @@
-//! Chooses the cells of a project's volumes, and of its single services with fixed ports.
+//! Chooses the cells of a project's volumes, and of its single services with fixed ports or data in host paths.
 //!
 //! Unless the file says otherwise they share one *home cell*, so that their address is stable. Nothing that
 //! exists ever moves.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
-use capstan_client::cluster::{CellState, CellStatus, VolumeEntry, VolumeState};
+use capstan_client::cluster::{CellState, CellStatus, ExplainedRecord, VolumeEntry, VolumeState};
 
 use super::{
     convert::{Pin, Project, Service},
@@ -20,6 +20,8 @@ pub(super) struct Survey {
     pub(super) cells: Vec<CellStatus>,
     pub(super) volumes: Vec<VolumeEntry>,
     pub(super) lrps: Vec<DeployedLrp>,
+    /// The instances of these LRPs, by guid.
+    pub(super) records: BTreeMap<String, Vec<ExplainedRecord>>,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +80,7 @@ impl Placement {
     }
 }
 
-/// Sets `cell` in the manifests of the services that only their fixed ports pin.
+/// Sets `cell` in the manifests of the services that only their fixed ports or host paths pin.
 pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings) -> Placement {
     let mut placement = existing_volumes(project, survey, findings);
     placement.follow_services(&project.services);
@@ -97,10 +99,26 @@ pub(super) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
             placement.add(name.clone(), home.clone());
         }
     }
+    let written = project.services.iter().flat_map(Service::host_paths).filter(|mount| !mount.read_only);
+    let written: Vec<String> = written.map(|mount| mount.host.clone()).collect();
+    let is_written = |path: &str| {
+        written.iter().any(|other| Path::new(path).starts_with(other) || Path::new(other).starts_with(path))
+    };
     for service in &mut project.services {
-        let is_single =
-            service.pin == Pin::Unset && !service.has_replicas() && service.volumes().next().is_none();
-        if is_single && !service.manifest.lrp.publish.is_empty() && service.manifest.lrp.selector.is_empty() {
+        let is_single = service.pin == Pin::Unset
+            && !service.has_replicas()
+            && service.volumes().next().is_none()
+            && service.manifest.lrp.selector.is_empty();
+        let has_data =
+            service.manifest.extras.like_docker && service.host_paths().any(|mount| is_written(&mount.host));
+        if is_single && has_data {
+            let present = survey.records.get(service.guid()).and_then(|all| all.first()?.cell_id.as_ref());
+            let had_data = survey.lrp(service.guid()).is_some_and(|old| {
+                old.lrp.volumes.iter().any(|mount| !mount.host.is_empty() && is_written(&mount.host))
+            });
+            service.manifest.lrp.cell =
+                survey.pin_of(service).or(present.filter(|_| had_data)).unwrap_or(&home).clone();
+        } else if is_single && !service.manifest.lrp.publish.is_empty() {
             service.manifest.lrp.cell = chosen.or_else(|| survey.pin_of(service)).unwrap_or(&home).clone();
         }
         let Some(cell) = placement.cell_of(service) else { continue };

@@ -3,56 +3,114 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
-    Client, Image, ReadOptions,
-    cluster::{LrpPlan, SecretEntry},
+    Client, ReadOptions,
+    cluster::{LrpPlan, SecretEntry, VolumeState},
 };
-use capstan_model::lrp::publish::Publish;
+use capstan_model::versions;
 use serde_json::json;
 
 use super::{
+    classic,
     convert::{Project, Service},
-    deployed::{self, DeployedLrp, Marker},
-    due,
+    deployed::{self, DeployedLrp},
+    due::{self, Activity, Decisions, Demand, ServiceAction, ServiceFacts},
     finding::Findings,
     load::Selection,
     place::{Placement, Survey, place},
+    planner::{Planner, digests},
+    watch::activity,
 };
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    lrp::apply::{check_room, show_plan},
+    lrp::apply::show_plan,
     options::{CallOptions, Output},
     text::escape,
 };
 
-#[derive(Debug, Clone, Copy, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Wishes {
+    /// Only these services, and those that they depend on
+    #[arg(value_name = "SERVICE")]
+    pub(super) services: Vec<String>,
+    /// Leave out the services that they depend on
+    #[arg(long)]
+    pub(super) no_deps: bool,
+    /// Restart the services even if nothing has changed
+    #[arg(long)]
+    pub(super) force_recreate: bool,
     /// Read the tags of the images again; without it, each service keeps its digest
     #[arg(long)]
-    pull: bool,
+    pub(super) pull: bool,
     /// Remove the services that are no longer in the file
     #[arg(long)]
     pub(super) remove_orphans: bool,
+    /// Number of instances of a service; may be repeated
+    #[arg(long, value_name = "SERVICE=N", value_parser = parse_scale)]
+    pub(super) scale: Vec<(String, u32)>,
+    /// Whether the named services only get their manifests, volumes and secrets, as for `run`.
+    #[arg(skip)]
+    pub(super) only_prepares: bool,
 }
 
 pub(super) struct ProjectPlan {
     /// With the final manifests.
     pub(super) project: Project,
     pub(super) placement: Placement,
-    /// The effect on each LRP, by service.
+    /// The effect of each manifest as an LRP, by service.
     pub(super) effects: BTreeMap<String, LrpPlan>,
-    /// The services whose tasks must run.
-    pub(super) due_tasks: BTreeSet<String>,
+    pub(super) decisions: Decisions,
+    pub(super) survey: Survey,
     /// The LRPs whose services are no longer in the file.
     pub(super) orphans: Vec<DeployedLrp>,
-    /// The deployed markers of the LRPs that keep their versions, by service.
-    unchanged: BTreeMap<String, Marker>,
+    facts: BTreeMap<String, ServiceFacts>,
+}
+
+fn parse_scale(text: &str) -> Result<(String, u32), &'static str> {
+    let parsed = text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
+    parsed.ok_or("write SERVICE=N, such as web=3")
+}
+
+impl Wishes {
+    fn demand(&self, name: &String) -> Demand {
+        match self.services.contains(name) {
+            is_named if self.force_recreate && (is_named || self.services.is_empty()) => Demand::Recreated,
+            true => Demand::Named,
+            false => Demand::Included,
+        }
+    }
+
+    /// Sets the numbers of instances, and returns the names of the services to plan.
+    fn select(&self, project: &mut Project) -> Result<BTreeSet<String>, Failure> {
+        for name in self.services.iter().chain(self.scale.iter().map(|(name, _)| name)) {
+            project.service(name)?;
+        }
+        let mut selected: BTreeSet<String> = self.services.iter().cloned().collect();
+        for service in project.services.iter_mut().rev() {
+            if self.services.is_empty() {
+                selected.insert(service.name.clone());
+            } else if !self.no_deps && selected.contains(&service.name) {
+                selected.extend(service.dependencies.iter().map(|on| on.service.clone()));
+            }
+            if let Some((name, count)) = self.scale.iter().rfind(|(name, _)| *name == service.name) {
+                if service.is_task {
+                    return Err(Failure::new(
+                        Exit::Refused,
+                        format!("{name} runs once"),
+                        "leave out --scale",
+                    ));
+                }
+                service.manifest.own.instances = Some((*count).into());
+            }
+        }
+        Ok(selected)
+    }
 }
 
 impl ProjectPlan {
-    /// Finds the due tasks for these revisions of the secrets. `up` repeats this after it has set them.
-    pub(super) fn find_due_tasks(&mut self, secrets: &[SecretEntry]) {
-        self.due_tasks = due::mark(&mut self.project.services, &self.unchanged, secrets);
+    /// Decides for these revisions of the secrets. `up` repeats this after it has set them.
+    pub(super) fn decide(&mut self, secrets: &[SecretEntry]) {
+        self.decisions = due::decide(&mut self.project.services, &self.facts, secrets);
         // The marker is no change that people have asked for.
         for service in &self.project.services {
             let Some(effect) = self.effects.get_mut(&service.name) else { continue };
@@ -61,23 +119,45 @@ impl ProjectPlan {
             }
         }
     }
+
+    pub(super) fn actions(&self) -> impl Iterator<Item = (&Service, &ServiceAction)> {
+        self.project
+            .services
+            .iter()
+            .filter_map(|service| Some((service, self.decisions.actions.get(&service.name)?)))
+    }
+
+    /// The LRPs whose containers `up` replaces.
+    pub(super) fn replaced(&self) -> Vec<DeployedLrp> {
+        let replaced = self.actions().filter(|(_, action)| **action != ServiceAction::Keep);
+        replaced.filter_map(|(service, _)| self.survey.lrp(service.guid()).cloned()).collect()
+    }
 }
 
 pub(super) async fn run(
-    wishes: Wishes,
+    wishes: &Wishes,
     selection: &Selection,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let plan = make(wishes, selection, &options.client()?, console).await?;
-    let ProjectPlan { project, placement, effects, due_tasks, orphans, .. } = &plan;
+    let client = options.client()?;
+    let plan = make(wishes, selection, &client, console).await?;
+    classic::warn_of_loss(&client, &plan.replaced(), console).await?;
+    let ProjectPlan { project, placement, effects, orphans, .. } = &plan;
     let secrets: Vec<_> =
         project.secrets.iter().filter_map(|(name, secret)| secret.value.as_ref().and(Some(name))).collect();
     let orphans: Vec<_> = orphans.iter().map(|orphan| &orphan.lrp.process_guid).collect();
     if options.output == Output::Json {
+        let (mut services, mut tasks, mut restarts) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        for (Service { name, is_task, .. }, action) in plan.actions() {
+            services.extend(effects.get_key_value(name).filter(|_| !is_task));
+            tasks.extend((*is_task && *action == ServiceAction::Renew).then_some(name));
+            restarts
+                .extend(matches!(action, ServiceAction::Start | ServiceAction::Restart(_)).then_some(name));
+        }
         return Ok(console.json(&json!({
             "project": project.name, "new_volumes": placement.new_volumes, "secrets": secrets,
-            "services": effects, "tasks": due_tasks, "orphans": orphans,
+            "services": services, "tasks": tasks, "restarts": restarts, "orphans": orphans,
         }))?);
     }
     for (volume, cell) in &placement.new_volumes {
@@ -87,26 +167,19 @@ pub(super) async fn run(
         let effect = "if it differs, up sets it, restarts its services, and runs their tasks again";
         console.line(format!("{secret}: a plan does not compare the value of a secret; {effect}"))?;
     }
-    let mut restarting = BTreeSet::new();
-    for service in &project.services {
-        match effects.get(&service.name) {
-            Some(effect) => {
-                show_plan(effect, console)?;
-                let cause =
-                    service.dependencies.iter().find(|on| on.restarts && restarting.contains(&on.service));
-                let stays = effect.replaces == Some(effect.version);
-                if let Some(cause) = cause.filter(|_| stays) {
-                    console.line(format!("  it would restart after {}", cause.service))?;
-                }
-                if cause.is_some() || !stays {
-                    restarting.insert(&service.name);
-                }
+    for (service, action) in plan.actions() {
+        let guid = service.guid();
+        if !service.is_task {
+            show_plan(&effects[&service.name], console)?;
+        }
+        match action {
+            ServiceAction::Keep if service.is_task => {
+                console.line(format!("{guid}: no change; the task has run"))?
             }
-            None if due_tasks.contains(&service.name) => {
-                console.line(format!("{}: the task would run", service.guid()))?;
-                restarting.insert(&service.name);
-            }
-            None => console.line(format!("{}: no change; the task has run", service.guid()))?,
+            ServiceAction::Renew if service.is_task => console.line(format!("{guid}: the task would run"))?,
+            ServiceAction::Restart(reason) => console.line(format!("  it would restart {reason}"))?,
+            ServiceAction::Start => console.line("  it would start again")?,
+            ServiceAction::Keep | ServiceAction::Renew => {}
         }
     }
     for orphan in orphans.into_iter().filter(|_| wishes.remove_orphans) {
@@ -117,49 +190,63 @@ pub(super) async fn run(
 
 /// Reports all findings about the files, and then all that only the cluster can find. Changes nothing.
 pub(super) async fn make(
-    wishes: Wishes,
+    wishes: &Wishes,
     selection: &Selection,
     client: &Client,
     console: &mut Console,
 ) -> Result<ProjectPlan, Failure> {
-    let mut project = super::read_project(selection, console)?;
-    let (cells, volumes, lrps) = (
-        client.cell_statuses().await?,
-        client.volumes().await?,
-        deployed::lrps(client, &project.name).await?,
-    );
-    let (survey, findings) = (Survey { cells, volumes, lrps }, Findings::default());
-    let placement = place(&mut project, &survey, &findings);
-    let secrets = stored_secrets(&project, client).await?;
-    let new_secrets = new_secrets(&project, &secrets, &findings);
+    let (mut wishes, findings) = (wishes.clone(), Findings::default());
+    // Docker's `--pull always`.
+    if wishes.pull {
+        wishes.services.retain(|name| name != "always");
+    }
+    let selection = &Selection { named: wishes.services.clone(), ..selection.clone() };
+    let is_old = client.cluster_status().await.map(|status| status.version < Some(versions::V5));
+    let mut project = super::read_project(selection, matches!(is_old, Ok(true)), console)?;
+    let (selected, is_old) = (wishes.select(&mut project)?, is_old?);
+    let survey = survey(client, &project.name).await?;
+    let mut placement = place(&mut project, &survey, &findings);
     let is_wanted = |name: &String| {
-        project.inactive.contains(name)
-            || project.services.iter().any(|service| service.name == *name && !service.is_task)
+        project.inactive.contains(name) || project.service(name).is_ok_and(|service| !service.is_task)
     };
     let orphans: Vec<_> = survey.lrps.iter().filter(|lrp| !is_wanted(&lrp.marker.service)).cloned().collect();
     let kept = if wishes.remove_orphans { &[][..] } else { &orphans[..] };
-    let mut planner = Planner {
+
+    let mut classic = Project::default();
+    let is_carried_over = |lrp: &DeployedLrp| {
+        (lrp.is_classic || lrp.marker.one_network) && wishes.demand(&lrp.marker.service) != Demand::Recreated
+    };
+    if !is_old && survey.lrps.iter().any(is_carried_over) {
+        classic = super::classic_project(selection)?;
+        wishes.select(&mut classic)?;
+        place(&mut classic, &survey, &Findings::default());
+    }
+    let one_network = classic::keep_network(&mut project, &classic);
+
+    let chosen = || project.services.iter().filter(|service| selected.contains(&service.name));
+    placement.new_volumes.retain(|name, _| chosen().flat_map(Service::volumes).any(|used| used == name));
+    project.secrets.retain(|name, _| {
+        chosen().flat_map(|service| service.manifest.lrp.secret_files.values()).any(|used| used == name)
+    });
+    let secrets = stored_secrets(&project, client).await?;
+    let planner = Planner {
         client,
         survey: &survey,
         placement: &placement,
-        new_secrets,
+        new_secrets: new_secrets(&project, &secrets, &findings),
         kept,
         pull: wishes.pull,
         digests: if wishes.pull { BTreeMap::new() } else { digests(&survey.lrps) },
-        effects: BTreeMap::new(),
-        unchanged: BTreeMap::new(),
     };
     // The cluster would only repeat the errors about cells and volumes.
-    let services = if findings.has_errors() { &mut [][..] } else { &mut project.services[..] };
-    for service in services {
-        match planner.add(service).await {
-            Err(Failure::Message(message)) if matches!(message.exit, Exit::Refused | Exit::NotFound) => {
-                findings.add(service.at.error(message.text, message.next));
-            }
-            other => other?,
-        }
+    let services = project
+        .services
+        .iter_mut()
+        .filter(|service| selected.contains(&service.name) && !findings.has_errors());
+    let (effects, mut facts) = examine(planner, services.collect(), &classic, &wishes, &findings).await?;
+    for own in facts.values_mut() {
+        own.marker.one_network = one_network;
     }
-    let Planner { effects, unchanged, .. } = planner;
     // An orphan may explain an error: it keeps its fixed ports.
     for orphan in kept {
         let service = escape::line(&orphan.marker.service);
@@ -168,10 +255,94 @@ pub(super) async fn make(
         ))?;
     }
     findings.report(console)?;
+    if !is_old {
+        classic::explain(&project, one_network, console)?;
+    }
     let mut plan =
-        ProjectPlan { project, placement, effects, due_tasks: BTreeSet::new(), orphans, unchanged };
-    plan.find_due_tasks(&secrets);
+        ProjectPlan { project, placement, effects, decisions: Decisions::default(), survey, orphans, facts };
+    plan.decide(&secrets);
     Ok(plan)
+}
+
+async fn survey(client: &Client, project: &str) -> Result<Survey, Failure> {
+    let (cells, volumes) = (client.cell_statuses().await?, client.volumes().await?);
+    let mut lrps = deployed::lrps(client, project).await?;
+    lrps.retain(|lrp| !lrp.marker.one_off);
+    let mut records = BTreeMap::new();
+    for DeployedLrp { lrp, .. } in &lrps {
+        records.insert(lrp.process_guid.clone(), client.explain_lrp(&lrp.process_guid).await?.records);
+    }
+    Ok(Survey { cells, volumes, lrps, records })
+}
+
+/// Completes the manifests, and returns their effects and the facts for [`due::decide`].
+async fn examine(
+    mut planner: Planner<'_>,
+    mut services: Vec<&mut Service>,
+    classic: &Project,
+    wishes: &Wishes,
+    findings: &Findings,
+) -> Result<(BTreeMap<String, LrpPlan>, BTreeMap<String, ServiceFacts>), Failure> {
+    let (survey, mut effects, mut facts) = (planner.survey, BTreeMap::new(), BTreeMap::new());
+    // A task keeps the form of 0.3.0 while one of its dependants does.
+    services.sort_by_key(|service| service.is_task);
+    let mut classic_tasks = BTreeSet::new();
+    for service in services {
+        let (name, deployed) = (service.name.clone(), survey.lrp(service.guid()));
+        let demand = wishes.demand(&name);
+        let is_prepared = wishes.only_prepares && demand == Demand::Named;
+        let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
+        let classic = classic
+            .service(&name)
+            .ok()
+            .filter(|classic| was_classic && !classic.has_errors && demand != Demand::Recreated)
+            .cloned();
+        let planned =
+            if is_prepared { planner.complete(service).await } else { planner.add(service, classic).await };
+        let effect = match planned {
+            Err(Failure::Message(message)) if matches!(message.exit, Exit::Refused | Exit::NotFound) => {
+                findings.add(service.at.error(message.text, message.next));
+                continue;
+            }
+            other => other?,
+        };
+        let changes = effect.replaces != Some(effect.version);
+        effects.insert(name.clone(), effect);
+        if is_prepared {
+            continue;
+        }
+        if changes && !service.is_task {
+            note_image_volumes(service, findings);
+        }
+        let marker = deployed.map(|lrp| lrp.marker.clone()).unwrap_or_default();
+        if service.manifest.extras.is_empty() {
+            classic_tasks.extend(marker.tasks.keys().cloned());
+        }
+        let is_wanted = service.manifest.own.instances != Some(0);
+        let is_used = |name: &String| {
+            survey.volumes.iter().any(|volume| volume.name == *name && volume.state != VolumeState::New)
+        };
+        let has_new_volume = is_wanted && !service.volumes().all(is_used);
+        let records = survey.records.get(service.guid()).filter(|_| is_wanted);
+        let activity = records.map_or(Activity::Runs, |records| activity(records));
+        facts.insert(name, ServiceFacts { marker, changes, demand, has_new_volume, activity });
+    }
+    Ok((effects, facts))
+}
+
+fn note_image_volumes(service: &Service, findings: &Findings) {
+    let lrp = &service.manifest.lrp;
+    let paths = service.manifest.extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).join(", ");
+    let lost = match lrp.cell.is_empty() && service.volumes().next().is_none() {
+        true => "after down, or if it moves because its cell is drained, stopped or lost",
+        false => "after down, or if you move it to another cell",
+    };
+    if !paths.is_empty() {
+        findings.add(service.at.note(format!(
+            "each instance keeps the image's VOLUME {paths} through crashes and updates. It starts empty {lost}; \
+             a named volume prevents that"
+        )));
+    }
 }
 
 /// The secrets of the cluster; none if the project uses none.
@@ -194,91 +365,4 @@ fn new_secrets(project: &Project, stored: &[SecretEntry], findings: &Findings) -
         findings.add(secret.at.error(text, format!("capstan secret put {name}")));
     }
     missing
-}
-
-/// The stored `rootfs` of each tag that the project uses.
-fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
-    let of_tasks = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
-    let all = of_tasks.chain(lrps.iter().map(|deployed| &deployed.lrp.rootfs));
-    all.filter_map(|rootfs| Some((without_digest(rootfs)?, rootfs.clone()))).collect()
-}
-
-fn without_digest(rootfs: &str) -> Option<String> {
-    Some(Image::from_rootfs(rootfs)?.ok()?.without_digest().rootfs())
-}
-
-/// Completes the manifests, in the order of their dependencies.
-struct Planner<'a> {
-    client: &'a Client,
-    survey: &'a Survey,
-    placement: &'a Placement,
-    new_secrets: BTreeSet<String>,
-    /// The orphans that stay.
-    kept: &'a [DeployedLrp],
-    pull: bool,
-    /// Services with one tag get one digest, so that a migration fits its application.
-    digests: BTreeMap<String, String>,
-    effects: BTreeMap<String, LrpPlan>,
-    unchanged: BTreeMap<String, Marker>,
-}
-
-impl Planner<'_> {
-    async fn add(&mut self, service: &mut Service) -> Result<(), Failure> {
-        let (deployed, lrp) = (self.survey.lrp(service.guid()), &mut service.manifest.lrp);
-        let tag = lrp.rootfs.clone();
-        let own = deployed.map(|deployed| &deployed.lrp.rootfs);
-        let own = own.filter(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
-        lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
-
-        let effect = self.ask_cluster(service).await?;
-        let rootfs = effect.after.lrp.rootfs.clone();
-        self.digests.entry(tag).or_insert_with(|| rootfs.clone());
-        service.manifest.lrp.rootfs = rootfs;
-        if !service.is_task {
-            let stays = deployed.filter(|_| effect.replaces == Some(effect.version));
-            self.unchanged.extend(stays.map(|deployed| (service.name.clone(), deployed.marker.clone())));
-            self.effects.insert(service.name.clone(), effect);
-        }
-        Ok(())
-    }
-
-    /// The cluster refuses a manifest with a missing volume or secret, so it plans one without them. It plans a
-    /// task as an LRP too, for the digest.
-    async fn ask_cluster(&self, service: &Service) -> Result<LrpPlan, Failure> {
-        let (mut probe, real) = (service.manifest.clone(), &service.manifest.lrp);
-        probe.lrp.volumes.retain(|mount| !self.placement.new_volumes.contains_key(&mount.name));
-        probe.lrp.secret_files.retain(|_, name| !self.new_secrets.contains(name));
-        if probe.lrp.volumes != real.volumes {
-            probe.lrp.cell = self.placement.cell_of(service).cloned().unwrap_or_default();
-        }
-        let mut plan = self.client.plan_lrp(&probe, None).await?;
-        if let Some(other) = plan.before.as_ref().filter(|before| before.lrp.domain != real.domain) {
-            let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
-            return Err(Failure::new(Exit::Refused, text, "rename the service, or the project with -p"));
-        }
-        if !service.is_task && !self.takes_over_a_port(service) {
-            let next = "capstan cell ls shows the cells; x-capstan: {cell: NAME} chooses one";
-            check_room(&plan).map_err(|failure| failure.suggesting(next))?;
-        }
-        if probe.lrp.volumes != real.volumes || probe.lrp.secret_files != real.secret_files {
-            let after = &mut plan.after.lrp;
-            (after.volumes, after.secret_files, after.cell) =
-                (real.volumes.clone(), real.secret_files.clone(), real.cell.clone());
-            plan.version += u32::from(plan.replaces == Some(plan.version));
-        }
-        Ok(plan)
-    }
-
-    /// Whether another service of the project has one of its fixed ports now, and may give it up.
-    fn takes_over_a_port(&self, service: &Service) -> bool {
-        let stays = |guid: &str| {
-            guid == service.guid() || self.kept.iter().any(|orphan| orphan.lrp.process_guid == guid)
-        };
-        let others =
-            self.survey.lrps.iter().map(|deployed| &deployed.lrp).filter(|lrp| !stays(&lrp.process_guid));
-        let wanted: Vec<Publish> =
-            service.manifest.lrp.publish.iter().filter_map(|port| port.parse().ok()).collect();
-        let mut held = others.flat_map(|lrp| &lrp.publish).filter_map(|port| port.parse::<Publish>().ok());
-        held.any(|held| wanted.iter().any(|port| port.collides_with(&held)))
-    }
 }

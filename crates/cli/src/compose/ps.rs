@@ -72,7 +72,7 @@ async fn of_lrp(
     actual: &[ActualLrp],
     client: &Client,
 ) -> Result<ServiceStatus, Failure> {
-    let DeployedLrp { marker, lrp } = deployed;
+    let DeployedLrp { marker, lrp, .. } = deployed;
     let mut instances: Vec<_> =
         actual.iter().filter(|instance| instance.process_guid == lrp.process_guid).cloned().collect();
     instances.sort_by(|one, other| one.cell_id.cmp(&other.cell_id));
@@ -82,6 +82,9 @@ async fn of_lrp(
         Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),
         _ if rollout.is_done() && records.iter().all(|record| record.idle) => {
             ("exited 0".to_owned(), Shade::Plain)
+        }
+        _ if !records.is_empty() && records.iter().all(super::watch::has_given_up) => {
+            (format!("failed: {}", records[0].crash_reason), Shade::Bad)
         }
         Rollout { wanted: 1, .. } if rollout.is_done() => ("healthy".to_owned(), Shade::Good),
         Rollout { wanted, .. } if rollout.is_done() => (format!("{wanted} healthy"), Shade::Good),

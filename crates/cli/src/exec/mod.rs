@@ -34,22 +34,22 @@ const FAILED: Exit = Exit::Code(125);
 #[derive(Debug, clap::Args)]
 pub struct Exec {
     /// Name of the LRP
-    name: String,
+    pub(crate) name: String,
     /// Index of the instance [default: the lowest healthy one]
     #[arg(long, value_name = "N")]
-    index: Option<u32>,
+    pub(crate) index: Option<u32>,
     /// Give the command a terminal [default: if standard input and output are terminals]
     #[arg(short = 't', long, conflicts_with = "no_tty")]
-    tty: bool,
+    pub(crate) tty: bool,
     /// Give the command no terminal
     #[arg(short = 'T', long)]
-    no_tty: bool,
+    pub(crate) no_tty: bool,
     /// User of the command [default: that of the instance]
     #[arg(short, long)]
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     /// The program and its arguments, after `--`
     #[arg(last = true, required = true, value_name = "COMMAND")]
-    command: Vec<String>,
+    pub(crate) command: Vec<String>,
 }
 
 pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {

@@ -97,7 +97,7 @@ pub(super) fn mount(mount: &Mount) -> String {
 }
 
 /// The pull that an instance waits for, with the reason if it fails.
-pub(super) fn pull(pull: &ImagePull) -> String {
+pub(crate) fn pull(pull: &ImagePull) -> String {
     let image = pull
         .image
         .parse()

@@ -2,7 +2,9 @@
 //!
 //! Each mapping is read by a `match` over its keys, whose last arm is an error. So no key is dropped silently.
 
+mod deploy;
 mod mounts;
+mod networks;
 mod order;
 mod resources;
 mod service;
@@ -11,7 +13,7 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_client::{
-    Network,
+    Extended, Extras, Mount, Network,
     cluster::{LrpManifest, OwnMembers},
     receptor::{DesiredLrpCreate, TaskCreate},
 };
@@ -22,13 +24,15 @@ use capstan_model::{
 };
 
 use self::order::Dependency;
+pub(super) use self::{order::Condition, values::split_words};
 use super::{
     finding::{Checked, Finding, Origin},
     load::{Document, Loader, Node},
 };
+use crate::failure::{Exit, Failure};
 
 /// Each service has at least two names in its network: its own, and its guid.
-const SERVICES_MAX: usize = NAMES_MAX / 2;
+pub(super) const SERVICES_MAX: usize = NAMES_MAX / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Project {
@@ -49,7 +53,9 @@ pub(super) struct Service {
     pub(super) name: String,
     pub(super) at: Origin,
     /// For a task, only the fields that [`Self::task`] takes count.
-    pub(super) manifest: LrpManifest,
+    pub(super) manifest: Extended<LrpManifest>,
+    /// Whether an error has left something out of the manifest.
+    pub(super) has_errors: bool,
     /// Whether another service waits for its completion.
     pub(super) is_task: bool,
     pub(super) dependencies: Vec<Dependency>,
@@ -85,6 +91,8 @@ struct Converter<'a> {
     root: &'a Node,
     /// The paths of cells that services may mount.
     folders: Vec<String>,
+    /// Whether the manifests must be those of 0.3.0, without [`Extras`].
+    is_classic: bool,
 }
 
 /// The start of the names of the secrets that a project sets. It keeps them apart from those that people set.
@@ -93,10 +101,10 @@ pub(super) fn secret_prefix(project: &str) -> String {
 }
 
 /// The result is complete only if the findings have no error.
-pub(super) fn project(loader: &Loader<'_>, document: &Document) -> Project {
+pub(super) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool) -> Project {
     let Document { name, profiles, root } = document;
     let mut project = Project { name: name.clone(), ..Project::default() };
-    let mut converter = Converter { loader, name, root, folders: Vec::new() };
+    let mut converter = Converter { loader, name, root, folders: Vec::new(), is_classic };
     converter.folders = converter.top_level(&mut project);
     let all = converter.entries_of(root, "services");
     if !(1..=SERVICES_MAX).contains(&all.len()) {
@@ -133,7 +141,6 @@ impl<'a> Converter<'a> {
             "name" | "services" => Ok(()),
             "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
             "version" => Err(field.at.note("is obsolete, and has no effect")),
-            "include" => Err(field.at.error("Capstan does not read include", "merge several files with -f")),
             "x-capstan" => self.fields(field, |key, field| {
                 match key {
                     "cell" => project.home = Some((field.string()?, field.at.clone())),
@@ -152,20 +159,28 @@ impl<'a> Converter<'a> {
     }
 
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
-        let network = self.network(nodes);
+        // The choice of profiles must not rename a network, as it did in 0.3.0.
+        let all = self.entries_of(self.root, "services").iter();
+        let is_alone = self
+            .has_one_network(all.filter(|node| !self.is_classic || !project.inactive.contains(&node.name)));
         let dependencies: Vec<_> = nodes.iter().map(|node| self.dependencies(node, nodes)).collect();
-        let tasks: BTreeSet<_> =
-            dependencies.iter().flatten().filter(|on| on.completes).map(|on| on.service.clone()).collect();
+        let tasks: BTreeSet<_> = dependencies
+            .iter()
+            .flatten()
+            .filter(|on| on.condition == Condition::Completed)
+            .map(|on| on.service.clone())
+            .collect();
         let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
         let writable = self.writable_dirs(&mounts);
         let mut services: Vec<Service> = Vec::new();
         for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {
-            let mut service = self.new_service(node, &network, tasks.contains(&node.name), dependencies);
+            let errors = self.loader.findings.errors.get();
+            let mut service = self.new_service(node, tasks.contains(&node.name), dependencies);
             self.loader.findings.keep(self.read_service(node, &mut service));
             for item in mounts {
                 self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
             }
-            self.aliases(node, &mut service);
+            self.loader.findings.keep(self.networks(node, is_alone, &mut service));
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
             // A file that is mounted into a mounted directory comes later, and replaces the one there.
@@ -174,29 +189,37 @@ impl<'a> Converter<'a> {
             if let Pin::Cell(cell) = &service.pin {
                 service.manifest.lrp.cell.clone_from(cell);
             }
+            if self.is_classic {
+                service.manifest.extras = Extras::default();
+                if service.host_paths().any(|mount| !mount.read_only) {
+                    service.manifest.own.update.get_or_insert_default().order = Some("stop-first".to_owned());
+                }
+            } else if service.manifest.lrp.network.is_none() {
+                // After an error about its networks, the checks would only repeat it.
+                service.join(self.name, &[]);
+            }
+            service.has_errors = self.loader.findings.errors.get() > errors;
             self.loader.findings.keep(service.check(&services));
             services.push(service);
         }
         services
     }
 
-    fn new_service(
-        &self,
-        node: &Node,
-        network: &str,
-        is_task: bool,
-        dependencies: Vec<Dependency>,
-    ) -> Service {
+    fn new_service(&self, node: &Node, is_task: bool, dependencies: Vec<Dependency>) -> Service {
         let lrp = DesiredLrpCreate {
             process_guid: format!("{}-{}", self.name, node.name.replace('.', "-")),
             domain: self.name.to_owned(),
-            network: Some(Network { name: network.to_owned(), names: Vec::new() }),
+            network: Some(Network { name: self.name.to_owned(), names: Vec::new() }),
             restart: "on-failure".to_owned(),
             ..DesiredLrpCreate::default()
         };
         let manifest = LrpManifest { lrp, own: OwnMembers { instances: Some(1), ..OwnMembers::default() } };
+        let mut manifest = Extended::from(manifest);
+        manifest.extras.like_docker = true;
+        "dnsrr".clone_into(&mut manifest.extras.endpoint_mode);
         let (name, at) = (node.name.clone(), node.at.clone());
-        let mut service = Service { name, at, manifest, is_task, dependencies, pin: Pin::Unset };
+        let mut service =
+            Service { name, at, manifest, has_errors: false, is_task, dependencies, pin: Pin::Unset };
         service.add_name(&node.name);
         service
     }
@@ -234,6 +257,15 @@ impl<'a> Converter<'a> {
     }
 }
 
+impl Project {
+    pub(super) fn service(&self, name: &str) -> Result<&Service, Failure> {
+        self.services.iter().find(|service| service.name == name).ok_or_else(|| {
+            let text = format!("{} has no service {name}", self.name);
+            Failure::new(Exit::Refused, text, "capstan compose config --services")
+        })
+    }
+}
+
 impl Service {
     pub(super) fn guid(&self) -> &str {
         &self.manifest.lrp.process_guid
@@ -244,13 +276,21 @@ impl Service {
         self.manifest.lrp.volumes.iter().map(|mount| &mount.name).filter(|name| !name.is_empty())
     }
 
+    /// Its mounts of paths that differ from cell to cell.
+    pub(super) fn host_paths(&self) -> impl Iterator<Item = &Mount> {
+        let all = self.manifest.lrp.volumes.iter().filter(|mount| !mount.host.is_empty());
+        all.filter(|mount| !mounts::TIME_ZONE_PATHS.iter().any(|path| mount.host.starts_with(path)))
+    }
+
     pub(super) fn has_replicas(&self) -> bool {
         self.manifest.own.instances > Some(1) || self.manifest.lrp.everywhere.is_some()
     }
 
-    pub(super) fn task(&self) -> TaskCreate {
+    pub(super) fn task(&self) -> Extended<TaskCreate> {
         let lrp = self.manifest.lrp.clone();
-        TaskCreate {
+        let mut extras = self.manifest.extras.clone();
+        (extras.image_volumes, extras.max_restarts, extras.endpoint_mode) = (None, None, String::new());
+        let task = TaskCreate {
             task_guid: lrp.process_guid,
             domain: lrp.domain,
             annotation: lrp.annotation,
@@ -265,11 +305,12 @@ impl Service {
             cell: lrp.cell,
             selector: lrp.selector,
             ..TaskCreate::default()
-        }
+        };
+        Extended::new(task, extras)
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
-        let names = self.manifest.lrp.network.iter().flat_map(|network| &network.names);
+        let names = self.networks().flat_map(|network| &network.names);
         names.map(String::as_str).chain([self.guid()])
     }
 
@@ -328,8 +369,8 @@ impl Service {
         let faults = match self.is_task {
             // The missing image has been reported.
             _ if self.manifest.lrp.rootfs.is_empty() => None,
-            true => task::validate::task(&self.task()).err(),
-            false => lrp::validate::manifest(&self.manifest).err(),
+            true => task::validate::extended_task(&self.task(), &self.task().extras).err(),
+            false => lrp::validate::extended_manifest(&self.manifest, &self.manifest.extras).err(),
         };
         faults.map_or(Ok(()), |faults| {
             Err(at.error(format!("in its manifest, {faults}"), "correct the service"))
@@ -339,6 +380,15 @@ impl Service {
 
 fn no_effect(node: &Node) -> Finding {
     node.at.note("has no effect")
+}
+
+fn needs_version_5(node: &Node) -> Finding {
+    node.at.error("needs cluster version 5", "upgrade all servers, and run capstan cluster finalize")
+}
+
+/// For a key that 0.3.0 accepted with a note.
+fn waits_for_version_5(node: &Node) -> Finding {
+    node.at.note("has no effect before cluster version 5")
 }
 
 fn unsupported(node: &Node) -> Finding {

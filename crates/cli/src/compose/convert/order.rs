@@ -3,18 +3,27 @@
 use std::collections::BTreeSet;
 
 use super::{Converter, Service, unsupported};
-use crate::compose::{finding::Origin, load::Node};
+use crate::compose::{
+    finding::Origin,
+    load::{Node, Value},
+};
 
 /// An entry of `depends_on`.
 #[derive(Debug, Clone)]
 pub(crate) struct Dependency {
     pub(crate) service: String,
-    /// Whether the condition is `service_completed_successfully`. Both others wait until it is healthy, because
-    /// its name leads only to healthy instances.
-    pub(crate) completes: bool,
+    pub(crate) condition: Condition,
     /// Whether a new version or run of it restarts the dependant.
     pub(crate) restarts: bool,
     at: Origin,
+}
+
+/// What a dependant waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    Started,
+    Healthy,
+    Completed,
 }
 
 impl Converter<'_> {
@@ -26,13 +35,19 @@ impl Converter<'_> {
 
     pub(super) fn dependencies(&self, service: &Node, active: &[&Node]) -> Vec<Dependency> {
         let mut dependencies = Vec::new();
-        self.each(self.entries_of(service, "depends_on"), |entry| {
+        let mut entries = self.entries_of(service, "depends_on").to_vec();
+        self.each(["links", "volumes_from"].iter().flat_map(|key| self.items_of(service, key)), |item| {
+            entries.push(item.with(item.text()?.split(':').next().unwrap_or_default(), Value::Null));
+            Ok(())
+        });
+        self.each(&entries, |entry| {
             let (name, at) = (&entry.name, &entry.at);
-            let (mut completes, mut restarts, mut is_required) = (false, false, true);
+            let (mut condition, mut restarts, mut is_required) = (Condition::Started, false, true);
             self.fields(entry, |key, field| {
                 match (key, field.text()?) {
-                    ("condition", "service_started" | "service_healthy") => {}
-                    ("condition", "service_completed_successfully") => completes = true,
+                    ("condition", "service_started") => {}
+                    ("condition", "service_healthy") => condition = Condition::Healthy,
+                    ("condition", "service_completed_successfully") => condition = Condition::Completed,
                     ("condition", _) => {
                         return Err(field
                             .must_be("service_started, service_healthy or service_completed_successfully"));
@@ -44,7 +59,7 @@ impl Converter<'_> {
                 Ok(())
             })?;
             if active.iter().any(|other| other.name == *name) {
-                dependencies.push(Dependency { service: name.clone(), completes, restarts, at: at.clone() });
+                dependencies.push(Dependency { service: name.clone(), condition, restarts, at: at.clone() });
                 Ok(())
             } else if !is_required {
                 Err(at.note(format!("{name} is not an active service, so nothing waits for it")))

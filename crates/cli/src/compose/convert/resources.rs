@@ -1,14 +1,16 @@
-//! The networks, secrets and configs that services name, and that the top of a file declares.
+//! The secrets and configs that services name, and that the top of a file declares.
 
-use std::collections::BTreeMap;
+use capstan_client::PathOptions;
 
-use super::{Converter, Project, Secret, Service, mounts, no_effect, secret_prefix, unsupported, values};
+use super::{
+    Converter, Project, Secret, Service, mounts, needs_version_5, no_effect, secret_prefix, unsupported,
+    values, waits_for_version_5,
+};
 use crate::compose::{
     finding::Checked,
     load::{Node, Value},
 };
 
-const DEFAULT_NETWORK: &str = "default";
 const SECRETS_DIR: &str = "/run/secrets/";
 
 impl<'a> Converter<'a> {
@@ -29,65 +31,6 @@ impl<'a> Converter<'a> {
         Ok((name.or_else(|| is_external.then(|| declared.name.clone())), is_external))
     }
 
-    /// The name of the one network that all services join.
-    pub(super) fn network(&self, services: &[&'a Node]) -> String {
-        let mut used = BTreeMap::new();
-        for service in services {
-            let networks = self.entries_of(service, "networks");
-            if networks.is_empty() {
-                used.insert(DEFAULT_NETWORK, *service);
-            }
-            used.extend(networks.iter().map(|network| (network.name.as_str(), network)));
-        }
-        let (mut name, is_alone) = (None, used.len() == 1);
-        for (key, user) in used {
-            let checked = self.declared("networks", key, user).and_then(|declared| {
-                self.check_network(declared)?;
-                match self.given_name(declared)? {
-                    (given, _) if is_alone => name = given,
-                    // Joining it with all services would publish their names to other projects.
-                    (_, true) => {
-                        let text = "a project has one network, so an external one must be the only one";
-                        return Err(declared.at.error(text, "put all services into it, or remove it"));
-                    }
-                    (_, false) => {
-                        self.add(declared.at.note("separates no services; a project has one network"));
-                    }
-                }
-                Ok(())
-            });
-            if key != DEFAULT_NETWORK || self.declared("networks", key, user).is_ok() {
-                self.loader.findings.keep(checked);
-            }
-        }
-        name.unwrap_or_else(|| self.name.to_owned())
-    }
-
-    fn check_network(&self, declared: &Node) -> Checked {
-        self.fields(declared, |key, field| match key {
-            "name" | "external" | "attachable" => Ok(()),
-            "driver" if matches!(field.text()?, "bridge" | "overlay") => Ok(()),
-            "internal" => Err(field.at.note("has no effect; containers reach all that their cell reaches")),
-            "labels" | "ipam" | "enable_ipv6" | "driver_opts" => Err(no_effect(field)),
-            _ => Err(unsupported(field)),
-        })
-    }
-
-    pub(super) fn aliases(&self, node: &Node, service: &mut Service) {
-        self.each(self.entries_of(node, "networks"), |network| {
-            self.fields(network, |key, field| match key {
-                "aliases" if service.is_task => Err(field.at.note("a task has no host name")),
-                "aliases" => {
-                    field.strings().map(|names| names.iter().for_each(|name| service.add_name(name)))
-                }
-                "ipv4_address" | "ipv6_address" => {
-                    Err(field.at.error("containers have no fixed addresses", "call the service by its name"))
-                }
-                _ => Err(unsupported(field)),
-            })
-        });
-    }
-
     pub(super) fn secrets(&self, node: &Node, service: &mut Service, project: &mut Project) {
         self.each(self.items_of(node, "secrets"), |item| {
             let (key, target) = self.reference(item, &["uid", "gid", "mode"])?;
@@ -98,12 +41,21 @@ impl<'a> Converter<'a> {
                 _ => (format!("{}{key}", secret_prefix(self.name)), Some(self.content(declared)?)),
             };
             let target = target.map_or(key, |target| target.strip_prefix(SECRETS_DIR).unwrap_or(target));
-            if target.contains('/') {
-                return Err(item
-                    .at
-                    .error(format!("secrets appear only in {SECRETS_DIR}"), "set target to a file name"));
+            let mut options = owner(item)?;
+            if let Some(mode) = item.get("mode") {
+                options.mode = format!("{:04o}", values::mode(mode)?);
             }
-            service.manifest.lrp.secret_files.insert(target.to_owned(), name.clone());
+            let is_elsewhere = target.contains('/');
+            if is_elsewhere && self.is_classic {
+                return Err(needs_version_5(item));
+            }
+            let file = if is_elsewhere { key } else { target };
+            if is_elsewhere || options != PathOptions::default() {
+                file.clone_into(&mut options.secret);
+                let dir = if target.starts_with('/') { "" } else { SECRETS_DIR };
+                service.manifest.extras.paths.insert(format!("{dir}{target}"), options);
+            }
+            service.manifest.lrp.secret_files.insert(file.to_owned(), name.clone());
             project.secrets.insert(name, Secret { value, at: declared.at.clone() });
             Ok(())
         });
@@ -119,18 +71,21 @@ impl<'a> Converter<'a> {
             let files = &mut service.manifest.lrp.files;
             files.retain(|file| file.path != path);
             files.push(mounts::file(&path, self.content(declared)?, Some(mode)));
+            let mut options = owner(item)?;
+            "ro".clone_into(&mut options.mount);
+            service.manifest.extras.paths.insert(path, options);
             Ok(())
         });
     }
 
     /// The source and the target of a service's secret or config.
-    fn reference<'n>(&self, item: &'n Node, without_effect: &[&str]) -> Checked<(&'n str, Option<&'n str>)> {
+    fn reference<'n>(&self, item: &'n Node, newer_keys: &[&str]) -> Checked<(&'n str, Option<&'n str>)> {
         if let Value::Text(key) = &item.value {
             return Ok((key, None));
         }
         self.fields(item, |key, field| match key {
-            _ if without_effect.contains(&key) => Err(no_effect(field)),
-            "source" | "target" | "mode" => Ok(()),
+            _ if self.is_classic && newer_keys.contains(&key) => Err(waits_for_version_5(field)),
+            "source" | "target" | "mode" | "uid" | "gid" => Ok(()),
             _ => Err(unsupported(field)),
         })?;
         Ok((item.required("source")?.text()?, item.get("target").map(Node::text).transpose()?))
@@ -154,4 +109,11 @@ impl<'a> Converter<'a> {
             _ => Err(declared.at.error("must have exactly one source", "give either file or environment")),
         }
     }
+}
+
+fn owner(item: &Node) -> Checked<PathOptions> {
+    let mut options = PathOptions::default();
+    options.uid = item.get("uid").map(Node::number).transpose()?;
+    options.gid = item.get("gid").map(Node::number).transpose()?;
+    Ok(options)
 }

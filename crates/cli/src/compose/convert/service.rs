@@ -1,14 +1,14 @@
 //! The keys of one service, as fields of its manifest.
 
 use capstan_client::{
-    Container, Image, Selector, Ulimit,
+    Container, Extras, Image, Ulimit,
     cluster::{Health, LrpManifest, StopRules},
     receptor::EnvironmentVariable,
 };
 use capstan_model::spec::did_you_mean;
 
 use super::{
-    Converter, Pin, Service, no_effect, unsupported,
+    Converter, Pin, Service, needs_version_5, no_effect, unsupported,
     values::{Port, duration, mebibytes},
 };
 use crate::compose::{
@@ -17,24 +17,23 @@ use crate::compose::{
 };
 
 /// Keys that change nothing that the service relies on.
-const WITHOUT_EFFECT: [&str; 6] = ["expose", "labels", "logging", "pids_limit", "cpus", "platform"];
-/// Keys that Capstan cannot honour, with the reason and the remedy.
-const REFUSED: [(&str, &str, &str); 6] = [
-    (
-        "privileged",
-        "containers have no privileges on the cell",
-        "remove it, or run a host process with an LRP",
-    ),
-    ("devices", "containers get no devices of the cell", "remove it, or run a host process with an LRP"),
-    (
-        "network_mode",
-        "each container has its own network",
-        "remove it, and list the service's ports in ports",
-    ),
-    ("extends", "Capstan does not read extends", "use a YAML anchor, or merge several files with -f"),
-    ("links", "Capstan does not read links", "use depends_on for the order, and aliases for further names"),
-    ("volumes_from", "Capstan does not read volumes_from", "mount the same named volume in both services"),
+const WITHOUT_EFFECT: &str = "expose labels label_file annotations logging platform develop attach mem_reservation \
+    memswap_limit mem_swappiness oom_score_adj oom_kill_disable cpu_shares cpu_count cpu_percent cpu_period cpu_quota \
+    cpuset blkio_config cgroup_parent storage_opt mac_address domainname";
+/// Keys that only [`Extras`] can express.
+const EXTRA_KEYS: [&str; 9] = [
+    "extra_hosts",
+    "dns",
+    "dns_search",
+    "dns_opt",
+    "sysctls",
+    "devices",
+    "group_add",
+    "links",
+    "network_mode",
 ];
+pub(super) const HOST_NAMESPACE: &str = "containers share none of the cell's namespaces";
+const HOST_PROCESS: &str = "remove it, or run a host process with an LRP";
 /// The keys that a misspelled one is compared with.
 const SUGGESTED: &str = "image command entrypoint environment env_file ports volumes depends_on healthcheck \
     restart networks secrets configs container_name working_dir profiles deploy read_only mem_limit";
@@ -44,7 +43,7 @@ impl Converter<'_> {
     pub(super) fn read_service(&self, node: &Node, service: &mut Service) -> Checked {
         let mut container = Container::default();
         self.fields(node, |key, field| {
-            let LrpManifest { lrp, own } = &mut service.manifest;
+            let LrpManifest { lrp, own } = &mut service.manifest.base;
             match key {
                 "ports" if service.is_task => {
                     return Err(field
@@ -72,19 +71,17 @@ impl Converter<'_> {
                     _ if service.is_task => {
                         return Err(field.at.note("has no effect; only up repeats a task"));
                     }
-                    "always" | "unless-stopped" => lrp.restart.clear(),
-                    "on-failure" | "" => {}
-                    limited if matches!(limited, "no" | "false") || limited.starts_with("on-failure:") => {
-                        return Err(field.at.note("Capstan restarts a service after each failure"));
+                    _ if node.get("deploy").is_some_and(|deploy| deploy.get("restart_policy").is_some()) => {
+                        return Err(field.at.note("has no effect beside deploy.restart_policy"));
                     }
-                    _ => return Err(field.must_be("no, always, on-failure or unless-stopped")),
+                    _ => self.restart(field, &mut service.manifest)?,
                 },
                 "stop_grace_period" => {
                     own.stop = Some(StopRules { within: Some(duration(field)?), after: None });
                 }
-                "mem_limit" => lrp.memory_mb = mebibytes(field)?.into(),
+                "mem_limit" | "cpus" | "pids_limit" => self.limit(field, &mut service.manifest)?,
                 "scale" => own.instances = Some(field.number()?),
-                "deploy" => self.deploy(field, &mut service.manifest)?,
+                "deploy" => self.deploy(field, service)?,
                 "container_name" => service.add_name(field.text()?),
                 "x-capstan" => self.fields(field, |key, field| {
                     service.pin = match key {
@@ -96,11 +93,16 @@ impl Converter<'_> {
                 })?,
                 // Other functions read these.
                 "environment" | "env_file" | "volumes" | "secrets" | "configs" | "networks"
-                | "depends_on" | "profiles" => {}
+                | "depends_on" | "profiles" | "volumes_from" => {}
+                _ if EXTRA_KEYS.contains(&key) => self.extra_key(field, &mut service.manifest.extras)?,
                 _ => self.container_key(field, &mut container)?,
             }
             Ok(())
         })?;
+        if service.manifest.extras.max_restarts == Some(0) && !self.is_classic {
+            // A revert would run the earlier version again.
+            service.manifest.own.update.get_or_insert_default().on_failure = Some("stop".to_owned());
+        }
         if !container.hostname.is_empty() {
             service.add_name(&container.hostname);
         }
@@ -111,6 +113,58 @@ impl Converter<'_> {
             node.required("image")?;
         }
         Ok(())
+    }
+
+    fn extra_key(&self, field: &Node, extras: &mut Extras) -> Checked {
+        match field.name.as_str() {
+            _ if self.is_classic => return Err(needs_version_5(field)),
+            "extra_hosts" => self.each(field.items()?, |item| {
+                let (name, address) =
+                    item.text()?.split_once(['=', ':']).ok_or_else(|| item.must_be("NAME=ADDRESS"))?;
+                let addresses = extras.extra_hosts.entry(name.trim().to_lowercase()).or_default();
+                push_new(addresses, address.trim_matches(['[', ']', ' ']).to_owned());
+                Ok(())
+            }),
+            "dns" => self.each(field.items()?.iter().filter(|item| item.text() != Ok("")), |item| {
+                push_new(&mut extras.dns, item.text()?.parse().map_err(|_| item.must_be("an IP address"))?);
+                Ok(())
+            }),
+            "dns_search" => extras.dns_search = field.strings()?,
+            "dns_opt" => extras.dns_options = field.strings()?,
+            "group_add" => extras.group_add = field.strings()?,
+            "sysctls" => self.each(field.entries()?, |entry| {
+                extras.sysctls.insert(entry.name.clone(), entry.string()?);
+                Ok(())
+            }),
+            "devices" => self.each(field.items()?, |item| self.device(item, extras)),
+            // `networks` reads the others.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn device(&self, item: &Node, extras: &mut Extras) -> Checked {
+        let parts: Vec<&str> = if let Value::Text(text) = &item.value {
+            text.split(':').collect()
+        } else {
+            let keys = ["source", "target", "permissions"];
+            self.only(item, &keys)?;
+            item.required("source")?;
+            keys.iter().filter_map(|key| item.get(key)).map(Node::text).collect::<Checked<_>>()?
+        };
+        let (source, target, access) = match parts[..] {
+            [source] => (source, source, "rw"),
+            [source, target] if target.starts_with('/') => (source, target, "rw"),
+            [source, access] => (source, source, access),
+            [source, target, access] => (source, target, access),
+            _ => return Err(item.must_be("DEVICE[:PATH][:rwm]")),
+        };
+        extras.devices.insert(target.to_owned(), source.to_owned());
+        if access.contains("rw") {
+            Ok(())
+        } else {
+            Err(item.at.note("has the permissions of the cell's device"))
+        }
     }
 
     fn container_key(&self, field: &Node, container: &mut Container) -> Checked {
@@ -134,6 +188,14 @@ impl Converter<'_> {
             }
             "tty" => {}
             "privileged" if !field.flag()? => {}
+            "privileged" => {
+                return Err(field.at.error("containers have no privileges on the cell", HOST_PROCESS));
+            }
+            "pid" | "ipc" | "uts" | "cgroup" | "userns_mode" if field.text()? == "host" => {
+                return Err(field.at.error(HOST_NAMESPACE, HOST_PROCESS));
+            }
+            "ipc" | "cgroup" | "runtime"
+                if matches!(field.text()?, "private" | "shareable" | "runc" | "crun") => {}
             "ulimits" => self.each(field.entries()?, |limit| {
                 container.ulimits.insert(limit.name.clone(), self.ulimit(limit)?);
                 Ok(())
@@ -142,17 +204,15 @@ impl Converter<'_> {
                 container.no_new_privileges = match option.text()?.replace('=', ":").as_str() {
                     "no-new-privileges" | "no-new-privileges:true" => true,
                     "no-new-privileges:false" => false,
+                    other if other.ends_with(":unconfined") || other == "label:disable" => {
+                        return Err(option.at.note("has no effect; the cell's profiles apply"));
+                    }
                     _ => return Err(option.at.error("Capstan supports only no-new-privileges", "remove it")),
                 };
                 Ok(())
             }),
-            key if WITHOUT_EFFECT.contains(&key) => return Err(no_effect(field)),
-            key => {
-                return Err(match REFUSED.iter().find(|(refused, ..)| *refused == key) {
-                    Some((_, reason, remedy)) => field.at.error(*reason, *remedy),
-                    None => super::unsupported_with(field, &did_you_mean(key, SUGGESTED.split(' '))),
-                });
-            }
+            key if WITHOUT_EFFECT.split(' ').any(|known| known == key) => return Err(no_effect(field)),
+            key => return Err(super::unsupported_with(field, &did_you_mean(key, SUGGESTED.split(' ')))),
         }
         Ok(())
     }
@@ -230,63 +290,6 @@ impl Converter<'_> {
             return Ok(Some(Health { command: Some(Vec::new()), ..Health::default() }));
         }
         Ok(Some(health).filter(|health| health.command.is_some()))
-    }
-
-    fn deploy(&self, node: &Node, manifest: &mut LrpManifest) -> Checked {
-        self.fields(node, |key, field| {
-            match key {
-                "replicas" => manifest.own.instances = Some(field.number()?),
-                "mode" if matches!(field.text()?, "replicated" | "global") => {}
-                "placement" => self.fields(field, |key, rules| match key {
-                    "constraints" => rules
-                        .items()?
-                        .iter()
-                        .try_for_each(|rule| add_constraint(&mut manifest.lrp.selector, rule)),
-                    "max_replicas_per_node" => {
-                        rules.number().map(|count| manifest.lrp.per_cell = Some(count))
-                    }
-                    _ => Err(unsupported(rules)),
-                })?,
-                "labels" => return Err(no_effect(field)),
-                "resources" => self.fields(field, |kind, amounts| match kind {
-                    "limits" | "reservations" => self.fields(amounts, |resource, amount| {
-                        match (kind, resource) {
-                            ("limits", "memory") => manifest.lrp.memory_mb = mebibytes(amount)?.into(),
-                            (_, "memory" | "cpus" | "pids") => return Err(no_effect(amount)),
-                            _ => return Err(unsupported(amount)),
-                        }
-                        Ok(())
-                    }),
-                    _ => Err(unsupported(amounts)),
-                })?,
-                _ => return Err(unsupported(field)),
-            }
-            Ok(())
-        })?;
-        if node.get("mode").is_some_and(|mode| matches!(mode.text(), Ok("global"))) {
-            manifest.lrp.everywhere = Some(std::mem::take(&mut manifest.lrp.selector));
-            manifest.own.instances = manifest.own.instances.filter(|_| node.get("replicas").is_some());
-        }
-        Ok(())
-    }
-}
-
-/// Reads one of Swarm's placement constraints as a label.
-fn add_constraint(selector: &mut Selector, rule: &Node) -> Checked {
-    let sides = rule.text()?.split_once("==").map(|(key, value)| (key.trim(), value.trim()));
-    let label = sides.and_then(|sides| match sides {
-        ("node.hostname", name) => Some(("name", name)),
-        ("node.role", "manager") => Some(("kind", "server")),
-        ("node.role", role) => Some(("kind", role)),
-        (key, value) => Some((key.strip_prefix("node.labels.")?, value)),
-    });
-    let (key, value) =
-        label.ok_or_else(|| rule.must_be("node.labels.KEY, node.hostname or node.role == VALUE"))?;
-    match selector.0.insert(key.to_owned(), vec![value.to_owned()]) {
-        Some(other) if other != [value] => {
-            Err(rule.at.error("contradicts an earlier constraint", "remove one"))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -27,30 +27,11 @@ impl Converter<'_> {
     pub(super) fn command(&self, node: &Node) -> Checked<Vec<String>> {
         let Value::Text(line) = &node.value else { return node.strings() };
         let unclosed = || node.at.error("a quote is not closed", "close it, or write the command as a list");
-        let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-        let mut chars = line.chars();
-        while let Some(c) = chars.next() {
-            match (quote, c) {
-                (Some(open), _) if c == open => quote = None,
-                (None | Some('"'), '\\') => word.get_or_insert_default().push(match chars.next() {
-                    Some('n') => '\n',
-                    Some('t') => '\t',
-                    other => other.unwrap_or('\\'),
-                }),
-                (None, '"' | '\'') => {
-                    quote = Some(c);
-                    word.get_or_insert_default();
-                }
-                (None, ' ' | '\t' | '\r' | '\n') => words.extend(word.take()),
-                (None, ';' | '&' | '|' | '<' | '>') => {
-                    self.add(node.at.note(format!("ends at {c}, as in Docker; only sh -c '…' runs a shell")));
-                    break;
-                }
-                _ => word.get_or_insert_default().push(c),
-            }
+        let (words, operator) = split_words(line).ok_or_else(unclosed)?;
+        if let Some(c) = operator {
+            self.add(node.at.note(format!("ends at {c}, as in Docker; only sh -c '…' runs a shell")));
         }
-        words.extend(word);
-        if quote.is_some() { Err(unclosed()) } else { Ok(words) }
+        Ok(words)
     }
 
     /// One item of `ports`. A range gives several ports.
@@ -104,6 +85,34 @@ impl Converter<'_> {
             .map(|(host, port)| Port::Fixed(format!("{address}{host}:{port}{suffix}")))
             .collect())
     }
+}
+
+/// The words of a command, and the operator of a shell at which they end. `None` if a quote is not closed.
+pub(crate) fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let (mut chars, mut operator) = (line.chars(), None);
+    while let Some(c) = chars.next() {
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (None | Some('"'), '\\') => word.get_or_insert_default().push(match chars.next() {
+                Some('n') => '\n',
+                Some('t') => '\t',
+                other => other.unwrap_or('\\'),
+            }),
+            (None, '"' | '\'') => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (None, ' ' | '\t' | '\r' | '\n') => words.extend(word.take()),
+            (None, ';' | '&' | '|' | '<' | '>') => {
+                operator = Some(c);
+                break;
+            }
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    quote.is_none().then_some((words, operator))
 }
 
 fn range(text: &str) -> Option<RangeInclusive<u16>> {

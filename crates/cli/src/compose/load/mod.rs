@@ -1,8 +1,10 @@
 //! Finds the files of a project, and turns them into one tree: parse, interpolate, merge.
 
 mod disk;
+mod imports;
 mod node;
 mod variables;
+mod volumes_from;
 
 use std::{
     cell::Cell,
@@ -24,7 +26,7 @@ const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.ym
 const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
 /// The flags that select a project.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Selection {
     /// Compose file; each further one overrides the earlier ones [default: compose.yaml and
     /// compose.override.yaml, here or in a parent directory]
@@ -42,6 +44,9 @@ pub(super) struct Selection {
     /// Include the services of this profile; may be repeated
     #[arg(long = "profile", global = true, value_name = "NAME")]
     pub(super) profiles: Vec<String>,
+    /// The services that the command names. Their profiles are active.
+    #[arg(skip)]
+    pub(super) named: Vec<String>,
 }
 
 /// The surroundings of a project, and the findings about it.
@@ -54,6 +59,7 @@ pub(super) struct Loader<'a> {
     pub(super) dir: PathBuf,
     working_dir: PathBuf,
     expansion_left: Cell<usize>,
+    imports_left: usize,
 }
 
 /// All files of a project as one.
@@ -71,7 +77,15 @@ impl<'a> Loader<'a> {
         working_dir: &Path,
     ) -> Self {
         let (dir, expansion_left) = (working_dir.to_owned(), Cell::new(variables::EXPANDED_BYTES_MAX));
-        Self { disk, findings, variables: env, working_dir: dir.clone(), dir, expansion_left }
+        Self {
+            disk,
+            findings,
+            variables: env,
+            working_dir: dir.clone(),
+            dir,
+            expansion_left,
+            imports_left: imports::IMPORTED_BYTES_MAX,
+        }
     }
 
     /// Returns `None` after an error that leaves nothing to check.
@@ -86,19 +100,14 @@ impl<'a> Loader<'a> {
         let files: Vec<Node> = files.into_iter().collect::<Option<_>>()?;
         let name = self.findings.keep(self.project_name(selection, &files))?;
         self.variables.insert(PROJECT_NAME.to_owned(), name.clone());
-        let resolved = files.into_iter().map(|mut file| {
-            self.interpolate(&mut file);
-            file.normalize();
-            file
-        });
-        let root = resolved.reduce(|mut earlier, later| {
-            earlier.merge(later);
-            earlier
-        })?;
+        let mut root = self.findings.keep(self.merged(files, &self.dir.clone(), 0))?;
+        volumes_from::resolve(&mut root, self.findings);
         let mut profiles = selection.profiles.clone();
         if let Some(listed) = self.variable("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
             profiles.extend(listed.split(',').map(|profile| profile.trim().to_owned()));
         }
+        let of_named = |name: &String| root.get("services")?.get(name)?.get("profiles")?.strings().ok();
+        profiles.extend(selection.named.iter().filter_map(of_named).flatten());
         Some(Document { name, profiles, root })
     }
 
@@ -115,16 +124,7 @@ impl<'a> Loader<'a> {
             let of_first = files.first().and_then(|first| first.parent());
             given_dir.as_deref().or(of_first).unwrap_or(&working_dir).to_owned()
         };
-        let mut env_files: Vec<PathBuf> = selection.env_files.iter().map(|file| given(file)).collect();
-        if env_files.is_empty() {
-            env_files.extend(Some(dir_of(&files).join(".env")).filter(|path| self.is_file(path)));
-        }
-        let mut variables = Variables::new();
-        for path in env_files {
-            self.read_variables(&path, &Origin::of_file(&self.shown(&path), 0), false, &mut variables)?;
-        }
-        variables.append(&mut self.variables);
-        self.variables = variables;
+        self.add_defaults(selection.env_files.iter().map(|file| given(file)).collect(), &dir_of(&files))?;
         if let Some(listed) = self.variable("COMPOSE_FILE").filter(|_| selection.files.is_empty()) {
             files = listed.split(':').map(|file| given(Path::new(file))).collect();
         }
@@ -134,6 +134,20 @@ impl<'a> Loader<'a> {
             return Err(Origin::of_file(FILE_NAMES[0], 0).error(text, "name the file with -f"));
         }
         Ok(files)
+    }
+
+    /// Adds the variables of these files, or else of `.env` in `dir`, unless they are set.
+    fn add_defaults(&mut self, mut env_files: Vec<PathBuf>, dir: &Path) -> Checked {
+        if env_files.is_empty() {
+            env_files.extend(Some(dir.join(".env")).filter(|path| self.is_file(path)));
+        }
+        let mut variables = Variables::new();
+        for path in env_files {
+            self.read_variables(&path, &Origin::of_file(&self.shown(&path), 0), false, &mut variables)?;
+        }
+        variables.append(&mut self.variables);
+        self.variables = variables;
+        Ok(())
     }
 
     /// The nearest compose file, and its override file if there is one.

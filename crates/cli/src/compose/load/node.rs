@@ -11,13 +11,15 @@ use capstan_model::{
 use crate::compose::finding::{Checked, Finding, Origin};
 
 /// The keys of a service that are mappings, but may be written as lists.
-const MAPPINGS: [&str; 3] = ["environment", "depends_on", "networks"];
+const MAPPINGS: [&str; 5] = ["environment", "labels", "sysctls", "depends_on", "networks"];
 /// The keys of a service that are lists, but may be written as one string.
-const LISTS: [&str; 2] = ["env_file", "tmpfs"];
+const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 /// The lists that a later file replaces. It appends to all others.
 const COMMANDS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Messages truncate the path of a key to this length.
 const KEY_CHARS_MAX: usize = 200;
+/// More than any valid host name has.
+const NAME_CHARS_MAX: usize = 256;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Node {
@@ -112,20 +114,58 @@ impl Node {
         }
     }
 
+    pub(super) fn entry_mut(&mut self, key: &str) -> Option<&mut Self> {
+        self.children_mut().iter_mut().find(|entry| entry.name == key)
+    }
+
+    pub(super) fn children_of(&mut self, key: &str) -> slice::IterMut<'_, Self> {
+        self.entry_mut(key).map(Self::children_mut).unwrap_or_default().iter_mut()
+    }
+
+    pub(super) fn remove(&mut self, key: &str) -> Option<Self> {
+        let Value::Mapping(entries) = &mut self.value else { return None };
+        entries.extract_if(.., |entry| entry.name == key).next()
+    }
+
+    /// Another node with the same origin.
+    pub(crate) fn with(&self, name: &str, value: Value) -> Self {
+        Self { name: name.to_owned(), value, at: self.at.clone(), replaces: false }
+    }
+
+    /// The sum of `weigh` over this node and all below it.
+    pub(crate) fn sum(&self, weigh: &impl Fn(&Self) -> usize) -> usize {
+        let (Value::List(nodes) | Value::Mapping(nodes)) = &self.value else { return weigh(self) };
+        weigh(self) + nodes.iter().map(|node| node.sum(weigh)).sum::<usize>()
+    }
+
+    /// The memory that a copy takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.sum(&|node| size_of::<Self>() + node.name.len() + node.text().map_or(0, str::len))
+    }
+
     /// Gives one form to the keys that have two, so that files with different forms can be merged.
     pub(crate) fn normalize(&mut self) {
-        let services = self.children_mut().iter_mut().filter(|node| node.name == "services");
-        for key in services.flat_map(Self::children_mut).flat_map(Self::children_mut) {
+        for key in self.children_of("services").flat_map(Self::children_mut) {
             key.value = match mem::take(&mut key.value) {
                 Value::List(items) if MAPPINGS.contains(&&*key.name) => {
                     Value::Mapping(items.into_iter().map(Self::into_entry).collect())
                 }
                 value @ Value::Text(_) if LISTS.contains(&&*key.name) => {
-                    Value::List(vec![Self { value, at: key.at.clone(), ..Self::default() }])
+                    Value::List(vec![key.with("", value)])
+                }
+                Value::Mapping(hosts) if key.name == "extra_hosts" => {
+                    Value::List(hosts.iter().flat_map(Self::as_items).collect())
                 }
                 value => value,
             };
         }
+    }
+
+    /// `NAME=VALUE` for each of the values of an entry.
+    fn as_items(&self) -> Vec<Self> {
+        let name: String = self.name.chars().take(NAME_CHARS_MAX).collect();
+        let item = |value: &String| self.with("", Value::Text(format!("{name}={value}")));
+        self.strings().map_or_else(|_| vec![self.clone()], |values| values.iter().map(item).collect())
     }
 
     /// Reads `NAME=VALUE` or `NAME`.

@@ -51,6 +51,40 @@ fn keys_become_fields() {
         ("stop_grace_period: 1m30s", "/stop/within", json!("1m30s")),
         ("init: true", "/restart", json!("on-failure")),
         ("restart: unless-stopped", "/restart", Value::Null),
+        ("restart: no", "/max_restarts", json!(0)),
+        ("restart: on-failure:3", "/max_restarts", json!(3)),
+        ("deploy: {restart_policy: {condition: none}}", "/max_restarts", json!(0)),
+        ("deploy: {restart_policy: {max_attempts: 2}}", "/restart", Value::Null),
+        (
+            "deploy: {update_config: {parallelism: 2, delay: 3s, failure_action: pause}}",
+            "/update",
+            json!({ "order": "stop-first", "at_once": 2, "healthy_for": "3s", "on_failure": "stop" }),
+        ),
+        ("cpus: 1.5", "/cpu_millis", json!(1500)),
+        ("deploy: {resources: {limits: {cpus: '0.25'}}}", "/cpu_millis", json!(250)),
+        ("deploy: {resources: {limits: {pids: 99}}}", "/pids_limit", json!(99)),
+        ("pids_limit: -1", "/pids_limit", Value::Null),
+        (
+            "extra_hosts: ['a:::1', 'a=[::2]', 'b:host-gateway']",
+            "/extra_hosts",
+            json!({ "a": ["::1", "::2"], "b": ["host-gateway"] }),
+        ),
+        ("extra_hosts: {a: 192.0.2.1}", "/extra_hosts/a", json!(["192.0.2.1"])),
+        ("dns: 192.0.2.1", "/dns", json!(["192.0.2.1"])),
+        ("dns_search: example.org", "/dns_search", json!(["example.org"])),
+        ("dns_opt: ['ndots:2']", "/dns_options", json!(["ndots:2"])),
+        ("sysctls: [net.core.somaxconn=9]", "/sysctls/net.core.somaxconn", json!("9")),
+        (
+            "devices: ['/dev/a:rwm', '/dev/b:/dev/c']",
+            "/devices",
+            json!({ "/dev/a": "/dev/a", "/dev/c": "/dev/b" }),
+        ),
+        ("network_mode: none", "/internal", json!(true)),
+        (
+            "secrets: [{source: s, target: /key, mode: 0400, uid: '7'}]\nsecrets: {s: {external: true}}",
+            "/paths",
+            json!({ "/key": { "secret": "s", "mode": "0400", "uid": 7 } }),
+        ),
         ("ports: [80, '90-91', {target: 92}]", "/ports", json!([80, 90, 91, 92])),
         (
             "ports: [22:22, '127.0.0.1:8-9:80-81/udp', '[::1]:1:2', {target: 3, published: '4'}]",
@@ -105,12 +139,18 @@ fn no_key_is_dropped_silently() {
     let cases = [
         ("logging: {driver: none}", "note", ".logging: has no effect"),
         ("build: .", "note", ".build: has no effect; the cells pull the image"),
-        ("restart: no", "note", ".restart: Capstan restarts a service after each failure"),
+        ("develop: {watch: []}", "note", ".develop: has no effect"),
+        ("network_mode: host", "error", ".network_mode: containers share none of"),
         ("command: a && b", "note", ".command: ends at &, as in Docker"),
         ("healthcheck: {interval: 1s}", "note", ".healthcheck.interval: has no effect without test"),
         ("healthcheck: {test: a, start_period: 1m}", "note", ".healthcheck.start_period: has no effect"),
-        ("deploy: {resources: {limits: {cpus: 1}}}", "note", ".deploy.resources.limits.cpus: has no effect"),
+        (
+            "deploy: {resources: {reservations: {cpus: 1}}}",
+            "note",
+            ".deploy.resources.reservations.cpus: has no effect",
+        ),
         ("depends_on: {db: {required: false}}", "note", ".depends_on.db: db is not an active service"),
+        ("volumes: [/:/a]", "note", ".volumes[0]: / is a path of the cell"),
         ("volumes: [./none:/a:ro]", "note", ".volumes[0]: none does not exist, so the directory is empty"),
         ("build: .\n    pull_policy: never", "error", ".build: Capstan does not build images"),
         ("privileged: true", "error", ".privileged: containers have no privileges on the cell"),
@@ -137,9 +177,9 @@ fn no_key_is_dropped_silently() {
         ),
         ("healthcheck: {test: a, timeout: 5}", "error", ".healthcheck.timeout: must be a duration such as"),
         (
-            "networks: {default: {ipv4_address: 10.0.0.1}}",
+            "networks: {default: {ipv4_address: 10.0.0.1}}\n    command: ping 10.0.0.1",
             "error",
-            ".networks.default.ipv4_address: containers",
+            ".networks.default.ipv4_address: the cluster chooses",
         ),
         ("networks: [back]", "error", ".networks[0]: back is not declared"),
         ("ports: ['70000:80']", "error", ".ports[0]: must be [ADDRESS:][HOST_PORT:]PORT[/udp]"),
@@ -149,7 +189,6 @@ fn no_key_is_dropped_silently() {
         ("env_file: none.env", "error", ".env_file: cannot read none.env"),
         ("command: a 'b", "error", ".command: a quote is not closed"),
         ("volumes: [data:/a]", "error", ".volumes[0]: data is not declared"),
-        ("volumes: [/srv:/a]", "error", ".volumes[0]: /srv is a path of the cell"),
         ("volumes: [/run/docker.sock:/a]", "error", ".volumes[0]: cells have no Docker socket"),
         ("volumes: [./a:/a:rshared]", "error", ".volumes[0]: Capstan does not support the option rshared"),
         ("volumes: [{type: bind, source: ./a, target: /a}]", "error", ".volumes[0]: cannot read a"),
@@ -170,21 +209,21 @@ fn no_key_is_dropped_silently() {
 #[test]
 fn all_findings_come_at_once() {
     let file = "version: '3'
-include: [other.yaml]
+models: {a: b}
 services:
   a: {build: ., depends_on: [b], networks: [edge]}
   b: {image: b, depends_on: [c], ports: ['80:80'], cap_add: [FLY]}
   c: {image: c, depends_on: [b], ports: ['80:81']}
   d: {image: d, volumes: [/data], deploy: {replicas: 2}}
   e: {}
-networks: {edge: {external: true}}
+networks: {edge: {driver: macvlan}}
 ";
     let found = sample(file, &[]);
     assert_eq!(found.notes(), ["compose.yaml:1: version: is obsolete, and has no effect"]);
     assert_eq!(
         found.errors(),
         [
-            "compose.yaml:2: include: Capstan does not read include",
+            "compose.yaml:2: models: Capstan does not support this",
             "compose.yaml:4: services.a.build: Capstan does not build images",
             "compose.yaml:5: services.b: in its manifest, container.cap_add[0] must be a capability such as NET_ADMIN \
              but is \"FLY\"",
@@ -192,9 +231,25 @@ networks: {edge: {external: true}}
             "compose.yaml:6: services.c.depends_on[0]: the services wait for each other: b → c → b",
             "compose.yaml:7: services.d: mounts the volume shop-d-data, so it has one instance, on the volume's cell",
             "compose.yaml:8: services.e: image is missing",
-            "compose.yaml:9: networks.edge: a project has one network, so an external one must be the only one",
+            "compose.yaml:9: networks.edge.driver: Capstan does not support this",
         ]
     );
+}
+
+#[test]
+fn nested_local_paths_are_the_same_files_in_all_services() {
+    let keys = "volumes: [./data/up:/up]
+  backup: {image: b, volumes: [./data:/all:ro]}
+  viewer: {image: v, volumes: [./data/up/a:/a:ro]}";
+    let sample = web(keys, &[("data/up/a", "a")]);
+    let (backup, viewer) = (sample.manifest("backup"), sample.manifest("viewer"));
+    assert_eq!(
+        backup["volumes"],
+        json!([{ "name": "shop-dir-data-up", "path": "/all/up", "read_only": true }])
+    );
+    assert_eq!(backup["paths"], json!({ "/all": { "mount": "ro" }, "/all/up": { "nocopy": true } }));
+    assert_eq!(viewer["volumes"][0]["name"], "shop-dir-data-up");
+    assert_eq!(viewer["paths"], json!({ "/a": { "subpath": "a", "nocopy": true } }));
 }
 
 #[test]

@@ -6,11 +6,16 @@ use capstan_client::cluster::SecretEntry;
 use serde_json::json;
 
 use super::sample;
-use crate::compose::{convert::Service, deployed::Marker, due::mark};
+use crate::compose::{
+    convert::Service,
+    deployed::Marker,
+    due::{ServiceAction, ServiceFacts, decide},
+};
 
 const FILE: &str = "
 services:
-  migrate: {image: a, secrets: [db]}
+  db: {image: d}
+  migrate: {image: a, depends_on: [db], secrets: [db]}
   web:
     image: a
     secrets: [token]
@@ -30,12 +35,28 @@ fn secret(name: &str, revision: u64, outdated: &[&str]) -> SecretEntry {
 
 /// Whether the task is due, and the markers that a successful `up` leaves.
 fn up(deployed: &BTreeMap<String, Marker>, secrets: &[SecretEntry]) -> (bool, BTreeMap<String, Marker>) {
+    let (actions, markers) = decided(&facts(deployed), secrets);
+    (actions["migrate"] == ServiceAction::Renew, markers)
+}
+
+fn facts(deployed: &BTreeMap<String, Marker>) -> BTreeMap<String, ServiceFacts> {
+    let of = |name: &str| {
+        let marker = deployed.get(name).cloned().unwrap_or_default();
+        (name.to_owned(), ServiceFacts { marker, changes: deployed.is_empty(), ..ServiceFacts::default() })
+    };
+    ["db", "migrate", "web"].map(of).into()
+}
+
+fn decided(
+    facts: &BTreeMap<String, ServiceFacts>,
+    secrets: &[SecretEntry],
+) -> (BTreeMap<String, ServiceAction>, BTreeMap<String, Marker>) {
     let mut services = sample(FILE, &[]).project.services;
-    let is_due = mark(&mut services, deployed, secrets).contains("migrate");
+    let actions = decide(&mut services, facts, secrets).actions;
     let marker = |service: &Service| {
         (service.name.clone(), serde_json::from_str(&service.manifest.lrp.annotation).unwrap())
     };
-    (is_due, services.iter().map(marker).collect())
+    (actions, services.iter().map(marker).collect())
 }
 
 #[test]
@@ -52,4 +73,24 @@ fn a_task_runs_once_after_a_change_of_its_secrets_or_those_of_a_dependant() {
 
     assert!(up(&first, &[secret("token", 2, &["shop-web"])]).0);
     assert!(!up(&first, &[secret("token", 2, &[])]).0, "web has restarted");
+}
+
+#[test]
+fn a_migration_runs_for_a_new_database_even_if_an_up_leaves_it_out() {
+    let deployed = up(&BTreeMap::new(), &[]).1;
+    let mut facts = facts(&deployed);
+    facts.get_mut("db").unwrap().has_new_volume = true;
+    assert_eq!(decided(&facts, &[]).0["migrate"], ServiceAction::Renew);
+
+    facts.remove("migrate");
+    let (actions, markers) = decided(&facts, &[]);
+    assert!(!actions.contains_key("migrate"));
+    assert!(up(&markers, &[]).0);
+}
+
+#[test]
+fn a_new_secret_restarts_only_its_service() {
+    let facts = facts(&up(&BTreeMap::new(), &[]).1);
+    let (actions, _) = decided(&facts, &[secret("token", 2, &["shop-web"])]);
+    assert!(matches!((&actions["web"], &actions["db"]), (ServiceAction::Restart(_), ServiceAction::Keep)));
 }

@@ -204,3 +204,54 @@ fn malformed_files_are_named_with_their_lines() {
     let nowhere = sample_with(&Selection::default(), &[], &[]);
     assert_eq!(nowhere.errors(), ["compose.yaml: there is no compose file in this directory or above it"]);
 }
+
+#[test]
+fn extends_merges_a_chain_whose_paths_begin_at_their_own_files() {
+    let file = "services: {web: {extends: {file: ../lib/base.yaml, service: app}, environment: [B=own], command: c}}";
+    let base = "services:
+  root: {image: i, env_file: vars, command: a b, volumes: ['./vars:/vars:ro']}
+  app: {extends: root, environment: {B: base, C: base}}";
+    let found = sample(file, &[("../lib/base.yaml", base), ("../lib/vars", "A=file")]);
+    assert_eq!(found.env("web"), json!({ "A": "file", "B": "own", "C": "base" }));
+    assert_eq!(found.manifest("web")["container"]["args"], json!(["c"]));
+    assert_eq!(found.manifest("web")["files"][0]["text"], "A=file");
+}
+
+#[test]
+fn an_included_project_has_its_own_directory_and_defaults() {
+    let file = "include: [db/compose.yaml]\nservices: {web: {image: i, environment: [B], depends_on: [db]}}";
+    let db = "name: other\nservices: {db: {image: i, environment: [A=$A, B], volumes: ['./data:/data']}}";
+    let found =
+        sample(file, &[("db/compose.yaml", db), ("db/.env", "A=inner\nB=inner"), (".env", "A=outer")]);
+    assert_eq!((found.env("db"), found.env("web")), (json!({ "A": "outer", "B": "inner" }), json!({})));
+    assert_eq!(found.manifest("db")["volumes"][0]["name"], "shop-dir-db-data");
+}
+
+#[test]
+fn wrong_imports_are_errors() {
+    let cases = [
+        ("include: [compose.yaml]", "include[0]: leads back to itself"),
+        ("include: [none.yaml]", "include[0]: cannot read none.yaml"),
+        ("services: {a: {extends: a}}", "services.a.extends: leads back to itself"),
+        ("services: {a: {extends: b}}", "services.a.extends: compose.yaml has no service b"),
+        ("services: {a: {extends: {servce: b}}}", "services.a.extends.servce: is not a key here"),
+        (
+            "services: {a: {image: i, volumes_from: [b]}, b: {image: i, volumes: [/d]}}",
+            "can share only named",
+        ),
+    ];
+    for (file, expected) in cases {
+        let found = sample(file, &[]);
+        assert!(matches!(found.errors()[..], [error] if error.contains(expected)), "{:?}", found.lines);
+    }
+}
+
+#[test]
+fn volumes_from_mounts_the_same_volumes() {
+    let file =
+        "services: {a: {image: i, volumes_from: ['b:ro']}, b: {image: i, volumes: ['d:/d']}}\nvolumes: {d: }";
+    assert_eq!(
+        sample(file, &[]).manifest("a")["volumes"],
+        json!([{ "name": "shop-d", "path": "/d", "read_only": true }])
+    );
+}

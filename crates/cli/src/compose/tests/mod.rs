@@ -3,6 +3,7 @@
 mod converting;
 mod due;
 mod loading;
+mod networks;
 mod placing;
 
 use std::{collections::BTreeMap, path::Path};
@@ -27,13 +28,26 @@ fn sample(compose: &str, others: &[(&str, &str)]) -> Sample {
 }
 
 fn sample_with(selection: &Selection, env: &[(&str, &str)], files: &[(&str, &str)]) -> Sample {
+    converted(selection, env, files, false)
+}
+
+fn classic_sample(compose: &str) -> Sample {
+    converted(&Selection::default(), &[], &[("compose.yaml", compose)], true)
+}
+
+fn converted(
+    selection: &Selection,
+    env: &[(&str, &str)],
+    files: &[(&str, &str)],
+    is_classic: bool,
+) -> Sample {
     let dir = Path::new("/home/ann/shop");
     let path = |name: &str| super::load::joined(dir, Path::new(name));
     let files: BTreeMap<_, _> =
         files.iter().map(|(name, text)| (path(name), text.as_bytes().to_vec())).collect();
     let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let findings = Findings::default();
-    let project = super::converted(Loader::new(&files, &findings, env, dir), selection);
+    let project = super::converted(Loader::new(&files, &findings, env, dir), selection, is_classic);
     Sample { project, lines: findings.into_lines(|_, word| word.to_owned()) }
 }
 

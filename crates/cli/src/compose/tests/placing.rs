@@ -36,7 +36,7 @@ fn cluster() -> Survey {
         cell(3, "evacuating", "docker", 9),
         cell(4, "open", "preloaded", 9),
     ];
-    Survey { cells, volumes: vec![], lrps: vec![] }
+    Survey { cells, volumes: vec![], lrps: vec![], records: BTreeMap::new() }
 }
 
 fn with_volume(cell: &str, state: VolumeState) -> Survey {
@@ -70,9 +70,9 @@ fn volumes_and_single_fixed_ports_share_a_home_that_never_moves() {
     let mut survey = with_volume("cell-3", VolumeState::Used);
     assert_eq!(cells("", &survey), json!({ "db": "cell-3", "edge": "cell-3" }));
 
-    let mut lrp = sample(FILE, &[]).project.services.swap_remove(1).manifest.lrp;
+    let mut lrp = sample(FILE, &[]).project.services.swap_remove(1).manifest.base.lrp;
     lrp.cell = "cell-1".to_owned();
-    survey.lrps.push(DeployedLrp { marker: Marker::default(), lrp });
+    survey.lrps.push(DeployedLrp { marker: Marker::default(), lrp, is_classic: false });
     assert_eq!(cells("", &survey), json!({ "db": "cell-3", "edge": "cell-1" }));
 }
 
@@ -85,6 +85,18 @@ fn new_volumes_follow_a_pinned_service_through_all_that_share_them() {
     assert_eq!(
         cells(later, &cluster()),
         json!({ "a": "cell-1", "b": "cell-1", "db": "cell-1", "edge": "cell-1" })
+    );
+}
+
+#[test]
+fn a_written_host_path_pins_its_writer_and_its_readers() {
+    let later = "services:
+  a: {image: i, volumes: ['/srv/a:/a']}
+  b: {image: i, volumes: ['/srv/a/b:/b:ro']}
+  c: {image: i, volumes: ['/srv/c:/c:ro', '/etc/localtime:/etc/localtime']}";
+    assert_eq!(
+        cells(later, &cluster()),
+        json!({ "a": "cell-2", "b": "cell-2", "db": "cell-2", "edge": "cell-2" })
     );
 }
 

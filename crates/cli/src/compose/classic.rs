@@ -1,0 +1,126 @@
+//! Stacks that 0.3.0 deployed. Their *classic* manifests have one network, and keep no `VOLUME` of an image.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_client::{
+    CallError, Client, Extended,
+    cluster::{ExecEnd, ExecInput, ExecStart, LrpManifest, OwnMembers},
+};
+use tokio::time::timeout;
+
+use super::{convert::Project, deployed::DeployedLrp, watch::lines_after};
+use crate::{
+    confirm::{self, Consent},
+    console::Console,
+    failure::Failure,
+    text::escape,
+};
+
+/// Exits with 0 if the directory is empty or missing.
+const IS_EMPTY: &str = r#"[ ! -e "$0" ] || { names=$(ls -A "$0") && [ -z "$names" ]; }"#;
+const CHECK_MAX: Duration = Duration::from_secs(10);
+
+/// Adds each service to its classic network, so that old and new members reach each other. Returns whether the
+/// file asks for something else.
+pub(super) fn keep_network(project: &mut Project, classic: &Project) -> bool {
+    let mut differs = false;
+    for service in &mut project.services {
+        for network in classic.service(&service.name).iter().flat_map(|classic| classic.networks()) {
+            differs |= service.networks().all(|joined| joined.name != network.name);
+            service.join(&network.name, &network.names);
+        }
+    }
+    differs
+}
+
+pub(super) fn explain(project: &Project, one_network: bool, console: &mut Console) -> Result<(), Failure> {
+    let kept =
+        project.services.iter().filter(|service| !service.is_task && service.manifest.extras.is_empty());
+    let kept = kept.map(|service| &*service.name).collect::<Vec<_>>().join(", ");
+    if !kept.is_empty() {
+        console.note(&format!(
+            "note: still as 0.3.0 deployed them: {kept}. The image's VOLUME, restart: \"no\", cpus, pids_limit and \
+             internal count after their next change, or after up --force-recreate"
+        ))?;
+    }
+    if one_network {
+        console.note("note: all services still share a network; up --force-recreate separates them")?;
+    }
+    Ok(())
+}
+
+/// Asks before containers end whose data nothing keeps.
+pub(super) async fn confirm_loss(
+    client: &Client,
+    lrps: &[DeployedLrp],
+    consent: Consent,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    if warn_of_loss(client, lrps, console).await? {
+        confirm::ask("Delete this data?", consent, console)?;
+    }
+    Ok(())
+}
+
+/// Returns whether there was a warning.
+pub(super) async fn warn_of_loss(
+    client: &Client,
+    lrps: &[DeployedLrp],
+    console: &mut Console,
+) -> Result<bool, Failure> {
+    let mut has_warned = false;
+    for deployed in lrps.iter().filter(|lrp| lrp.is_classic) {
+        let guid = &deployed.lrp.process_guid;
+        let records = client.explain_lrp(guid).await?.records;
+        for index in records
+            .iter()
+            .filter(|record| record.cell_id.is_some() && !record.idle)
+            .map(|record| record.index)
+        {
+            for path in image_volumes(client, deployed, index).await {
+                if !matches!(timeout(CHECK_MAX, is_empty(client, guid, index, &path)).await, Ok(Ok(true))) {
+                    console.note(&escape::line(&format!(
+                        "warning: {guid}/{index} loses the data in the image's VOLUME {path} when its container \
+                         ends; to save it: capstan exec {guid} --index {index} -- tar -c {} > {guid}.tar",
+                        crate::text::quoted(&path)
+                    )))?;
+                    has_warned = true;
+                }
+            }
+        }
+    }
+    Ok(has_warned)
+}
+
+/// Before cluster version 5, or without the registry, only the output of the instance has the paths.
+async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> BTreeSet<String> {
+    let lrp = &deployed.lrp;
+    let mut probe = Extended::from(LrpManifest { lrp: lrp.clone(), own: OwnMembers::default() });
+    probe.extras.like_docker = true;
+    if let Ok(plan) = client.plan_extended_lrp(&probe, None).await {
+        return plan
+            .after_extras
+            .kept_paths(&lrp.volumes, lrp.container.as_ref())
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
+    }
+    let lines =
+        lines_after("warning: the image keeps data in ", client, &lrp.process_guid, index, None).await;
+    lines.iter().filter_map(|line| Some(line.split_once(", ")?.0.to_owned())).collect()
+}
+
+async fn is_empty(client: &Client, guid: &str, index: u32, path: &str) -> Result<bool, CallError> {
+    let command = ["sh", "-c", IS_EMPTY, path].map(str::to_owned).to_vec();
+    let start =
+        ExecStart { command, index: Some(index), user: Some("0".to_owned()), terminal: None, term: None };
+    let (session, mut offset) = (client.start_exec(guid, &start).await?.session, 0);
+    loop {
+        let output = client.read_exec(&session, offset).await?;
+        if let Some(end) = output.end {
+            client.write_exec(&session, &ExecInput { close: true, ..ExecInput::default() }).await?;
+            return Ok(matches!(end, ExecEnd::ExitCode(0)));
+        }
+        offset = output.offset;
+    }
+}

@@ -1,0 +1,103 @@
+//! `capstan compose config`: the files of a project as one, with the values of their variables.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value as Json, json};
+
+use super::{
+    convert,
+    finding::Findings,
+    load::{Node, Selection, Value},
+};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    options::Output,
+};
+
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+pub(super) struct ShowConfig {
+    /// Only check the files
+    #[arg(short, long)]
+    quiet: bool,
+    /// Print the names of the services
+    #[arg(long)]
+    services: bool,
+    /// Print the names of the volumes
+    #[arg(long)]
+    volumes: bool,
+    /// Print the images
+    #[arg(long)]
+    images: bool,
+    /// Format of the file
+    #[arg(long, value_parser = ["yaml", "json"])]
+    format: Option<String>,
+}
+
+pub(super) fn run(
+    config: &ShowConfig,
+    selection: &Selection,
+    output: Output,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let findings = Findings::default();
+    let mut loader = super::local_loader(&findings)?;
+    let loaded =
+        loader.load(selection).map(|document| (convert::project(&loader, &document, false), document));
+    findings.report(console)?;
+    let (project, document) = loaded.ok_or(Failure::Shown(Exit::Refused))?;
+    let mut file = as_json(&document.root);
+    file["name"] = json!(project.name);
+    if let Some(services) = file["services"].as_object_mut() {
+        services.retain(|name, _| !project.inactive.contains(name));
+    }
+    let entries = |key: &str| file[key].as_object().into_iter().flatten();
+    let names: BTreeSet<&str> = match config {
+        ShowConfig { quiet: true, .. } => return Ok(()),
+        ShowConfig { services: true, .. } => entries("services").map(|(name, _)| &**name).collect(),
+        ShowConfig { volumes: true, .. } => entries("volumes").map(|(name, _)| &**name).collect(),
+        ShowConfig { images: true, .. } => {
+            entries("services").filter_map(|(_, keys)| keys["image"].as_str()).collect()
+        }
+        _ if output == Output::Json || config.format.as_deref() == Some("json") => {
+            return Ok(console.json(&file)?);
+        }
+        _ => return Ok(console.line(as_yaml(&file, "").trim_start())?),
+    };
+    match output {
+        Output::Json => console.json(&names)?,
+        Output::Table => names.iter().try_for_each(|name| console.line(name))?,
+    }
+    Ok(())
+}
+
+/// Doubles each `$`, so that the result is a compose file again.
+fn as_json(node: &Node) -> Json {
+    match &node.value {
+        Value::Null => Json::Null,
+        Value::Text(text) => text.replace('$', "$$").into(),
+        Value::List(items) => items.iter().map(as_json).collect(),
+        Value::Mapping(entries) => entries.iter().map(|entry| (&*entry.name, as_json(entry))).collect(),
+    }
+}
+
+/// What follows a key. JSON is YAML, so only mappings and lists need lines of their own.
+fn as_yaml(value: &Json, indent: &str) -> String {
+    let scalar = |text: &str| {
+        let is_plain = text.starts_with(char::is_alphabetic)
+            && !text.ends_with(':')
+            && text.chars().all(|c| c.is_alphanumeric() || "-_./:@".contains(c))
+            && !["null", "true", "false", "yes", "no", "on", "off"].contains(&&*text.to_lowercase());
+        if is_plain { text.to_owned() } else { json!(text).to_string() }
+    };
+    let line = |start: &str, value| format!("\n{indent}{start}{}", as_yaml(value, &format!("{indent}  ")));
+    match value {
+        Json::Object(entries) if !entries.is_empty() => {
+            entries.iter().map(|(key, value)| line(&format!("{}:", scalar(key)), value)).collect()
+        }
+        Json::Array(items) if !items.is_empty() => items.iter().map(|item| line("-", item)).collect(),
+        Json::String(text) => format!(" {}", scalar(text)),
+        other => format!(" {other}"),
+    }
+}

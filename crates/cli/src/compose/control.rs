@@ -1,0 +1,153 @@
+//! `capstan compose stop`, `start`, `restart` and `pull`. None of them changes a manifest.
+
+use std::collections::BTreeMap;
+
+use super::{
+    classic,
+    convert::Condition,
+    deployed,
+    load::Selection,
+    planner::{read_tag, without_digest},
+    ps,
+    starter::{self, Start, StartKind},
+    up::Patience,
+};
+use crate::{
+    confirm::Consent,
+    console::Console,
+    failure::{Exit, Failure},
+    lrp::{
+        wait::{self, Goal, Wait},
+        words::image,
+    },
+    options::{CallOptions, Output},
+};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Targets {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    #[command(flatten)]
+    patience: Patience,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Pull {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Do not print the digests
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub(super) async fn stop(
+    targets: &Targets,
+    project: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
+    let mut lrps = deployed::named(&client, project, &targets.services).await?;
+    if let Some(global) = lrps.iter().find(|deployed| deployed.lrp.everywhere.is_some()) {
+        let text = format!("{} is global, so it runs as long as it exists", global.marker.service);
+        let next = format!("name the other services, or run capstan lrp rm {}", global.lrp.process_guid);
+        return Err(Failure::new(Exit::Refused, text, next));
+    }
+    classic::confirm_loss(&client, &lrps, targets.consent, console).await?;
+    let wait = Wait { no_wait: false, wait_max: targets.patience.limit() };
+    while !lrps.is_empty() {
+        let mut wave = deployed::next_to_stop(&mut lrps);
+        for deployed in wave.iter_mut().filter(|deployed| deployed.lrp.instances > 0) {
+            deployed.marker.stopped = Some(deployed.lrp.instances);
+            deployed.store(&client, Some(0)).await?;
+        }
+        for deployed in wave {
+            console.note(&format!("stopping {}", deployed.lrp.process_guid))?;
+            wait::until(Goal::Gone, &client, &deployed.lrp.process_guid, wait, console).await?;
+        }
+    }
+    ps::run(project, options, console).await
+}
+
+pub(super) async fn start(
+    targets: &Targets,
+    restarts: bool,
+    project: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let client = options.client()?;
+    let named = deployed::named(&client, project, &targets.services).await?;
+    if named.is_empty() {
+        return Err(Failure::new(Exit::Refused, format!("{project} has no services"), "capstan compose up"));
+    } else if restarts {
+        classic::confirm_loss(&client, &named, targets.consent, console).await?;
+    }
+    let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
+    let (mut all, mut lrps) = (deployed::lrps(&client, project).await?, Vec::new());
+    while !all.is_empty() {
+        for lrp in deployed::next_to_stop(&mut all) {
+            if wanted.contains(&lrp.marker.service) {
+                wanted.extend(lrp.marker.depends_on.iter().filter(|_| !restarts).cloned());
+                lrps.push(lrp);
+            }
+        }
+    }
+    let starts = lrps.iter().rev().map(|lrp| {
+        let condition =
+            |name| if lrp.marker.healthy.contains(name) { Condition::Healthy } else { Condition::Started };
+        Start {
+            name: &lrp.marker.service,
+            guid: &lrp.lrp.process_guid,
+            after: lrp.marker.depends_on.iter().map(|name| (name.as_str(), condition(name))).collect(),
+            is_classic: lrp.is_classic,
+            kind: StartKind::Stored(lrp, restarts),
+        }
+    });
+    let starts: Vec<_> = starts.collect();
+    starter::run(&client, &starts, targets.patience.limit(), console).await?;
+    ps::run(project, options, console).await
+}
+
+/// Records the present digests in the markers. The cells download the layers when `up` needs them.
+pub(super) async fn pull(
+    pull: &Pull,
+    selection: &Selection,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let selection = Selection { named: pull.services.clone(), ..selection.clone() };
+    let (client, project) = (options.client()?, super::read_project(&selection, false, console)?);
+    pull.services.iter().try_for_each(|name| project.service(name).map(drop))?;
+    let (mut digests, mut found) = (BTreeMap::new(), BTreeMap::new());
+    for service in project
+        .services
+        .iter()
+        .filter(|service| pull.services.is_empty() || pull.services.contains(&service.name))
+    {
+        let tag = &service.manifest.lrp.rootfs;
+        if !digests.contains_key(tag) {
+            digests.insert(tag, read_tag(&client, service).await?);
+        }
+        found.insert(&service.name, digests[tag].clone());
+    }
+    for mut deployed in deployed::named(&client, &project.name, &[]).await? {
+        let marker = &mut deployed.marker;
+        for rootfs in marker.tasks.keys().chain([&marker.service]).filter_map(|name| found.get(name)) {
+            marker.pulled.retain(|earlier| without_digest(earlier) != without_digest(rootfs));
+            marker.pulled.insert(rootfs.clone());
+        }
+        deployed.store(&client, None).await?;
+    }
+    if options.output == Output::Json {
+        return Ok(console.json(&found)?);
+    }
+    for (name, rootfs) in found.iter().filter(|_| !pull.quiet) {
+        console.line(format!("{name}: {}", image(rootfs).unwrap_or_default()))?;
+    }
+    Ok(())
+}

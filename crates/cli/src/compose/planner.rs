@@ -1,0 +1,148 @@
+//! Completes manifests with the cluster's help: it resolves their tags, and finds their effects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_client::{
+    Client, Image,
+    cluster::{LrpManifest, LrpPlan, OwnMembers},
+    receptor::DesiredLrpCreate,
+};
+use capstan_model::lrp::publish::Publish;
+
+use super::{
+    convert::Service,
+    deployed::DeployedLrp,
+    place::{Placement, Survey},
+};
+use crate::{
+    failure::{Exit, Failure},
+    lrp::apply::check_room,
+};
+
+/// The stored `rootfs` of each tag that the project uses.
+pub(super) fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
+    let of_tasks = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
+    let all = of_tasks.chain(lrps.iter().map(|deployed| &deployed.lrp.rootfs));
+    let all = all.chain(lrps.iter().flat_map(|lrp| &lrp.marker.pulled));
+    all.filter(|rootfs| rootfs.contains('@'))
+        .filter_map(|rootfs| Some((without_digest(rootfs)?, rootfs.clone())))
+        .collect()
+}
+
+pub(super) fn without_digest(rootfs: &str) -> Option<String> {
+    Some(Image::from_rootfs(rootfs)?.ok()?.without_digest().rootfs())
+}
+
+/// The `rootfs` with the digest that the registry has now. The whole manifest could get an earlier one from a cell.
+pub(super) async fn read_tag(client: &Client, service: &Service) -> Result<String, Failure> {
+    let DesiredLrpCreate { process_guid, domain, rootfs, everywhere, .. } = service.manifest.lrp.clone();
+    let lrp = DesiredLrpCreate { process_guid, domain, rootfs, everywhere, ..DesiredLrpCreate::default() };
+    Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, None).await?.after.lrp.rootfs)
+}
+
+pub(super) struct Planner<'a> {
+    pub(super) client: &'a Client,
+    pub(super) survey: &'a Survey,
+    pub(super) placement: &'a Placement,
+    pub(super) new_secrets: BTreeSet<String>,
+    /// The orphans that stay.
+    pub(super) kept: &'a [DeployedLrp],
+    pub(super) pull: bool,
+    /// Services with one tag get one digest, so that a migration fits its application.
+    pub(super) digests: BTreeMap<String, String>,
+}
+
+impl Planner<'_> {
+    /// The service becomes its `classic` form if that is deployed, so that an upgrade restarts nothing. It also
+    /// does if only that form finds a cell, as on a worker of 0.3.0.
+    pub(super) async fn add(
+        &mut self,
+        service: &mut Service,
+        classic: Option<Service>,
+    ) -> Result<LrpPlan, Failure> {
+        let mut fallback = None;
+        if let Some(mut classic) = classic {
+            match self.complete(&mut classic).await {
+                Ok(effect) if classic.is_task || effect.replaces == Some(effect.version) => {
+                    *service = classic;
+                    return self.with_room(service, effect);
+                }
+                Ok(effect) => fallback = effect.unplaced.is_none().then_some((classic, effect)),
+                Err(Failure::Message(message)) if matches!(message.exit, Exit::Refused | Exit::NotFound) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        let mut effect = self.complete(service).await?;
+        if let Some(fallback) = fallback.filter(|_| effect.unplaced.is_some()) {
+            (*service, effect) = fallback;
+        }
+        self.with_room(service, effect)
+    }
+
+    fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Failure> {
+        if !service.is_task && !self.takes_over_a_port(service) {
+            let next = "capstan cell ls shows the cells; x-capstan: {cell: NAME} chooses one";
+            check_room(&effect).map_err(|failure| failure.suggesting(next))?;
+        }
+        Ok(effect)
+    }
+
+    pub(super) async fn complete(&mut self, service: &mut Service) -> Result<LrpPlan, Failure> {
+        let tag = service.manifest.lrp.rootfs.clone();
+        if self.pull && !self.digests.contains_key(&tag) {
+            self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
+        }
+        let (deployed, lrp) = (self.survey.lrp(service.guid()), &mut service.manifest.lrp);
+        let mut own = deployed.into_iter().flat_map(|old| old.marker.pulled.iter().chain([&old.lrp.rootfs]));
+        let own = own.find(|own| !self.pull && without_digest(own).as_ref() == Some(&tag));
+        lrp.rootfs.clone_from(own.or_else(|| self.digests.get(&tag)).unwrap_or(&tag));
+
+        let effect = self.ask_cluster(service).await?;
+        let rootfs = effect.after.lrp.rootfs.clone();
+        self.digests.entry(tag).or_insert_with(|| rootfs.clone());
+        service.manifest.lrp.rootfs = rootfs;
+        service.manifest.extras.image_volumes.clone_from(&effect.after_extras.image_volumes);
+        Ok(effect)
+    }
+
+    /// The cluster refuses a manifest with a missing volume or secret, so it plans one without them. It plans a
+    /// task as an LRP too, for the digest.
+    async fn ask_cluster(&self, service: &Service) -> Result<LrpPlan, Failure> {
+        let (mut probe, real) = (service.manifest.clone(), &service.manifest.lrp);
+        probe.lrp.volumes.retain(|mount| !self.placement.new_volumes.contains_key(&mount.name));
+        probe.lrp.secret_files.retain(|_, name| !self.new_secrets.contains(name));
+        if probe.lrp.volumes != real.volumes {
+            probe.lrp.cell = self.placement.cell_of(service).cloned().unwrap_or_default();
+        }
+        let is_partial = probe.lrp.volumes != real.volumes || probe.lrp.secret_files != real.secret_files;
+        if is_partial {
+            probe.extras.paths.clear();
+        }
+        let mut plan = self.client.plan_extended_lrp(&probe, None).await?;
+        if let Some(other) = plan.before.as_ref().filter(|before| before.lrp.domain != real.domain) {
+            let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
+            return Err(Failure::new(Exit::Refused, text, "rename the service, or the project with -p"));
+        }
+        if is_partial {
+            plan.after_extras.paths.clone_from(&service.manifest.extras.paths);
+            let after = &mut plan.after.lrp;
+            (after.volumes, after.secret_files, after.cell) =
+                (real.volumes.clone(), real.secret_files.clone(), real.cell.clone());
+            plan.version += u32::from(plan.replaces == Some(plan.version));
+        }
+        Ok(plan)
+    }
+
+    /// Whether another service of the project has one of its fixed ports now, and may give it up.
+    fn takes_over_a_port(&self, service: &Service) -> bool {
+        let stays = |guid: &str| {
+            guid == service.guid() || self.kept.iter().any(|orphan| orphan.lrp.process_guid == guid)
+        };
+        let others =
+            self.survey.lrps.iter().map(|deployed| &deployed.lrp).filter(|lrp| !stays(&lrp.process_guid));
+        let wanted: Vec<Publish> =
+            service.manifest.lrp.publish.iter().filter_map(|port| port.parse().ok()).collect();
+        let mut held = others.flat_map(|lrp| &lrp.publish).filter_map(|port| port.parse::<Publish>().ok());
+        held.any(|held| wanted.iter().any(|port| port.collides_with(&held)))
+    }
+}

@@ -1,0 +1,242 @@
+//! Starts each service as soon as its conditions hold, and waits until all have stayed healthy. No wait blocks
+//! another one, because a service may become healthy only after a later one has started.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use capstan_client::Client;
+
+use super::{
+    convert::{Condition, Service},
+    deployed::{self, DeployedLrp},
+    down,
+    due::{Activity, ServiceAction},
+    watch::{Watch, activity, lines_after},
+};
+use crate::{
+    console::Console,
+    failure::{Exit, Failure},
+    lrp::{
+        last_lines,
+        progress::{Done, Progress},
+    },
+    task::create::until_ended,
+    text::escape,
+};
+
+const HOST_PATH_WARNING: &str = "warning: the host path";
+
+/// One service to start.
+pub(super) struct Start<'a> {
+    pub(super) name: &'a str,
+    pub(super) guid: &'a str,
+    /// Only services that come earlier in the list count.
+    pub(super) after: Vec<(&'a str, Condition)>,
+    /// The names of a classic service lead only to healthy instances.
+    pub(super) is_classic: bool,
+    pub(super) kind: StartKind<'a>,
+}
+
+pub(super) enum StartKind<'a> {
+    Apply(&'a Service, &'a ServiceAction),
+    Task(&'a Service),
+    /// Starts a stored LRP, and restarts it if it runs and the flag is set.
+    Stored(&'a DeployedLrp, bool),
+    /// A task that has run.
+    Nothing,
+    /// Ends the wait for all services.
+    Return,
+}
+
+struct Starter<'a> {
+    client: &'a Client,
+    starts: &'a [Start<'a>],
+    progress: Progress,
+    /// Of the services that have begun.
+    watches: BTreeMap<&'a str, Watch>,
+    /// The first present wait in words, and the command that tells more.
+    waiting: (String, String),
+}
+
+pub(super) async fn run(
+    client: &Client,
+    starts: &[Start<'_>],
+    wait_max: Duration,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let waiting = ("no node responds".to_owned(), "capstan cluster status".to_owned());
+    let mut starter =
+        Starter { client, starts, progress: Progress::new(console), watches: BTreeMap::new(), waiting };
+    let ended = tokio::time::timeout(wait_max, starter.start_all(console)).await;
+    starter.progress.clear();
+    let mut left = Vec::new();
+    for start in starts {
+        let StartKind::Apply(service, action) = start.kind else { continue };
+        match starter.watches.get(start.name) {
+            None => left.push(start.name),
+            Some(watch) if *action != ServiceAction::Keep && service.host_paths().next().is_some() => {
+                for line in lines_after(HOST_PATH_WARNING, client, start.guid, 0, Some(watch.version)).await {
+                    starter
+                        .progress
+                        .say_once(format!("{}: {HOST_PATH_WARNING}{line}", start.name), console)?;
+                }
+            }
+            Some(_) => {}
+        }
+    }
+    if !left.is_empty() {
+        console.note(&format!("not applied yet: {}; another up continues with them", left.join(", ")))?;
+    }
+    ended.unwrap_or_else(|_| {
+        starter.first_crash()?;
+        let (reason, next) = &starter.waiting;
+        let text =
+            format!("timed out after {}: {}", humantime::format_duration(wait_max), escape::line(reason));
+        Err(Failure::new(Exit::Unknown, text, next))
+    })
+}
+
+impl Starter<'_> {
+    async fn start_all(&mut self, console: &mut Console) -> Result<(), Failure> {
+        let starts = self.starts;
+        loop {
+            for (index, start) in starts.iter().enumerate() {
+                if !self.watches.contains_key(start.name) {
+                    if starts[..index].iter().any(|other| self.holds_up(other, start)) {
+                        continue;
+                    } else if matches!(start.kind, StartKind::Return) {
+                        return Ok(());
+                    }
+                    let version = self.begin(start).await?;
+                    self.watches.insert(start.name, Watch::of_version(version));
+                }
+                match self.poll(start).await {
+                    Err(failure) if failure.is_unavailable() => self.progress.show_silence(console)?,
+                    other => other?,
+                }
+            }
+            if self.watches.values().all(Watch::is_over) {
+                return self.first_crash();
+            }
+            self.show(console)?;
+            self.progress.pause().await;
+        }
+    }
+
+    fn first_crash(&mut self) -> Result<(), Failure> {
+        self.starts
+            .iter()
+            .find_map(|start| self.watches.get_mut(start.name)?.crash.take())
+            .map_or(Ok(()), Err)
+    }
+
+    fn holds_up(&self, other: &Start<'_>, dependant: &Start<'_>) -> bool {
+        let least = if other.is_classic { Condition::Healthy } else { Condition::Started };
+        let reached = self.watches.get(other.name).and_then(|watch| watch.reached);
+        dependant
+            .after
+            .iter()
+            .any(|(name, condition)| *name == other.name && reached < Some(least.max(*condition)))
+    }
+
+    /// Returns the target version of an LRP.
+    async fn begin(&mut self, start: &Start<'_>) -> Result<u32, Failure> {
+        let (client, guid) = (self.client, start.guid);
+        let (version, restarts) = match start.kind {
+            StartKind::Apply(service, action) => {
+                let (applied, _) = client.apply_extended_lrp(&service.manifest, None, None).await?;
+                (applied.version, !applied.created && matches!(action, ServiceAction::Restart(_)))
+            }
+            StartKind::Stored(deployed, restarts) => {
+                let mut deployed = deployed.clone();
+                let (is_stopped, count) = (deployed.lrp.instances == 0, deployed.marker.stopped.take());
+                deployed.store(client, count.filter(|_| is_stopped)).await?;
+                let has_ended = activity(&client.explain_lrp(guid).await?.records) != Activity::Runs;
+                (
+                    client.lrp_versions(guid, Some(1)).await?.update.version,
+                    !is_stopped && (restarts || has_ended),
+                )
+            }
+            StartKind::Task(service) => return self.create_task(service).await.map(|()| 0),
+            StartKind::Nothing | StartKind::Return => return Ok(0),
+        };
+        Ok(if restarts { client.restart_lrp(guid, Some(version)).await?.version } else { version })
+    }
+
+    /// Never cancels the task of an earlier `up`: it may be a migration.
+    async fn create_task(&mut self, service: &Service) -> Result<(), Failure> {
+        let (client, task, guid) = (self.client, service.task(), service.guid());
+        self.waiting = (format!("{} runs as a task", service.name), format!("capstan task logs {guid}"));
+        let earlier =
+            deployed::tasks(client, &task.domain).await?.into_iter().find(|(name, _)| *name == service.name);
+        if let Some((_, earlier)) = earlier {
+            let is_same = !deployed::has_ended(&earlier) && earlier.manifest.annotation == task.annotation;
+            if !until_ended(client, guid).await?.failed && is_same {
+                return Ok(());
+            }
+            down::unless_gone(client.delete_task(guid).await)?;
+        }
+        Ok(client.create_extended_task(&task).await?)
+    }
+
+    async fn poll(&mut self, start: &Start<'_>) -> Result<(), Failure> {
+        let (client, Start { name, guid, .. }) = (self.client, start);
+        let is_quiet = |start: &Start<'_>| {
+            matches!(start.kind, StartKind::Nothing | StartKind::Apply(_, ServiceAction::Keep))
+        };
+        let is_alone = self.starts.iter().all(|other| other.name == *name || is_quiet(other));
+        let is_slow = |watch: &Watch| watch.reached < Some(Condition::Healthy) && watch.crash.is_none();
+        let has_excuse = self.watches.iter().any(|(other, watch)| {
+            let is_dependant =
+                |start: &Start<'_>| start.name == *other && start.after.iter().any(|(on, _)| on == name);
+            is_slow(watch) && !self.starts.iter().any(is_dependant)
+        });
+        let Some(watch) = self.watches.get_mut(*name).filter(|watch| !watch.is_over()) else { return Ok(()) };
+        match start.kind {
+            StartKind::Nothing | StartKind::Return => watch.reached = Some(Condition::Completed),
+            StartKind::Task(_) => {
+                let task = client.task(guid).await?;
+                if task.failed {
+                    let mut text = format!("{name} has failed: {}", escape::line(&task.failure_reason));
+                    last_lines::append(&mut text, client.task_logs(guid, last_lines::query(None))).await;
+                    return Err(Failure::new(Exit::Refused, text, format!("capstan task logs {guid}")));
+                }
+                "it runs as a task".clone_into(&mut watch.reason);
+                watch.reached = deployed::has_ended(&task).then_some(Condition::Completed);
+            }
+            StartKind::Apply(..) | StartKind::Stored(..) => {
+                // Crashes do not count while a service that it may need is still starting.
+                watch.crashes_since.take_if(|_| has_excuse);
+                watch.poll(client, guid, is_alone).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn show(&mut self, console: &mut Console) -> Result<(), Failure> {
+        let mut waits = Vec::new();
+        for start in self.starts {
+            let Some(watch) = self.watches.get(start.name).filter(|watch| !watch.is_over()) else { continue };
+            let waiter = self
+                .starts
+                .iter()
+                .find(|other| !self.watches.contains_key(other.name) && self.holds_up(start, other));
+            let waiter = waiter.map_or_else(String::new, |other| format!("{} waits for ", other.name));
+            let reason = format!("{waiter}{}: {}", start.name, watch.reason);
+            self.progress.say_once(reason.clone(), console)?;
+            let next = match start.kind {
+                StartKind::Task(_) => format!("capstan task logs {}", start.guid),
+                _ => format!("capstan lrp explain {0}, and capstan lrp logs {0}", start.guid),
+            };
+            waits.push((watch.reached, (reason, next)));
+        }
+        let (count, of) = ((self.watches.len() - waits.len()) as u32, self.starts.len() as u32);
+        if let Some((_, slowest)) = waits.into_iter().min_by_key(|(reached, _)| *reached) {
+            self.waiting = slowest;
+        }
+        self.progress.show(
+            format!("{count} of {of} services are ready"),
+            &Done { count, of, doing: "starting" },
+            console,
+        )
+    }
+}

@@ -1,0 +1,156 @@
+//! Follows the start of one LRP, and puts its state into words.
+
+use std::time::Duration;
+
+use capstan_client::{
+    CallError, Client, LogQuery, Stream,
+    cluster::{Course, ExplainedRecord, LrpUpdate},
+    receptor::{ActualLrpState, OutputLine},
+    words::UNHEALTHY_LINE,
+};
+use tokio::time::{Instant, timeout};
+
+use super::{convert::Condition, due::Activity};
+use crate::{
+    failure::Failure,
+    lrp::{
+        settle::{check_system_cells, is_settled, look},
+        words,
+    },
+};
+
+/// A service may crash for this long, because another one may not be ready yet.
+const CRASHES_FOR_MAX: Duration = Duration::from_secs(60);
+/// If nothing else has started, this many crashes end the wait.
+const CRASHES_ALONE_MAX: u32 = 5;
+/// A container with its image counts as started after this time, even if its health check hangs.
+const START_MAX: Duration = Duration::from_secs(10);
+const READ_MAX: Duration = Duration::from_secs(3);
+const LINES_MAX: usize = 64;
+
+/// The progress of one service.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    pub(super) version: u32,
+    /// `Completed` means that the wait is over.
+    pub(super) reached: Option<Condition>,
+    pub(super) reason: String,
+    /// Its last crash, unless it has recovered.
+    pub(super) crash: Option<Failure>,
+    /// Whether it has failed, and does not restart.
+    pub(super) has_ended: bool,
+    pub(super) crashes_since: Option<Instant>,
+    starts_since: Option<Instant>,
+}
+
+pub(super) fn has_given_up(record: &ExplainedRecord) -> bool {
+    record.state == ActualLrpState::Crashed && record.restart_at.is_none()
+}
+
+pub(super) fn activity(records: &[ExplainedRecord]) -> Activity {
+    match records {
+        _ if records.iter().all(has_given_up) => Activity::Stopped,
+        _ if records.iter().all(|record| record.idle) => Activity::Exited,
+        _ => Activity::Runs,
+    }
+}
+
+impl Watch {
+    pub(super) fn of_version(version: u32) -> Self {
+        Self { version, reason: "it is starting".to_owned(), ..Self::default() }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.has_ended || self.reached == Some(Condition::Completed)
+    }
+
+    pub(super) async fn poll(&mut self, client: &Client, guid: &str, is_alone: bool) -> Result<(), Failure> {
+        let (version, update) = (self.version, client.lrp_versions(guid, Some(1)).await?.update);
+        if is_settled(&update, version) {
+            if update.instances == 0 {
+                check_system_cells(client, guid).await?;
+            }
+            (self.reached, self.crash) = (Some(Condition::Completed), None);
+            return Ok(());
+        }
+        let mut records = client.explain_lrp(guid).await?.records;
+        records.retain(|record| record.version == version && !record.stopping);
+        let has_failed = matches!(update.course_of(version), Course::Failed { .. } | Course::Replaced);
+        let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
+        if (has_failed || crashed.is_some())
+            && let Err(failure) = look(client, guid, version).await
+        {
+            let is_hopeless = self.crashes_since.get_or_insert_with(Instant::now).elapsed() > CRASHES_FOR_MAX
+                || (is_alone && crashed.is_some_and(|record| record.crash_count >= CRASHES_ALONE_MAX));
+            self.has_ended = !failure.is_unavailable() && records.iter().any(has_given_up);
+            if failure.is_unavailable() || (!self.has_ended && (has_failed || is_hopeless)) {
+                return Err(failure);
+            }
+            (self.reached, self.crash) = (Some(Condition::Started), Some(failure));
+        }
+        if update.version == version && update.updated >= update.instances {
+            self.reached = Some(Condition::Healthy);
+        }
+        self.reason = self.explain(client, guid, &update, &records).await;
+        Ok(())
+    }
+
+    async fn explain(
+        &mut self,
+        client: &Client,
+        guid: &str,
+        update: &LrpUpdate,
+        records: &[ExplainedRecord],
+    ) -> String {
+        let Some(late) = records.iter().find(|record| record.state != ActualLrpState::Running) else {
+            let runs = update.updated >= update.instances;
+            return if runs { "it runs, and must stay healthy".to_owned() } else { update.to_string() };
+        };
+        if !late.placement_error.is_empty() {
+            return format!("no cell: {}", late.placement_error);
+        }
+        if let Some(pull) = &late.pull {
+            self.starts_since = None;
+            return format!("{guid}/{} {}", late.index, words::pull(pull));
+        }
+        if late.state == ActualLrpState::Claimed {
+            let failed =
+                lines_after(UNHEALTHY_LINE, client, guid, late.index, Some(self.version)).await.pop();
+            let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
+            if failed.is_some() || is_slow {
+                self.reached = Some(Condition::Started);
+                let output =
+                    failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
+                return format!("its health check {output}");
+            }
+        }
+        match late.crash_reason.as_str() {
+            "" => "it is starting".to_owned(),
+            reason => format!("starts again after: {reason}"),
+        }
+    }
+}
+
+/// What follows `start` in the last lines with it that a cell has added to the standard error of an instance.
+/// They only explain, so an error leaves them out.
+pub(super) async fn lines_after(
+    start: &str,
+    client: &Client,
+    guid: &str,
+    index: u32,
+    version: Option<u32>,
+) -> Vec<String> {
+    let mut found = Vec::new();
+    let read = async {
+        let query = LogQuery { stream: Some(Stream::Err), version, ..LogQuery::default() };
+        let mut lines = client.instance_logs(guid, index, query).await?;
+        while let Some(line) = lines.next().await? {
+            let text = serde_json::from_str::<OutputLine>(&line).map_or(line, |line| line.text);
+            found.extend(text.split_once(start).map(|(_, rest)| rest.to_owned()));
+            found.drain(..found.len().saturating_sub(LINES_MAX));
+        }
+        Ok::<(), CallError>(())
+    };
+    let _ = timeout(READ_MAX, read).await;
+    found
+}
