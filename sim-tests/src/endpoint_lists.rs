@@ -107,6 +107,7 @@ mod tests {
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
             bindings: None,
+            attachment: None,
         };
         let shown = |port| Endpoint {
             process_guid: "web".to_owned(),

@@ -446,6 +446,7 @@ const TABLE: &[(Area, &[(&str, &str)])] = &[
     (Area::Container, &[
         ("pinned-replaced", "A pinned instance is replaced when its cell is silent."),
         ("started-before-old-ended", "A cell starts an instance while an old one has its volume or port."),
+        ("address-given-twice", "Two instances get the same address in their network."),
         ("port-given-twice", "Two instances on one cell get the same fixed port."),
         ("empty-volume-made", "A cell replaces the missing directory of a used volume by an empty one."),
         ("job-on-node-without-images", "A job in an image starts on a machine without images."),

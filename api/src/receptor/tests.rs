@@ -48,6 +48,7 @@ fn record(phase: Phase) -> Actual {
         tag: TAG,
         version: 1,
         bindings: None,
+        attachment: None,
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_model::{
-    assignment::{Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks},
+    assignment::{Address, Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks},
     auction::{self, Auction, parts, work::work},
     auth::token::SecretHash,
     command::{Act, Command, Entry},
@@ -16,6 +16,7 @@ use capstan_model::{
     lrp::{
         action::EnvVar,
         actual::{ActualKey, Door, NetInfo},
+        addresses::Attach,
         cell::{Capacity, RootfsProviders},
         command::{Apply, LrpCommand},
         definition::{Definition, Update},
@@ -50,6 +51,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     common::joined,
+    golden_common::{compare, hex},
     steps_world::{self, request},
     workflow_common::report,
 };
@@ -72,6 +74,8 @@ steps:
       fifth: echo mark-fifth;
 ";
 const WORKERS: usize = 3;
+/// It knows only version 4.
+const OLD_WORKER: usize = 2;
 
 /// A worker receives assignments inside an enum.
 #[derive(Debug, Serialize, Deserialize)]
@@ -146,7 +150,10 @@ impl World {
         let mut joined = joined(node.0, boot + 1);
         joined.job_types = ["http-request", steps::RUN].map(Arc::from).to_vec();
         self.workers[worker] = joined.incarnation;
-        let joined = WorkersCommand::Joined { joined: Box::new(joined), newest: 4 };
+        let joined = WorkersCommand::Joined {
+            joined: Box::new(joined),
+            newest: if worker == OLD_WORKER { 4 } else { versions::V5 },
+        };
         self.steps.apply(Command::Workers(joined)).unwrap();
         let announce = Report::Announce {
             zone: "z".into(),
@@ -217,6 +224,9 @@ impl World {
     fn reports(&self, worker: usize) -> Vec<Report> {
         let assignment = self.assignment(worker);
         let instances = assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.wish {
+            Wish::Run if given.address == Address::Missing => {
+                Some(attach(given.key.clone(), instance_guid, 64))
+            }
             Wish::Run => Some(running(given.key.clone(), instance_guid)),
             Wish::Keep => None,
             Wish::End => Some(Report::Stopped { key: given.key.clone(), instance_guid }),
@@ -274,6 +284,7 @@ impl World {
             14 => Command::Volume(VolumeCommand::Move { name, to: node }),
             15 | 16 => return self.start_request(),
             17 => Command::StopRequest(StopRequest { request: request(a + 1), force: false }),
+            18 if !self.state().allows(versions::V5) => return self.steps.raise(versions::V5),
             18..=25 => return self.place(),
             _ => {
                 return self.reports(worker).into_iter().for_each(|report| drop(self.report(worker, report)));
@@ -312,6 +323,13 @@ fn running(key: ActualKey, instance_guid: u128) -> Report {
     let door = Some(Door { port: key.index.try_into().unwrap(), ticket: instance_guid.to_be_bytes() });
     let net = Arc::new(NetInfo { address: "10.0.0.1".into(), door, ..NetInfo::default() });
     Report::Running { key, instance_guid, net }
+}
+
+/// With a pool of that many addresses from 10.1.0.1.
+fn attach(key: ActualKey, instance_guid: u128, addresses: u32) -> Report {
+    let (door, pool) =
+        (Door { port: 1, ticket: instance_guid.to_be_bytes() }, 0x0a01_0001..0x0a01_0001 + addresses);
+    Report::Attach { key, instance_guid, attach: Box::new(Attach { cell: "10.0.0.1".into(), door, pool }) }
 }
 
 fn try_ended(TryId { request, job, try_no, epoch, .. }: TryId, report: TryReport) -> Report {
@@ -403,6 +421,35 @@ fn a_worker_gets_only_the_networks_of_its_work_and_its_own_window_of_their_peers
     let ports = |worker| peers(worker, "g0").iter().map(|peer| peer.door.port).collect::<BTreeSet<_>>();
     assert_ne!(ports(0), ports(1));
     assert!(world.assignment(2).networks.is_empty());
+}
+
+#[test]
+fn an_index_gets_a_free_address_again_and_old_workers_learn_of_none() {
+    let mut world = World::new();
+    world.steps.raise(versions::V5);
+    world.apply_lrp(0, 3, 1_000, true).unwrap();
+    world.place();
+    let given = |world: &World, worker| world.assignment(worker).instances.into_iter().next().unwrap();
+    let ask = |world: &mut World, worker, addresses| {
+        let (guid, instance) = given(world, worker);
+        world
+            .report(worker, attach(instance.key.clone(), guid, addresses))
+            .map(|_| given(world, worker).1.address)
+    };
+    assert_eq!(ask(&mut world, 0, 1), Ok(Address::Granted(0x0a01_0001)));
+    assert_eq!(ask(&mut world, 0, 200), Ok(Address::Granted(0x0a01_0001)), "a repeat");
+    assert!(matches!(ask(&mut world, 1, 1), Err(Rejection::TooMany { .. })));
+    let second = ask(&mut world, 1, 200).unwrap();
+    assert_eq!(given(&world, OLD_WORKER).1.address, Address::None);
+    assert_eq!([0, OLD_WORKER].map(|worker| world.assignment(worker).networks["net"]["g0"].len()), [2, 0]);
+
+    let (instance_guid, crashed) = given(&world, 1);
+    world.report(1, Report::Crashed { key: crashed.key.clone(), instance_guid, reason: "".into() }).unwrap();
+    world.place();
+    assert_eq!((given(&world, 1).1.address, ask(&mut world, 1, 200)), (Address::Missing, Ok(second)));
+    world.report(1, world.reports(1).remove(0)).unwrap();
+    let known = &world.assignment(OLD_WORKER).networks["net"]["g0"];
+    assert_eq!(Vec::from_iter(known.iter().map(|peer| &peer.host)), [&None]);
 }
 
 #[test]
@@ -507,4 +554,21 @@ fn a_late_report_does_not_end_a_later_task_with_the_same_guid() {
     world.place();
     assert_eq!(world.steps.apply(late), Err(Rejection::StaleTask { guid: guid(1) }));
     assert_eq!(world.assignment(0).tasks.len(), 1);
+}
+
+#[test]
+fn stored_bytes_of_addresses_are_as_shipped() {
+    let mut world = World::new();
+    world.steps.raise(versions::V5);
+    world.apply_lrp(0, 3, 1_000, true).unwrap();
+    world.place();
+    world.steps.commands.clear();
+    world.report(0, world.reports(0).remove(0)).unwrap();
+    let record = world.state().lrps.on_cell(world.workers[0]).next().unwrap();
+    let encoded = [
+        encoding::encode(&world.steps.commands[0]),
+        encoding::encode(record.actual),
+        encoding::encode(&world.assignment(0).networks),
+    ];
+    compare("addresses_v5.txt", &encoded.map(|bytes| hex(&bytes) + "\n").concat());
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr},
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicU32, Ordering},
@@ -13,7 +14,7 @@ use std::{
 use capstan_model::{
     lrp::{
         action::{Download, Upload},
-        actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
         bindings::Bindings,
         definition::Definition,
         sandbox::Sandbox,
@@ -180,9 +181,19 @@ impl Drivers for SimDrivers {
         let net = NetInfo {
             address: self.address().to_string().into(),
             ports: shown.collect(),
+            door: definition
+                .sandbox
+                .network
+                .as_ref()
+                .map(|_| Door { port: 1, ticket: instance.instance_guid.to_be_bytes() }),
             ..NetInfo::default()
         };
         Ok(Driven { driver, net: Arc::new(net) })
+    }
+
+    /// Small, so that instances compete for its addresses.
+    fn address_pool(&self) -> Range<u32> {
+        0x0a00_00ff..0x0a00_0110
     }
 
     fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {

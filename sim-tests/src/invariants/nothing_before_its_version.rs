@@ -147,7 +147,7 @@ fn since(command: &Command) -> u32 {
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
         Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
         Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
-        Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
+        Command::Lrp(LrpCommand::Attach { .. }) | Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
         _ => FIRST,
     }
 }

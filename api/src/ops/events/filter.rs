@@ -137,6 +137,7 @@ fn process_of(event: &PublicEvent) -> Option<&str> {
         | LrpEvent::ActualChanged { key, .. }
         | LrpEvent::ActualRemoved { key, .. }
         | LrpEvent::StopAsked { key, .. }
+        | LrpEvent::Attached { key, .. }
         | LrpEvent::CrashedAgain { key, .. }
         | LrpEvent::Adopted { key, .. } => &key.guid,
         LrpEvent::Updated(news) => &news.guid,
@@ -226,6 +227,7 @@ mod tests {
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
             bindings: None,
+            attachment: None,
         })
     }
 

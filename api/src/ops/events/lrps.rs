@@ -48,6 +48,7 @@ pub(crate) fn shown(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
         | LrpEvent::VersionChanged { .. }
         | LrpEvent::RolloutChanged { .. }
         | LrpEvent::Adopted { .. }
+        | LrpEvent::Attached { .. }
         | LrpEvent::CrashedAgain { .. }
         | LrpEvent::Restarted { .. } => return None,
     })

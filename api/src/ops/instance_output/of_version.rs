@@ -192,6 +192,7 @@ mod tests {
             tag: ModificationTag { epoch: 1, index: 0 },
             version,
             bindings: None,
+            attachment: None,
         })
     }
 

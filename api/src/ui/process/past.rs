@@ -237,6 +237,7 @@ mod tests {
             tag: ModificationTag { epoch: 1, index: 0 },
             version: 1,
             bindings: None,
+            attachment: None,
         })
     }
 

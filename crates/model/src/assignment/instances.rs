@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lrp::{
-    Lrps, Record,
-    actual::{ActualKey, NetInfo, Phase},
-    bindings::Bindings,
-    guid::ProcessGuid,
+use crate::{
+    encoding::added,
+    lrp::{
+        Lrps, Record,
+        actual::{ActualKey, NetInfo, Phase},
+        bindings::Bindings,
+        guid::ProcessGuid,
+    },
 };
 
 /// The demand of the cluster on an instance or a task.
@@ -33,11 +36,28 @@ pub struct GivenInstance {
     pub bindings: Option<Arc<Bindings>>,
     /// `stop.after` and `stop.within`, in milliseconds; `None` for an LRP without rules.
     pub stop_ms: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub address: Address,
+}
+
+/// The [address](crate::lrp::addresses) of an instance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Address {
+    /// It is in no network, or the cluster gives out no addresses yet.
+    #[default]
+    None,
+    /// The cell has to ask for one before the start.
+    Missing,
+    Granted(u32),
 }
 
 impl GivenInstance {
     /// With the guid of the instance. `None` if the cell has nothing to do for the record.
-    pub(super) fn of(lrps: &Lrps, Record { key, actual, .. }: Record<'_>) -> Option<(u128, Self)> {
+    pub(super) fn of(
+        lrps: &Lrps,
+        Record { key, actual, .. }: Record<'_>,
+        has_addresses: bool,
+    ) -> Option<(u128, Self)> {
         let (instance, wish, net) = match &actual.phase {
             // Only its record is left.
             Phase::Running { stopping: None, .. } if actual.is_idle() => return None,
@@ -46,6 +66,14 @@ impl GivenInstance {
             Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => (instance, Wish::End, None),
             Phase::Unclaimed { .. } | Phase::Crashed => return None,
         };
+        let is_member = || {
+            lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
+        };
+        let address = match &actual.attachment {
+            Some(attachment) if has_addresses => Address::Granted(attachment.address),
+            None if has_addresses && wish == Wish::Run && is_member() => Address::Missing,
+            _ => Address::None,
+        };
         let given = Self {
             key: key.clone(),
             version: actual.version,
@@ -53,6 +81,7 @@ impl GivenInstance {
             net,
             bindings: actual.bindings.clone(),
             stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),
+            address,
         };
         Some((instance.instance_guid, given))
     }

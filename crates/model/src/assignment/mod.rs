@@ -24,7 +24,7 @@ pub(crate) use self::difference::diff;
 pub use self::{
     changed::{changed, changed_networks},
     difference::Difference,
-    instances::{GivenInstance, Wish},
+    instances::{Address, GivenInstance, Wish},
     report::{ForeignReport, REPORT_BYTES_MAX, Report},
     tries::{GivenJob, GivenTry, JobInput},
 };
@@ -32,6 +32,7 @@ use crate::{
     encoding,
     ids::{Incarnation, JobId, NodeId, RequestId},
     lrp::{
+        addresses,
         guid::{Guid, ProcessGuid},
         network::{self, Members},
         sandbox::Sandbox,
@@ -117,7 +118,9 @@ impl Assignment {
     }
 
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
-        let instances = state.lrps.on_cell(me).filter_map(|record| GivenInstance::of(&state.lrps, record));
+        let has_addresses = addresses::are_known_to(state, me.node);
+        let instances =
+            state.lrps.on_cell(me).filter_map(|record| GivenInstance::of(&state.lrps, record, has_addresses));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
         // The LRP of a stopping instance may be gone, and another one may have its guid.
         let running = self.instances.values().filter(|given| given.wish != Wish::End);
@@ -147,11 +150,11 @@ impl Assignment {
     }
 
     fn refresh_networks(&mut self, state: &State, me: NodeId) {
-        let of_units = self.sandboxes().filter_map(|sandbox| Some(sandbox.network.as_ref()?.name.clone()));
+        let of_units = self.sandboxes().flat_map(Sandbox::networks).map(|(network, _)| network.into());
         let of_tries = self.tries.values().filter_map(|given| given.job.network.clone());
         let joined: BTreeSet<Arc<str>> = of_units.chain(of_tries).collect();
         let networks = joined.into_iter().map(|name| {
-            let members = network::members_for(&state.lrps, &name, me);
+            let members = network::members_for(state, &name, me);
             (name, Arc::new(members))
         });
         set_all(&mut self.networks, networks);

@@ -14,6 +14,7 @@ use crate::{
     lrp::{
         REASON_BYTES_MAX,
         actual::{ActualKey, Group, InstanceKey, NetInfo},
+        addresses::Attach,
         cell::{Announcement, Capacity, RootfsProviders},
         command::LrpCommand,
         guid::Guid,
@@ -100,6 +101,12 @@ pub enum Report {
         try_no: TryNo,
         epoch: Epoch,
     },
+    /// An instance needs its address.
+    Attach {
+        key: ActualKey,
+        instance_guid: u128,
+        attach: Box<Attach>,
+    },
 }
 
 /// A report that must not enter the log. An honest machine may send one too: the repeat of a
@@ -145,6 +152,10 @@ impl Report {
                 } else {
                     LrpCommand::AnnounceCell(announcement)
                 })
+            }
+            Self::Attach { key, instance_guid, attach } => {
+                check_size(attach.cell.len(), HOST_BYTES_MAX)?;
+                Command::Lrp(LrpCommand::Attach { instance: instance(&key, instance_guid)?, key, attach })
             }
             Self::Running { key, instance_guid, net } => {
                 check_value(&net)?;

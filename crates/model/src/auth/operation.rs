@@ -174,6 +174,7 @@ fn of_lrps(command: &LrpCommand) -> Option<Operation> {
         | LrpCommand::CellSilent { .. }
         | LrpCommand::CellHeard { .. }
         | LrpCommand::Place(_)
+        | LrpCommand::Attach { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
         | LrpCommand::Stopped { .. }

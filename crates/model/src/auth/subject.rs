@@ -107,6 +107,7 @@ fn of_lrps(command: &LrpCommand) -> String {
         | LrpCommand::CellSilent { .. }
         | LrpCommand::CellHeard { .. }
         | LrpCommand::Place(_)
+        | LrpCommand::Attach { .. }
         | LrpCommand::Running { .. }
         | LrpCommand::Crashed { .. }
         | LrpCommand::Stopped { .. }

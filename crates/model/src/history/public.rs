@@ -254,6 +254,7 @@ fn is_public(event: &LrpEvent) -> bool {
         | LrpEvent::VersionChanged { .. }
         | LrpEvent::RolloutChanged { .. }
         | LrpEvent::Adopted { .. }
+        | LrpEvent::Attached { .. }
         | LrpEvent::CrashedAgain { .. }
         | LrpEvent::Restarted { .. } => false,
     }

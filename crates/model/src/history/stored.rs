@@ -110,6 +110,7 @@ impl StoredEvent {
             | LrpEvent::VersionChanged { .. }
             | LrpEvent::RolloutChanged { .. }
             | LrpEvent::Adopted { .. }
+            | LrpEvent::Attached { .. }
             | LrpEvent::CrashedAgain { .. }
             | LrpEvent::Restarted { .. } => unreachable!("the history stores only public events: {event:?}"),
         }
@@ -209,6 +210,7 @@ mod tests {
                 tag: ModificationTag { epoch: 1, index: 0 },
                 version,
                 bindings: None,
+                attachment: None,
             })
         };
         let (key, presence) = (ActualKey::new(&"web".parse().unwrap(), 0), Presence::Ordinary);

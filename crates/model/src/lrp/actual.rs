@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{bindings::Bindings, guid::ProcessGuid, publish::Publish, tag::ModificationTag, version};
+use super::{
+    addresses::Attachment, bindings::Bindings, guid::ProcessGuid, publish::Publish, tag::ModificationTag,
+    version,
+};
 use crate::{encoding::added, ids::Incarnation, time::Timestamp, volumes::VolumeName};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,6 +48,9 @@ pub struct Actual {
     pub version: u32,
     #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
     pub bindings: Option<Arc<Bindings>>,
+    /// No reader may see it. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub attachment: Option<Arc<Attachment>>,
 }
 
 fn first_version() -> u32 {
@@ -129,7 +135,7 @@ pub struct NetInfo {
     pub is_idle: bool,
 }
 
-/// A port of the cell that leads to every TCP port of a container, for callers with the ticket.
+/// A port of the cell that leads into a container, for callers with the ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Door {
     pub port: u16,
@@ -339,6 +345,7 @@ mod tests {
             tag: ModificationTag { epoch: 1, index: 0 },
             version: version::FIRST,
             bindings: None,
+            attachment: None,
         })
     }
 

@@ -96,6 +96,9 @@ impl Draft {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
         let mut after = Actual { tag: before.tag.next(), ..(*before).clone() };
         change(&mut after);
+        if after.instance().is_none() || after.is_idle() {
+            after.attachment = None;
+        }
         let after = Arc::new(after);
         self.record(LrpEvent::ActualChanged {
             key: key.clone(),
@@ -213,5 +216,6 @@ fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: Modificati
         tag,
         version,
         bindings: definition.bindings(),
+        attachment: None,
     }
 }

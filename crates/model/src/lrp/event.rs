@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{
     actual::{Actual, ActualKey, Presence, StopCause},
+    addresses::Attachment,
     cell::Cell,
     desired::Desired,
     guid::ProcessGuid,
@@ -17,7 +18,7 @@ use crate::{
 };
 
 /// Events about desired LRPs and records are public, except [`LrpEvent::StopAsked`],
-/// [`LrpEvent::CrashedAgain`] and [`LrpEvent::Adopted`].
+/// [`LrpEvent::Attached`], [`LrpEvent::CrashedAgain`] and [`LrpEvent::Adopted`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LrpEvent {
     DesiredCreated(Arc<Desired>),
@@ -47,6 +48,11 @@ pub enum LrpEvent {
         key: ActualKey,
         presence: Presence,
         cause: StopCause,
+    },
+    /// The instance of an ordinary record has got its address.
+    Attached {
+        key: ActualKey,
+        attachment: Arc<Attachment>,
     },
     DomainFresh {
         domain: Arc<str>,

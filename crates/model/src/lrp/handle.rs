@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     actual::{ActualKey, Presence, StopCause},
-    cell,
+    addresses, cell,
     command::{Desire, LrpCommand, UpdateDesired},
     consequences, convergence,
     definition::Definition,
@@ -39,6 +39,7 @@ fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
         LrpCommand::CellSilent { incarnation, term } => cell::silent(state, *incarnation, *term),
         LrpCommand::CellHeard { incarnation } => Ok(cell::heard(state, *incarnation)),
         LrpCommand::Place(place) => placement::place(state, at, place),
+        LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
         LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),
         LrpCommand::Crashed { key, instance, reason, draw } => {
             report::crashed(state, at, report::End { key, instance: *instance, draw: *draw }, reason)

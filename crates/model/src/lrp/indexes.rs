@@ -40,8 +40,10 @@ pub(super) struct Indexes {
     pub(super) counts: Counts,
     /// The records on a cell that have bindings.
     pub(super) bound: OrdSet<(NodeId, ActualKey, Presence)>,
-    /// Desired LRPs by the name of their network.
+    /// Desired LRPs by the names of their networks.
     pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
+    /// The addresses of instances. Within a command, both records of an index may have the same.
+    pub(super) addresses: OrdSet<(u32, Presence)>,
     /// Desired LRPs by their volumes.
     pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
     /// The desired system LRPs.
@@ -61,8 +63,8 @@ impl Indexes {
         if desired.is_system() {
             self.system.insert(guid.clone());
         }
-        if let Some(network) = &definition.sandbox.network {
-            self.networks.insert((network.name.clone(), guid.clone()));
+        for (network, _) in definition.sandbox.networks() {
+            self.networks.insert((network.into(), guid.clone()));
         }
         self.mounts.extend(definition.sandbox.volume_names().map(|name| (name.clone(), guid.clone())));
     }
@@ -73,8 +75,8 @@ impl Indexes {
         if desired.is_system() {
             self.system.remove(guid);
         }
-        if let Some(network) = &definition.sandbox.network {
-            self.networks.remove(&(network.name.clone(), guid.clone()));
+        for (network, _) in definition.sandbox.networks() {
+            self.networks.remove(&(network.into(), guid.clone()));
         }
         for name in definition.sandbox.volume_names() {
             self.mounts.remove(&(name.clone(), guid.clone()));
@@ -83,6 +85,7 @@ impl Indexes {
 
     pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
         *self.counts.of(presence, &actual.phase) += 1;
+        self.addresses.extend(actual.attachment.as_ref().map(|attachment| (attachment.address, presence)));
         if let Some(instance) = actual.instance() {
             self.by_cell.insert((instance.cell, key.clone(), presence));
             self.used.entry(instance.cell).or_default().take(actual.needs);
@@ -100,6 +103,9 @@ impl Indexes {
 
     pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
         *self.counts.of(presence, &actual.phase) -= 1;
+        if let Some(attachment) = &actual.attachment {
+            self.addresses.remove(&(attachment.address, presence));
+        }
         if let Some(instance) = actual.instance() {
             self.by_cell.remove(&(instance.cell, key.clone(), presence));
             if actual.bindings.is_some() {

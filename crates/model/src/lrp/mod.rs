@@ -38,6 +38,7 @@ mod summary;
 
 pub mod action;
 pub mod actual;
+pub mod addresses;
 pub mod bindings;
 pub mod cell;
 pub mod command;

@@ -81,6 +81,12 @@ impl RecordsAreUnique {
                 }
                 Ok(Some(key.clone()))
             }
+            LrpEvent::Attached { key, attachment } => {
+                let known =
+                    self.records.get_mut(&(key.clone(), Presence::Ordinary)).ok_or("there is no record")?;
+                let earlier = Arc::make_mut(known).attachment.replace(attachment.clone());
+                if earlier.is_some() { Err("the instance had an address") } else { Ok(Some(key.clone())) }
+            }
             LrpEvent::Adopted { key, presence, cell } => {
                 let known = self.records.get_mut(&(key.clone(), *presence)).ok_or("there is no record")?;
                 match &mut Arc::make_mut(known).phase {

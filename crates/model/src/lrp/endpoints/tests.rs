@@ -103,6 +103,7 @@ fn record(kind: Kind) -> Arc<Actual> {
         tag: ModificationTag { epoch: 1, index: 0 },
         version: version::FIRST,
         bindings: None,
+        attachment: None,
     })
 }
 
