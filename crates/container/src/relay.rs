@@ -3,7 +3,8 @@
 use std::{
     convert::Infallible,
     io,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::fd::AsFd,
     sync::Arc,
     time::Duration,
 };
@@ -13,14 +14,19 @@ use nix::sys::{
     socket::{setsockopt, sockopt},
 };
 use tokio::{
-    io::copy_bidirectional_with_sizes,
-    net::{TcpListener, TcpSocket, TcpStream},
+    io::AsyncWriteExt,
+    net::{
+        TcpListener, TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
     sync::Semaphore,
     time::sleep,
 };
 
+use crate::failure::report;
+
 /// The most connections at the same time. Others wait until one ends.
-const CONNECTIONS_MAX: usize = 1_024;
+const CONNECTIONS_MAX: usize = 20_000;
 /// The number of descriptors for everything but connections.
 const OTHER_DESCRIPTORS: u64 = 64;
 /// The size of the buffer for each direction.
@@ -48,9 +54,13 @@ pub async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     permits: Arc<Semaphore>,
     serve: impl Fn(TcpStream, IpAddr) -> F,
 ) -> Infallible {
+    let (bound, mut was_full) = (permits.available_permits(), false);
     loop {
         match listener.accept().await {
             Ok((stream, caller)) => {
+                if permits.available_permits() == 0 && !std::mem::replace(&mut was_full, true) {
+                    report(format_args!("warning: {bound} connections are open, so further callers wait"));
+                }
                 let permit = Arc::clone(&permits).acquire_owned().await;
                 let serving = serve(stream, caller.ip());
                 tokio::spawn(async move {
@@ -69,9 +79,15 @@ pub async fn accept_all<F: Future<Output = ()> + Send + 'static>(
 ///
 /// # Errors
 /// This process does not administer the socket's network namespace, or no port is free.
-pub fn impersonate(socket: &TcpSocket, caller: IpAddr, own: Ipv4Addr, gateway: Ipv4Addr) -> io::Result<()> {
+pub fn impersonate(
+    socket: &impl AsFd,
+    caller: SocketAddr,
+    own: Ipv4Addr,
+    gateway: Ipv4Addr,
+) -> io::Result<()> {
     setsockopt(socket, sockopt::IpTransparent, &true)?;
-    socket.bind((seen_as(caller, own).unwrap_or(gateway), 0).into())
+    let seen = SocketAddr::from((seen_as(caller.ip(), own).unwrap_or(gateway), caller.port()));
+    Ok(rustix::net::bind(socket, &seen)?)
 }
 
 fn seen_as(caller: IpAddr, own: Ipv4Addr) -> Option<Ipv4Addr> {
@@ -89,16 +105,31 @@ pub async fn pass(mut outside: TcpStream, inside: Option<TcpStream>) {
     };
     watch(&outside);
     watch(&inside);
-    if copy_bidirectional_with_sizes(&mut outside, &mut inside, BUFFER_BYTES, BUFFER_BYTES).await.is_err() {
+    let ((from_outside, to_outside), (from_inside, to_inside)) = (outside.split(), inside.split());
+    if tokio::try_join!(copy(from_outside, to_inside), copy(from_inside, to_outside)).is_err() {
         // One connection broke. The other side must not take that for the end of a stream.
         reset(&outside);
         reset(&inside);
     }
 }
 
+/// An idle connection has no buffer, because the relay shares the memory limit of its instance.
+async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
+    loop {
+        from.readable().await?;
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        match from.try_read_buf(&mut buffer) {
+            Ok(0) => return to.shutdown().await,
+            Ok(_) => to.write_all(&buffer).await?,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 /// Finds peers that have vanished, so that they do not hold their place for ever. The connection also works
 /// without these options.
-fn watch(stream: &TcpStream) {
+pub(crate) fn watch(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = setsockopt(stream, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECS);
     let _ = setsockopt(stream, sockopt::KeepAlive, &true);
@@ -112,9 +143,7 @@ fn reset(stream: &TcpStream) {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 

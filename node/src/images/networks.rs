@@ -1,23 +1,25 @@
 //! One file for each network, with the names, doors and tickets of its members.
 //!
-//! A launcher reads the file for each connection, so calls continue while the node restarts. The node cannot
+//! Launchers read the files themselves, so calls continue while the node restarts. The node cannot
 //! give a file to the work user. So every user may read the files, in a directory whose random name only the
 //! node and the launchers know.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     fs::{self, Permissions},
     io,
+    net::Ipv4Addr,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
-use capstan_container::request::{Door, NetworkFile};
+use capstan_container::request::{Door, Instance, NetworkFile};
 use capstan_model::{
-    assignment::{Networks, Wish},
-    lrp::network::{Members, Peer},
+    assignment::{Address, Networks, Wish},
+    lrp::network::{self, Host, Members, Peer},
 };
 use capstan_raft_store::ports::Entropy;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -48,8 +50,17 @@ impl NetworkFiles {
         Ok(Self { directory, link: OnceLock::new(), written: Arc::default() })
     }
 
-    pub(super) fn file(&self, network: &str) -> PathBuf {
+    pub(crate) fn file(&self, network: &str) -> PathBuf {
         self.directory.join(network)
+    }
+
+    /// The address and the default host name of an instance, if the cluster has given it an address.
+    pub(crate) fn identity(&self, instance_guid: u128) -> Option<(Ipv4Addr, String)> {
+        let assignment = self.link.get()?.assignment();
+        let given = assignment.instances.get(&instance_guid)?;
+        let Address::Granted(address) = given.address else { return None };
+        let sandbox = &assignment.programs.get(&given.program_key())?.definition.sandbox;
+        Some((Ipv4Addr::from_bits(address), network::hostname(&given.key, sandbox)))
     }
 
     /// Keeps the files up to date until the node stops.
@@ -118,12 +129,30 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
 }
 
 fn file_of(members: &Members) -> NetworkFile {
-    let door = |Peer { address, door }: &Peer| {
+    let door = |Peer { address, door, .. }: &Peer| {
         Some(Door { address: address.parse().ok()?, port: door.port, ticket: door.ticket })
     };
-    let names =
-        members.iter().map(|(name, peers)| (name.to_string(), peers.iter().filter_map(door).collect()));
-    NetworkFile::V1 { names: names.collect() }
+    let mut instances = BTreeMap::new();
+    for (name, peers) in members {
+        for (host, door) in peers.iter().filter_map(|peer| peer.host.as_deref().zip(door(peer))) {
+            let new = || {
+                let Host { address, name: host, alias, is_serving, is_listed } = host.clone();
+                Instance {
+                    address: Ipv4Addr::from_bits(address),
+                    door,
+                    names: Vec::new(),
+                    host,
+                    alias,
+                    is_serving,
+                    is_listed,
+                }
+            };
+            instances.entry(host.address).or_insert_with(new).names.push(name.to_string());
+        }
+    }
+    let serving = |peers: &[Peer]| peers.iter().filter(|peer| peer.is_serving()).filter_map(door).collect();
+    let names = members.iter().map(|(name, peers)| (name.to_string(), serving(peers)));
+    NetworkFile::V1 { names: names.collect(), instances: instances.into_values().collect() }
 }
 
 #[cfg(test)]
@@ -182,8 +211,15 @@ mod tests {
         assert!(has_file(&assignment), "the cell is not announced");
         assignment.standing.is_cell = true;
         let key = ActualKey::new(&"web".parse().unwrap(), 0);
-        let stopping =
-            GivenInstance { key, version: 1, wish: Wish::End, net: None, bindings: None, stop_ms: None };
+        let stopping = GivenInstance {
+            key,
+            version: 1,
+            wish: Wish::End,
+            net: None,
+            bindings: None,
+            stop_ms: None,
+            address: Address::None,
+        };
         assignment.instances.insert(1, Arc::new(stopping));
         assert!(has_file(&assignment), "an instance stops");
         assignment.instances.clear();

@@ -47,6 +47,11 @@ impl Environment {
         own.iter().map(pair).chain(self.network()).collect()
     }
 
+    /// With the address that a container has got in its networks, if any.
+    pub fn with_inside(&self, address: Option<Ipv4Addr>) -> Self {
+        Self { inside: address.or(self.inside), ..self.clone() }
+    }
+
     fn listened_on(&self, port: &PortMapping) -> String {
         if self.inside.is_some() { port.container } else { port.host }.to_string()
     }

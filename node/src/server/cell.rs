@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use capstan_container::AddressRange;
 use capstan_guardian::protocol::instance::KeptInstance;
 use capstan_model::lrp::{cell::Capacity, isolation::Unlimited};
 use nix::unistd::geteuid;
@@ -32,10 +33,18 @@ pub(super) fn images(
     if !settings.enabled || !settings.images {
         return Ok(None);
     }
+    let range = AddressRange::of_machine(settings.container_range);
+    let range = range.map_err(|error| ServerError::Containers(format!("cell.container_range: {error}")))?;
     let make = || {
         let in_data = config.data.canonicalize()?.join("cell");
         let directory = executor.work_directory().unwrap_or(&in_data);
-        Images::new(settings, directory, work_user(config, executor)?, dns.map(DnsServer::local).transpose()?)
+        Images::new(
+            settings,
+            range,
+            directory,
+            work_user(config, executor)?,
+            dns.map(DnsServer::local).transpose()?,
+        )
     };
     Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
 }

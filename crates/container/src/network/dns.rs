@@ -1,5 +1,5 @@
 //! The DNS server of a container (RFC 1035). It knows the names of the network, and forwards other queries
-//! unchanged: those for the cluster's domain to the node, and the rest to the resolvers of the machine.
+//! unchanged: those for the cluster's domain to the node, and the rest to the resolvers of the manifest or the machine.
 
 use std::{
     fs, io,
@@ -9,18 +9,21 @@ use std::{
 };
 
 use hickory_proto::{
-    op::{Message, OpCode, ResponseCode},
-    rr::{RData, Record, RecordType},
+    op::{Message, OpCode, Query, ResponseCode},
+    rr::{Name, RData, Record, RecordType, rdata::PTR},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, TcpSocket, TcpStream, UdpSocket},
     sync::Semaphore,
     time::{sleep, timeout},
 };
 
-use super::{RESOLV_CONF, names::Names};
-use crate::relay::{ACCEPT_PAUSE, accept_all};
+use super::{RESOLV_CONF, inside::Inside, router::Router};
+use crate::{
+    relay::{ACCEPT_PAUSE, accept_all},
+    request::Launch,
+};
 
 /// For each transport. Further queries wait.
 const QUERIES_MAX: usize = 128;
@@ -28,15 +31,41 @@ const UDP_BYTES_MAX: usize = 4096;
 /// Clients wait for 5 s, which is enough for a second resolver.
 const UPSTREAM_WAIT: Duration = Duration::from_secs(2);
 const IDLE_WAIT: Duration = Duration::from_secs(10);
-const TTL_SECS: u32 = 600;
+/// Short, so that proxies soon find new instances.
+const TTL_SECS: u32 = 5;
+/// So many fit into the 512 bytes that every client takes.
+const ANSWERS: usize = 24;
 
 pub(super) struct Resolver {
-    pub(super) names: Arc<Names>,
+    router: Option<Arc<Router>>,
+    /// `.NETWORK` for each network. With `like_docker`, a name may end with one.
+    suffixes: Vec<String>,
     /// The node's DNS server and its domain.
-    pub(super) cluster: Option<(SocketAddr, String)>,
+    cluster: Option<(SocketAddr, String)>,
+    /// Replace those of the machine. They are asked from inside, so that the limits of the container apply.
+    own_servers: Option<Vec<IpAddr>>,
+    inside: Inside,
 }
 
 impl Resolver {
+    pub(super) fn new(launch: &Launch, router: Option<Arc<Router>>, inside: Inside) -> Self {
+        let extras = &launch.extras;
+        let others =
+            extras.dns.iter().copied().filter(|server| *server != super::RESOLVER).collect::<Vec<_>>();
+        let own_servers = (extras.internal || !others.is_empty()).then_some(others);
+        let files =
+            launch.network.iter().filter(|_| extras.like_docker).flat_map(|membership| membership.files());
+        let suffixes =
+            files.filter_map(|file| Some(format!(".{}", file.file_name()?.to_str()?.to_ascii_lowercase())));
+        Self {
+            router,
+            suffixes: suffixes.collect(),
+            cluster: launch.cluster_dns.clone(),
+            own_servers,
+            inside,
+        }
+    }
+
     /// Serves both sockets in the background.
     pub(super) fn serve(self, udp: UdpSocket, tcp: TcpListener) {
         let resolver = Arc::new(self);
@@ -45,7 +74,7 @@ impl Resolver {
             let resolver = Arc::clone(&resolver);
             async move {
                 while let Ok(Ok(query)) = timeout(IDLE_WAIT, read_message(&mut client)).await
-                    && let Some(response) = resolver.respond(&query, ask_over_tcp).await
+                    && let Some(response) = resolver.respond(&query, true).await
                     && write_message(&mut client, &response).await.is_ok()
                 {}
             }
@@ -62,7 +91,7 @@ impl Resolver {
             let (resolver, socket, query) =
                 (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
             tokio::spawn(async move {
-                if let Some(response) = resolver.respond(&query, ask_over_udp).await {
+                if let Some(response) = resolver.respond(&query, false).await {
                     // The client asks again.
                     let _ = socket.send_to(&response, client).await;
                 }
@@ -72,11 +101,7 @@ impl Resolver {
     }
 
     /// `None` if the bytes are no query.
-    async fn respond<F: Future<Output = io::Result<Vec<u8>>>>(
-        &self,
-        bytes: &[u8],
-        ask: impl Fn(SocketAddr, Vec<u8>) -> F,
-    ) -> Option<Vec<u8>> {
+    async fn respond(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let query = Message::from_vec(bytes).ok()?;
         let question = query.queries.first()?;
         let name = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
@@ -84,18 +109,31 @@ impl Resolver {
         response.metadata.recursion_desired = query.metadata.recursion_desired;
         response.metadata.recursion_available = true;
         response.add_query(question.clone());
-        if let Some(address) = self.names.address_of(&name) {
-            if question.query_type() == RecordType::A {
-                response.add_answer(Record::from_rdata(
-                    question.name().clone(),
-                    TTL_SECS,
-                    RData::A(address.into()),
-                ));
+        if let Some(mut answers) = self.look_up(&name, question) {
+            answers.retain(|answer| answer.record_type() == question.query_type());
+            if !is_tcp && answers.len() > ANSWERS {
+                response.metadata.truncation = true;
+                answers.truncate(ANSWERS);
             }
+            response.add_answers(
+                answers
+                    .into_iter()
+                    .map(|answer| Record::from_rdata(question.name().clone(), TTL_SECS, answer)),
+            );
             return response.to_vec().ok();
         }
-        for server in self.servers_for(&name) {
-            if let Ok(Ok(response)) = timeout(UPSTREAM_WAIT, ask(server, bytes.to_vec())).await {
+        let (servers, inside) = self.servers_for(&name);
+        for server in servers {
+            let asking = async {
+                if is_tcp {
+                    ask_over_tcp(server, bytes, inside).await
+                } else {
+                    ask_over_udp(server, bytes, inside).await
+                }
+            };
+            if let Ok(Ok(response)) = timeout(UPSTREAM_WAIT, asking).await
+                && !is_refusal(&response)
+            {
                 return Some(response);
             }
         }
@@ -103,11 +141,33 @@ impl Resolver {
         response.to_vec().ok()
     }
 
-    fn servers_for(&self, name: &str) -> Vec<SocketAddr> {
+    /// `None` unless the name belongs to a network.
+    fn look_up(&self, name: &str, question: &Query) -> Option<Vec<RData>> {
+        self.router.as_ref()?.names(|names| {
+            if question.query_type() == RecordType::PTR {
+                let IpAddr::V4(address) = question.name().parse_arpa_name().ok()?.addr() else { return None };
+                return Some(vec![RData::PTR(PTR(Name::from_ascii(&names.holder(address)?.host).ok()?))]);
+            }
+            let short = self.suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
+            let addresses = [name]
+                .into_iter()
+                .chain(short)
+                .map(|name| names.resolve(name))
+                .find(|found| !found.is_empty())?;
+            Some(addresses.into_iter().map(|address| RData::A(address.into())).collect())
+        })
+    }
+
+    fn servers_for(&self, name: &str) -> (Vec<SocketAddr>, Option<&Inside>) {
+        let with_ports =
+            |servers: &[IpAddr]| servers.iter().map(|address| SocketAddr::new(*address, 53)).collect();
         if let Some((node, domain)) = &self.cluster
             && format!(".{name}").ends_with(&format!(".{}", domain.trim_matches('.')))
         {
-            return vec![*node];
+            return (vec![*node], None);
+        }
+        if let Some(servers) = &self.own_servers {
+            return (with_ports(servers), Some(&self.inside));
         }
         let settings = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
         let listed =
@@ -117,23 +177,33 @@ impl Resolver {
             // The default of resolv.conf(5).
             servers.push(Ipv4Addr::LOCALHOST.into());
         }
-        servers.into_iter().map(|address| SocketAddr::new(address, 53)).collect()
+        (with_ports(&servers), None)
     }
 }
 
-async fn ask_over_udp(server: SocketAddr, query: Vec<u8>) -> io::Result<Vec<u8>> {
+/// After these responses, glibc asks the next server.
+fn is_refusal(response: &[u8]) -> bool {
+    let code = response.get(3).map(|flags| ResponseCode::from_low(flags & 0xf));
+    matches!(code, None | Some(ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused))
+}
+
+async fn ask_over_udp(server: SocketAddr, query: &[u8], inside: Option<&Inside>) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let bind = move || std::net::UdpSocket::bind((any, 0));
+    let socket = inside.map_or_else(bind, |inside| inside.run(bind))?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
-    socket.send(&query).await?;
+    socket.send(query).await?;
     let mut response = Vec::with_capacity(UDP_BYTES_MAX);
     socket.recv_buf(&mut response).await.map(|_| response)
 }
 
-async fn ask_over_tcp(server: SocketAddr, query: Vec<u8>) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
-    write_message(&mut stream, &query).await?;
+async fn ask_over_tcp(server: SocketAddr, query: &[u8], inside: Option<&Inside>) -> io::Result<Vec<u8>> {
+    let new = if server.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
+    let mut stream = inside.map_or_else(new, |inside| inside.run(new))?.connect(server).await?;
+    write_message(&mut stream, query).await?;
     read_message(&mut stream).await
 }
 

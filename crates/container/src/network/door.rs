@@ -1,10 +1,12 @@
-//! Connections between the members of a network.
+//! The host port at which the members of its networks reach a container.
 //!
 //! The caller's launcher connects to a door, and sends the 16 bytes of its ticket and a port in two bytes,
 //! big-endian. The door connects to that port and sends [`CONNECTED`], or it resets the connection. Launchers
 //! of different releases call each other, so this protocol never changes.
+//!
+//! Members with addresses ask only for a [tunnel](super::tunnel). Those that started before cluster version 5 have none.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
 use rustix::net::sockopt::ip_original_dst;
 use tokio::{
@@ -13,40 +15,35 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::names::Names;
+use super::router::Router;
 use crate::request::Door;
 
 const CONNECTED: u8 = 1;
 /// The longest wait for the other side. A caller then tries the next door.
-const GREETING_WAIT: Duration = Duration::from_secs(3);
+pub(super) const GREETING_WAIT: Duration = Duration::from_secs(3);
 /// How long a caller waits for a server that is starting. Its `connect` has already succeeded.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns the connection to the server, if the caller has the ticket.
-pub(super) async fn admit<F: Future<Output = io::Result<TcpStream>>>(
-    caller: &mut TcpStream,
-    ticket: [u8; 16],
-    connect: impl FnOnce(u16) -> F,
-) -> Option<TcpStream> {
-    let greeting = async { Ok::<_, io::Error>((caller.read_u128().await?, caller.read_u16().await?)) };
-    let (shown, port) = timeout(GREETING_WAIT, greeting).await.ok()?.ok()?;
+/// The port that a caller asks for, if it has the ticket.
+pub(super) async fn read_port(caller: &mut TcpStream, ticket: [u8; 16]) -> Option<u16> {
+    let greeting = async { Some((caller.read_u128().await.ok()?, caller.read_u16().await.ok()?)) };
+    let (shown, port) = timeout(GREETING_WAIT, greeting).await.ok()??;
     // One comparison of integers, whose duration reveals no prefix.
-    if shown != u128::from_be_bytes(ticket) {
-        return None;
-    }
-    let server = connect(port).await.ok()?;
-    caller.write_u8(CONNECTED).await.ok()?;
-    Some(server)
+    (shown == u128::from_be_bytes(ticket)).then_some(port)
+}
+
+pub(super) async fn confirm(caller: &mut TcpStream) -> Option<()> {
+    caller.write_u8(CONNECTED).await.ok()
 }
 
 /// Connects to the name and the port that a redirected connection was meant for.
-pub(super) async fn call(redirected: &TcpStream, names: &Names) -> Option<TcpStream> {
+pub(super) async fn call(redirected: &TcpStream, router: &Router) -> Option<TcpStream> {
     let target = ip_original_dst(redirected).ok()?;
     let calling = async {
         loop {
-            for door in names.doors_at(*target.ip())? {
-                if let Ok(Some(server)) = timeout(GREETING_WAIT, knock(door, target.port())).await {
+            for door in router.names(|names| names.doors_at(*target.ip()))? {
+                if let Some(server) = knock(door, target.port()).await {
                     return Some(server);
                 }
             }
@@ -56,8 +53,11 @@ pub(super) async fn call(redirected: &TcpStream, names: &Names) -> Option<TcpStr
     timeout(CALL_WAIT, calling).await.ok()?
 }
 
-async fn knock(door: Door, port: u16) -> Option<TcpStream> {
-    let mut stream = TcpStream::connect((door.address, door.port)).await.ok()?;
-    stream.write_all(&[&door.ticket[..], &port.to_be_bytes()].concat()).await.ok()?;
-    (stream.read_u8().await.ok()? == CONNECTED).then_some(stream)
+pub(super) async fn knock(door: Door, port: u16) -> Option<TcpStream> {
+    let knocking = async {
+        let mut stream = TcpStream::connect((door.address, door.port)).await.ok()?;
+        stream.write_all(&[&door.ticket[..], &port.to_be_bytes()].concat()).await.ok()?;
+        (stream.read_u8().await.ok()? == CONNECTED).then_some(stream)
+    };
+    timeout(GREETING_WAIT, knocking).await.ok()?
 }

@@ -1,106 +1,115 @@
-//! A thread in the network namespace of the container. It sets the rules there, and creates sockets for the
+//! A thread in the network namespace of the container. It runs programs there, and creates sockets for the
 //! other threads, which stay in that of the machine.
 
 use std::{
-    fs::File,
-    io::{self, Write},
-    net::{IpAddr, TcpListener, UdpSocket},
+    fs::{self, File},
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    os::{fd::OwnedFd, unix::fs::OpenOptionsExt},
     sync::mpsc,
     thread,
 };
 
 use nix::{
+    libc,
     sched::{CloneFlags, setns},
     sys::socket::{setsockopt, sockopt},
 };
-use tokio::{
-    net::{TcpSocket, TcpStream},
-    sync::oneshot,
+use rustix::{
+    ioctl::{Opcode, Updater, ioctl},
+    net::{AddressFamily, SocketFlags, SocketType, socket_with},
 };
+use tokio::net::{TcpSocket, TcpStream};
 
-use super::{ADDRESS, BACKLOG, GATEWAY, RESOLVER, names};
-use crate::{failure::Context, relay, tools};
+use super::{AddressRange, BACKLOG, RESOLVER};
+use crate::{failure::Context, relay, request::Launch};
 
 /// Marks the connections of the relay. They have the addresses of remote callers, so only the mark routes
 /// their replies back to the relay.
-const MARK: u32 = 1;
-
-pub(crate) const SYSCTLS: [(&str, &str); 3] = [
-    // Accepted connections and resets get the mark of their caller.
-    ("net.ipv4.tcp_fwmark_accept", "1"),
-    ("net.ipv4.fwmark_reflect", "1"),
-    // As in Docker, each user may listen on port 80.
-    ("net.ipv4.ip_unprivileged_port_start", "0"),
-];
+pub(super) const MARK: u32 = 1;
+/// The device whose packets the launcher reads.
+pub(super) const TUN: &str = "peers";
 
 /// The sockets of the launcher in the container. Rules redirect to them, so they occupy no well-known port.
 pub(super) struct Sockets {
     pub(super) dns_udp: UdpSocket,
     pub(super) dns_tcp: TcpListener,
-    /// Gets the connections to the names of the network.
+    /// Gets the connections to members that have only a door.
     pub(super) calls: TcpListener,
 }
 
 #[derive(Clone)]
-pub(super) struct Inside(mpsc::Sender<oneshot::Sender<io::Result<TcpSocket>>>);
+pub(super) struct Inside {
+    orders: mpsc::Sender<Box<dyn FnOnce() + Send>>,
+    pub(super) address: Ipv4Addr,
+    pub(super) range: AddressRange,
+}
 
 impl Inside {
-    pub(super) fn join(namespace: &str, allows_link_local: bool) -> io::Result<(Self, Sockets)> {
-        let namespace = File::open(namespace)?;
-        let ((orders, ordered), (done, configured)) = (mpsc::channel(), oneshot::channel());
-        let inside = Self(orders);
-        thread::Builder::new().spawn(move || {
-            let joined = setns(namespace, CloneFlags::CLONE_NEWNET).cannot("join the container's network");
-            let _ = done.send(joined.and_then(|()| configure(allows_link_local)));
-            for order in ordered {
-                // The caller may be gone.
-                let _ = order.send(TcpSocket::new_v4());
-            }
-        })?;
-        Ok((inside, configured.blocking_recv().map_err(io::Error::other)??))
+    pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
+        let (namespace, (orders, ordered)) = (File::open(namespace)?, mpsc::channel());
+        let inside = Self { orders, address: launch.address(), range: launch.range };
+        thread::Builder::new().spawn(move || ordered.into_iter().for_each(|order| order()))?;
+        inside.run(|| setns(namespace, CloneFlags::CLONE_NEWNET).cannot("join the container's network"))?;
+        Ok(inside)
+    }
+
+    /// Blocks until the work is done.
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (done, result) = mpsc::sync_channel(1);
+        // If the thread has gone, `done` is dropped with the order.
+        let _ = self.orders.send(Box::new(move || drop(done.send(work()))));
+        result.recv().map_err(io::Error::other)?
+    }
+
+    pub(super) fn listen(&self) -> io::Result<Sockets> {
+        self.run(|| {
+            let any = (RESOLVER, 0);
+            let calls = TcpListener::bind(any)?;
+            rustix::net::listen(&calls, BACKLOG)?;
+            Ok(Sockets { dns_udp: UdpSocket::bind(any)?, dns_tcp: TcpListener::bind(any)?, calls })
+        })
+    }
+
+    /// Creates [`TUN`]. Each read and each write is one IP packet.
+    #[expect(unsafe_code, reason = "rustix and nix have no function for this ioctl")]
+    pub(super) fn create_tun(&self) -> io::Result<File> {
+        self.run(|| {
+            let device =
+                File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
+            let mut request = [0; size_of::<libc::ifreq>()];
+            request[..TUN.len()].copy_from_slice(TUN.as_bytes());
+            request[libc::IFNAMSIZ..][..2]
+                .copy_from_slice(&((libc::IFF_TUN | libc::IFF_NO_PI) as u16).to_ne_bytes());
+            // SAFETY: The kernel reads and writes one `ifreq`, and `request` has that size.
+            unsafe { ioctl(&device, Updater::<{ libc::TUNSETIFF as Opcode }, _>::new(&mut request)) }
+                .cannot("create a tun device")?;
+            Ok(device)
+        })
+    }
+
+    /// A socket with the address of a caller.
+    pub(super) fn socket_of(&self, caller: SocketAddr, kind: SocketType) -> io::Result<OwnedFd> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = self.run(move || Ok(socket_with(AddressFamily::INET, kind, flags, None)?))?;
+        setsockopt(&socket, sockopt::Mark, &MARK)?;
+        relay::impersonate(&socket, caller, self.address, self.range.gateway())?;
+        Ok(socket)
     }
 
     /// Connects to a port of the container, from the address of a caller.
     pub(super) async fn connect(&self, caller: IpAddr, port: u16) -> io::Result<TcpStream> {
-        let (order, socket) = oneshot::channel();
-        self.0.send(order).map_err(io::Error::other)?;
-        let socket = socket.await.map_err(io::Error::other)??;
-        setsockopt(&socket, sockopt::Mark, &MARK)?;
-        relay::impersonate(&socket, caller, ADDRESS, GATEWAY)?;
-        socket.connect((ADDRESS, port).into()).await
+        let socket = self.socket_of((caller, 0).into(), SocketType::STREAM)?;
+        TcpSocket::from_std_stream(socket.into()).connect((self.address, port).into()).await
     }
-}
 
-fn configure(allows_link_local: bool) -> io::Result<Sockets> {
-    let any = (RESOLVER, 0);
-    let (dns_udp, dns_tcp, calls) = (UdpSocket::bind(any)?, TcpListener::bind(any)?, TcpListener::bind(any)?);
-    rustix::net::listen(&calls, BACKLOG)?;
-    let (udp, tcp, members) = (dns_udp.local_addr()?, dns_tcp.local_addr()?, calls.local_addr()?);
-    // Clouds give out the credentials of the machine there.
-    let link_local = if allows_link_local { "" } else { "oifname != lo ip daddr 169.254.0.0/16 reject" };
-    let rules = format!(
-        "table ip capstan {{
-            chain names {{
-                type nat hook output priority -100
-                ip daddr {RESOLVER} udp dport 53 dnat to {udp}
-                ip daddr {RESOLVER} tcp dport 53 dnat to {tcp}
-                ip daddr {}/24 meta l4proto tcp dnat to {members}
-            }}
-            chain limits {{
-                type filter hook output priority 0
-                {link_local}
-            }}
-        }}",
-        names::SUBNET
-    );
-    let (routes, mut writer) = io::pipe()?;
-    write!(writer, "rule add fwmark {MARK} lookup 100\nroute add local default dev lo table 100\n")?;
-    drop(writer);
-    let nft = tools::command("nft")?.arg(rules).spawn();
-    tools::finish(
-        tools::command("ip")?.args(["-batch", "-"]).stdin(routes).spawn(),
-        "set the container's routes",
-    )?;
-    tools::finish(nft, "set the container's rules with nft")?;
-    Ok(Sockets { dns_udp, dns_tcp, calls })
+    /// Whether a closed connection has not delivered all its data.
+    pub(super) fn is_sending(&self) -> bool {
+        let table = self.run(|| fs::read_to_string("/proc/thread-self/net/tcp")).unwrap_or_default();
+        // FIN_WAIT1, LAST_ACK and CLOSING.
+        table.lines().any(|line| matches!(line.split_whitespace().nth(3), Some("04" | "09" | "0B")))
+    }
 }

@@ -1,152 +1,173 @@
-//! The network of a container.
+//! The network of a container (ADR 47).
 //!
 //! | traffic | passes through |
 //! |---|---|
-//! | outgoing TCP and UDP, incoming UDP | [`slirp`] |
-//! | incoming TCP | the [`relay`], which keeps the caller's address |
+//! | to other members of its networks | the [`router`] and a [`tunnel`], or a [`bridge`] within the cell |
+//! | to and from members without an address | a [`door`] |
+//! | to other hosts | [`slirp`] |
+//! | from other hosts | [`ports`], which keep the caller's address |
 //! | DNS | [`dns`] |
-//! | TCP to other members of its network | [`names`] and [`door`] |
 //!
-//! All rules and routes are in the container's namespace. The machine gets none.
+//! All [`rules`] and routes are in the container's namespace. The machine gets none.
 
+mod bridge;
 mod dns;
 mod door;
 mod inside;
 mod names;
+mod packet;
+mod ports;
+mod range;
+mod router;
+mod routes;
+mod rules;
 mod slirp;
+#[cfg(test)]
+mod tests;
+mod tunnel;
+mod udp;
 
 use std::{
     fs, future, io,
-    net::{self, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::Ipv4Addr,
+    os::fd::OwnedFd,
     sync::Arc,
     thread,
+    time::{Duration, Instant},
 };
 
 use nix::unistd::Pid;
-use tokio::{
-    net::{TcpListener, UdpSocket},
-    runtime,
-    sync::Semaphore,
-};
+use ring::rand::{SystemRandom, generate};
+use tokio::{net::UdpSocket, runtime, sync::Semaphore};
 
-pub(crate) use self::inside::SYSCTLS;
-use self::{dns::Resolver, inside::Inside, names::Names, slirp::Slirp};
+pub use self::range::AddressRange;
+pub(crate) use self::{bridge::Bridges, ports::listen, rules::SYSCTLS};
+use self::{
+    bridge::Neighbours, dns::Resolver, inside::Inside, ports::asynchronous, router::Router, routes::PeerId,
+    slirp::Slirp,
+};
 use crate::{
-    failure::Context,
     relay::{self, accept_all},
-    request::Launch,
+    request::{Launch, Membership},
+    tools,
 };
 
-/// The address of every container in its own network namespace.
-pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 100);
-/// slirp4netns derives [`ADDRESS`] and [`GATEWAY`] from it.
-const SUBNET: &str = "172.17.0.0/16";
-const GATEWAY: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 2);
 /// The DNS server, as in Docker. Configuration files of proxies name it.
 const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const BACKLOG: i32 = 4096;
+/// The same for all devices, because a connection may move between them.
+const MTU: usize = 65_520;
+/// The longest wait for the last packets of a container that has ended.
+const LINGER: Duration = Duration::from_secs(1);
 
-/// The destination of a TCP port of the cell.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Target {
-    Port(u16),
-    /// Any port, for callers with this ticket.
-    Door([u8; 16]),
-}
-
-pub(crate) fn tcp_ports(launch: &Launch) -> impl Iterator<Item = (SocketAddr, Target)> {
-    let door = launch.network.as_ref().and_then(|network| network.door).map(|door| {
-        // Another machine may translate the address that callers use.
-        let address: IpAddr = match door.address {
-            address if address.is_loopback() => address,
-            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        (SocketAddr::new(address, door.port), Target::Door(door.ticket))
-    });
-    launch
-        .ports
-        .iter()
-        .filter(|port| !port.udp)
-        .map(|port| (port.listen, Target::Port(port.inside)))
-        .chain(door)
-}
-
-/// Listens on the [`tcp_ports`], in their order.
-pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<net::TcpListener>> {
-    let listen = |(address, _)| {
-        let listener = net::TcpListener::bind(address).cannot(format_args!("listen on {address}"))?;
-        rustix::net::listen(&listener, BACKLOG)?;
-        Ok(listener)
-    };
-    tcp_ports(launch).map(listen).collect()
+impl Launch {
+    /// The address of the container in its own network namespace.
+    pub fn address(&self) -> Ipv4Addr {
+        self.network.as_ref().and_then(|network| network.address).unwrap_or_else(|| self.range.common())
+    }
 }
 
 /// The paths and the contents of the container's files for name resolution.
 pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
-    let (name, machine) = (launch.hostname(), fs::read_to_string(RESOLV_CONF).unwrap_or_default());
-    let search = machine.lines().rfind(|line| line.starts_with("search")).unwrap_or_default();
+    let (name, extras) = (launch.hostname(), &launch.extras);
+    let mut hosts = vec!["127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback".to_owned()];
+    for (host, addresses) in &extras.extra_hosts {
+        hosts.extend(addresses.iter().map(|address| format!("{address} {host}")));
+    }
+    let search = if extras.dns_search.is_empty() {
+        let machine = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
+        machine.lines().rfind(|line| line.starts_with("search")).unwrap_or_default().to_owned()
+    } else {
+        format!("search {}", extras.dns_search.join(" "))
+    };
+    // With `ndots:0`, the names of the network come before the search domains.
+    let mut options = extras.dns_options.clone();
+    if !options.iter().any(|option| option.starts_with("ndots:")) {
+        options.push("ndots:0".to_owned());
+    }
     [
         ("/etc/hostname", format!("{name}\n")),
-        ("/etc/hosts", format!("127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback\n{ADDRESS} {name}\n")),
-        // With `ndots:0`, the names of the network come before the search domains.
-        (RESOLV_CONF, format!("nameserver {RESOLVER}\noptions ndots:0\n{search}\n")),
+        ("/etc/hosts", format!("{}\n{} {name}\n", hosts.join("\n"), launch.address())),
+        (RESOLV_CONF, format!("nameserver {RESOLVER}\noptions {}\n{search}\n", options.join(" "))),
     ]
 }
 
-/// Connects a created container, and serves it in the background. Returns the process id of slirp4netns.
-///
-/// Published ports, the door and calls to other members may each have that many `connections`. With one bound
-/// for all, incoming calls could block the outgoing calls that they wait for.
-pub(crate) fn start(
-    launch: &Launch,
-    container: Pid,
-    listeners: Vec<(net::TcpListener, Target)>,
-    connections: usize,
-) -> io::Result<Pid> {
-    let namespace = format!("/proc/{container}/ns/net");
-    let slirp = Slirp::spawn(&namespace)?;
-    let (inside, sockets) = Inside::join(&namespace, launch.link_local)?;
-    let slirp = slirp.publish(&launch.ports)?;
-
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let handle = runtime.handle().clone();
-    let _context = handle.enter();
-    let permits = || Arc::new(Semaphore::new(connections));
-    let published = permits();
-    for (listener, target) in listeners {
-        let permits = if let Target::Door(_) = target { permits() } else { Arc::clone(&published) };
-        let inside = inside.clone();
-        runtime.spawn(accept_all(asynchronous(listener)?, permits, move |mut stream, caller| {
-            let inside = inside.clone();
-            async move {
-                let server = match target {
-                    Target::Port(port) => inside.connect(caller, port).await.ok(),
-                    Target::Door(ticket) => {
-                        door::admit(&mut stream, ticket, |port| inside.connect(caller, port)).await
-                    }
-                };
-                relay::pass(stream, server).await;
-            }
-        }));
-    }
-    let names = Arc::new(Names::new(launch.network.clone()));
-    let resolver = Resolver { names: Arc::clone(&names), cluster: launch.cluster_dns.clone() };
-    sockets.dns_udp.set_nonblocking(true)?;
-    resolver.serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);
-    runtime.spawn(accept_all(asynchronous(sockets.calls)?, permits(), move |stream, _| {
-        let names = Arc::clone(&names);
-        async move {
-            let server = door::call(&stream, &names).await;
-            relay::pass(stream, server).await;
-        }
-    }));
-    thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;
-    Ok(slirp)
+/// The number of descriptors that the first stage passes on: those of [`listen`], and then those of [`Bridges`].
+pub(crate) fn descriptors(launch: &Launch) -> usize {
+    ports::all(launch).count() + Neighbours::of(launch).networks.len()
 }
 
-fn asynchronous(listener: net::TcpListener) -> io::Result<TcpListener> {
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
+/// A network that is served in the background.
+pub(crate) struct Network {
+    pub(crate) slirp: Pid,
+    inside: Inside,
+    router: Option<Arc<Router>>,
+}
+
+impl Network {
+    /// Connects a created container.
+    ///
+    /// Published ports, the door and calls to doors may each have that many `connections`. With one bound for all,
+    /// incoming calls could block the outgoing calls that they wait for.
+    pub(crate) fn start(
+        launch: &Launch,
+        container: Pid,
+        mut descriptors: Vec<OwnedFd>,
+        connections: usize,
+    ) -> io::Result<Self> {
+        let namespace = format!("/proc/{container}/ns/net");
+        let slirp = Slirp::spawn(&namespace, launch.range)?;
+        let inside = Inside::join(&namespace, launch)?;
+        let sockets = inside.listen()?;
+        let filter = rules::start_filter(launch, &inside, &sockets);
+        let neighbours =
+            Neighbours::join(launch, container, &descriptors.split_off(ports::all(launch).count()));
+        let device = launch.network.as_ref().map(|_| inside.create_tun()).transpose()?;
+        let slirp = slirp.wait_until_ready()?;
+        rules::set_routes(&inside, device.is_some(), neighbours.networks.len())?;
+        tools::finish(filter, "set the container's rules with nft")?;
+
+        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let _context = handle.enter();
+        let start = |(membership, device)| {
+            Router::start(membership, id_of(membership)?, inside.clone(), device, neighbours)
+        };
+        let router = launch.network.as_ref().zip(device).map(start).transpose()?;
+        ports::serve(launch, descriptors, &inside, router.as_ref(), connections)?;
+        sockets.dns_udp.set_nonblocking(true)?;
+        Resolver::new(launch, router.clone(), inside.clone())
+            .serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);
+        if let Some(router) = router.clone() {
+            let permits = Arc::new(Semaphore::new(connections));
+            runtime.spawn(accept_all(asynchronous(sockets.calls)?, permits, move |stream, _| {
+                let router = Arc::clone(&router);
+                async move {
+                    let server = door::call(&stream, &router).await;
+                    relay::pass(stream, server).await;
+                }
+            }));
+        }
+        thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;
+        Ok(Self { slirp, inside, router })
+    }
+
+    /// Passes on what the container has sent to other members just before its end.
+    pub(crate) fn linger(&self) {
+        let (Some(router), begun) = (&self.router, Instant::now()) else { return };
+        while begun.elapsed() < LINGER && (!router.is_idle() || self.inside.is_sending()) {
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+fn id_of(membership: &Membership) -> io::Result<PeerId> {
+    let random = || Some(PeerId::from_secret(generate(&SystemRandom::new()).ok()?.expose()));
+    membership
+        .door
+        .as_ref()
+        .map(PeerId::of)
+        .or_else(random)
+        .ok_or_else(|| io::Error::other("no random numbers"))
 }

@@ -1,109 +1,179 @@
-//! The names of a network, and the addresses that stand for them in one container.
+//! The names of a container's networks, and the instances behind each address.
+//!
+//! Programs cache addresses for ever. So an address that this container got for a name keeps leading to that name,
+//! also after its instance has gone.
 
 use std::{
-    collections::BTreeMap,
-    fs,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
 };
 
-use super::ADDRESS;
-use crate::request::{Door, Membership, NetworkFile};
-
-/// A /24 with the addresses of the names.
-pub(super) const SUBNET: Ipv4Addr = Ipv4Addr::new(172, 17, 1, 0);
-const ADDRESSES: usize = 254;
+use super::AddressRange;
+use crate::request::{Door, Instance, NetworkFile};
 
 pub(super) struct Names {
-    membership: Option<Membership>,
-    /// The name of each address. A name keeps it, because programs cache addresses for ever.
-    given: Mutex<Vec<String>>,
-    calls: AtomicUsize,
+    range: AddressRange,
+    own: Ipv4Addr,
+    own_names: Vec<String>,
+    doors: BTreeMap<String, Vec<Door>>,
+    instances: BTreeMap<Ipv4Addr, Instance>,
+    given: BTreeMap<Ipv4Addr, Meaning>,
+    has_news: bool,
+    turn: usize,
+}
+
+/// What the container asked for when it got an address.
+#[derive(Clone, PartialEq)]
+struct Meaning {
+    name: String,
+    /// The index that had the address; `None` if it stands for all.
+    host: Option<String>,
 }
 
 impl Names {
-    pub(super) fn new(membership: Option<Membership>) -> Self {
-        Self { membership, given: Mutex::default(), calls: AtomicUsize::new(0) }
+    pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>) -> Self {
+        let (doors, instances, given) = Default::default();
+        Self { range, own, own_names, doors, instances, given, has_news: false, turn: 0 }
     }
 
-    /// `None` unless the network has the name, which must be in lower case.
-    pub(super) fn address_of(&self, name: &str) -> Option<Ipv4Addr> {
-        if self.membership.as_ref()?.names.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-            return Some(ADDRESS);
-        }
-        let members = self.members();
-        members.get(name)?;
-        let mut given = self.given();
-        let index = match given.iter().position(|given| given == name) {
-            Some(index) => index,
-            None if given.len() < ADDRESSES => {
-                given.push(name.to_owned());
-                given.len() - 1
+    /// Replaces the members by those of these networks.
+    pub(super) fn load(&mut self, files: impl Iterator<Item = NetworkFile>) {
+        (self.doors, self.instances) = Default::default();
+        for NetworkFile::V1 { names, instances } in files {
+            for (name, doors) in names {
+                self.doors.entry(name.to_ascii_lowercase()).or_default().extend(doors);
             }
-            None => {
-                let index = given.iter().position(|given| !members.contains_key(given))?;
-                name.clone_into(&mut given[index]);
-                index
+            // A container without an address of its own calls only doors.
+            for instance in instances.into_iter().filter(|_| self.own != self.range.common()) {
+                let known = self.instances.entry(instance.address);
+                known.and_modify(|known| known.names.extend_from_slice(&instance.names)).or_insert(instance);
+            }
+        }
+    }
+
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.values()
+    }
+
+    pub(super) fn holder(&self, address: Ipv4Addr) -> Option<&Instance> {
+        self.instances.get(&address)
+    }
+
+    /// The names of LRPs hide those of single instances.
+    fn named(&self, name: &str) -> Vec<&Instance> {
+        let is_of_lrp = self.doors.contains_key(name);
+        let has_name = |it: &&Instance| {
+            if is_of_lrp {
+                it.names.iter().any(|known| known == name)
+            } else {
+                it.host == name || it.alias == name
             }
         };
-        Some(Ipv4Addr::from_bits(SUBNET.to_bits() + 1 + u32::try_from(index).ok()?))
+        self.instances().filter(has_name).filter(|_| !name.is_empty()).collect()
+    }
+
+    /// Empty unless a network has the name, which must be in lower case.
+    pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
+        let (is_of_lrp, mut found) = (self.doors.contains_key(name), self.named(name));
+        let is_listed = !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.has_only_a_door(name);
+        found.retain(|_| is_listed);
+        found.sort_by_key(|it| (&it.host, it.address != self.own, !it.is_serving));
+        found.dedup_by(|a, b| a.host == b.host);
+        let mut found: Vec<_> = found.into_iter().map(|it| (it.address, Some(it.host.clone()))).collect();
+        self.rotate(&mut found);
+        // Replicas find each other this way, so no address may lead to another one of them.
+        if self.own_names.iter().any(|own| own.eq_ignore_ascii_case(name))
+            || found.iter().any(|it| it.0 == self.own)
+        {
+            let others = found.into_iter().map(|(address, _)| address).filter(|address| *address != self.own);
+            return [self.own].into_iter().chain(others).collect();
+        }
+        if is_of_lrp && found.is_empty() {
+            found.extend(self.stand_in(name).map(|address| (address, None)));
+        }
+        for (address, host) in &found {
+            let meaning = Meaning { name: name.to_owned(), host: host.clone() };
+            self.has_news |= self.given.insert(*address, meaning.clone()) != Some(meaning);
+        }
+        found.into_iter().map(|(address, _)| address).collect()
+    }
+
+    /// Whether an address has got a meaning since the last call.
+    pub(super) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// The address that the name had, or an unused one, or that of a name that is gone.
+    fn stand_in(&self, name: &str) -> Option<Ipv4Addr> {
+        let rank = |address| match self.given.get(&address) {
+            Some(meaning) if meaning.name == name => Some((0, address)),
+            None => Some((1, address)),
+            Some(meaning) => (!self.doors.contains_key(&meaning.name)).then_some((2, address)),
+        };
+        self.range.of_names().filter_map(rank).min().map(|(_, address)| address)
+    }
+
+    /// The instances that are equally right for a new connection to an address.
+    pub(super) fn targets(&self, address: Ipv4Addr, is_up: impl Fn(&Instance) -> bool) -> Vec<&Instance> {
+        let holder = self.holder(address);
+        let is_settled = holder.is_some_and(|it| it.is_serving && is_up(it));
+        let meaning = self.given.get(&address).filter(|_| !is_settled);
+        let Some(Meaning { name, host }) = meaning else { return Vec::from_iter(holder) };
+        let mut found = self.named(name);
+        // Another LRP has got the address.
+        if holder.is_some_and(|holder| !found.contains(&holder)) {
+            return Vec::from_iter(holder);
+        }
+        let rank = |it: &Instance| {
+            (is_up(it), it.is_serving, it.address == address, Some(&it.host) == host.as_ref())
+        };
+        let best = found.iter().map(|it| rank(it)).max();
+        found.retain(|it| Some(rank(it)) == best);
+        found
+    }
+
+    /// The instances that may take a call which `first` refuses: the other copy of its index, and with the address of a
+    /// name all healthy ones. Without a health check, an instance counts as healthy before it listens.
+    pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance) -> Vec<&Instance> {
+        let Some(Meaning { name, host }) = self.given.get(&address) else { return Vec::new() };
+        let mut found = self.named(name);
+        found.retain(|it| {
+            it.address != first.address && (it.host == first.host || host.is_none() && it.is_serving)
+        });
+        found.sort_by_key(|it| it.host != first.host);
+        found
+    }
+
+    /// Whether a name has a healthy instance without an address, as those that 0.3.0 started.
+    fn has_only_a_door(&self, name: &str) -> bool {
+        let tickets: BTreeSet<_> = self.named(name).into_iter().map(|it| it.door.ticket).collect();
+        self.doors.get(name).into_iter().flatten().any(|door| !tickets.contains(&door.ticket))
+    }
+
+    /// The addresses whose connections have to pass through [`super::door::call`].
+    pub(super) fn relayed(&self) -> BTreeSet<Ipv4Addr> {
+        let free = self.given.iter().filter(|(address, _)| self.holder(**address).is_none());
+        let relayed = free
+            .filter(|(_, meaning)| self.own == self.range.common() || self.has_only_a_door(&meaning.name));
+        relayed.map(|(address, _)| *address).collect()
+    }
+
+    /// All addresses that lead to members.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.instances.keys().chain(self.given.keys()).copied()
     }
 
     /// The doors behind an address, each time with another one first. `None` if no name has the address.
-    pub(super) fn doors_at(&self, address: Ipv4Addr) -> Option<Vec<Door>> {
-        let index = address.to_bits().checked_sub(SUBNET.to_bits() + 1)?;
-        let name = self.given().get(usize::try_from(index).ok()?)?.clone();
-        let mut doors = self.members().remove(&name).unwrap_or_default();
-        // A hash, because calls that alternate between two names would always get the same doors otherwise.
-        let call = self.calls.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9) >> 16;
-        let first = call.checked_rem(doors.len()).unwrap_or_default();
-        doors.rotate_left(first);
+    pub(super) fn doors_at(&mut self, address: Ipv4Addr) -> Option<Vec<Door>> {
+        let mut doors = self.doors.get(&self.given.get(&address)?.name).cloned().unwrap_or_default();
+        self.rotate(&mut doors);
         Some(doors)
     }
 
-    /// Reads the file each time, so that no node has to tell this process about a change.
-    fn members(&self) -> BTreeMap<String, Vec<Door>> {
-        let json = self.membership.as_ref().and_then(|membership| fs::read(&membership.file).ok());
-        let Some(NetworkFile::V1 { names }) = json.and_then(|json| serde_json::from_slice(&json).ok()) else {
-            return BTreeMap::new();
-        };
-        names.into_iter().map(|(name, doors)| (name.to_ascii_lowercase(), doors)).collect()
-    }
-
-    fn given(&self) -> MutexGuard<'_, Vec<String>> {
-        self.given.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn a_name_keeps_its_address_until_another_needs_it() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let door = |port| Door { address: Ipv4Addr::LOCALHOST.into(), port, ticket: [0; 16] };
-        let write = |numbers: std::ops::Range<usize>| {
-            let names = numbers.map(|number| (format!("N{number}"), vec![door(1), door(2)])).collect();
-            fs::write(&file, serde_json::to_vec(&NetworkFile::V1 { names }).unwrap()).unwrap();
-        };
-        let names =
-            Names::new(Some(Membership { file: file.path().into(), names: vec!["me".into()], door: None }));
-        let last_byte =
-            |number: usize| names.address_of(&format!("n{number}")).map(|address| address.octets()[3]);
-        assert_eq!((names.address_of("me"), last_byte(0)), (Some(ADDRESS), None));
-        write(0..ADDRESSES);
-        assert!((0..ADDRESSES).map(last_byte).eq((1..=254).map(Some)));
-        write(1..ADDRESSES + 1);
-        assert_eq!([ADDRESSES, 7, 0].map(last_byte), [Some(1), Some(8), None]);
-
-        let first_port = |_| names.doors_at(Ipv4Addr::new(172, 17, 1, 8)).unwrap()[0].port;
-        assert_eq!((0..8).map(first_port).collect::<BTreeSet<_>>().len(), 2);
-        assert_eq!([SUBNET, ADDRESS].map(|address| names.doors_at(address)), [None, None]);
+    fn rotate<T>(&mut self, list: &mut [T]) {
+        self.turn += 1;
+        // A hash, because calls that alternate between two names would always get the same order otherwise.
+        let first = (self.turn.wrapping_mul(0x9e37_79b9) >> 16).checked_rem(list.len());
+        list.rotate_left(first.unwrap_or_default());
     }
 }

@@ -4,6 +4,7 @@ mod cell;
 mod enter;
 mod files;
 mod hosts;
+mod members;
 mod network;
 
 use std::{fs, net::TcpListener, os::unix::fs::MetadataExt, process::Command};

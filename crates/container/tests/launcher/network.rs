@@ -1,7 +1,7 @@
 //! Calls into, out of and between containers. All servers are those of the test, in its own network.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{ErrorKind, Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
@@ -9,14 +9,13 @@ use std::{
 
 use capstan_container::request::{Door, Launch, Membership, NetworkFile, Port};
 use hickory_proto::{
-    op::{Message, OpCode},
+    op::{Message, OpCode, ResponseCode},
     rr::{RData, Record},
 };
-use nix::sched::{CloneFlags, setns};
 
 use super::{
     cell::{ADDRESS, Cell, LINK_LOCAL, NOBODY, PATIENCE, until},
-    tree,
+    members::inside,
 };
 
 /// Serves the name of the container and the address of the caller on port 80.
@@ -43,22 +42,18 @@ fn port(listen: &str, inside: u16, udp: bool) -> Port {
 #[test]
 fn published_ports_keep_the_address_of_the_caller() {
     let Some(cell) = Cell::new(NOBODY) else { return };
-    let ports = vec![
-        port("0.0.0.0:8000", 80, false),
-        port("0.0.0.0:8001", 81, false),
-        port("0.0.0.0:8000", 69, true),
-    ];
+    let ports =
+        vec![port("[::]:8000", 80, false), port("0.0.0.0:8001", 81, false), port("[::]:8000", 69, true)];
     let launcher = cell.start(&Launch { ports, ..cell.launch("web", SERVER) });
     assert_eq!(until("the server", || call((ADDRESS, 8000), REQUEST).ok()), "web 10.9.0.1");
     assert_eq!(call((LINK_LOCAL, 8000), REQUEST).unwrap(), "web 169.254.77.1");
     assert_eq!(call(("127.0.0.1", 8000), REQUEST).unwrap(), "web 172.17.0.2");
+    assert_eq!(call(("::1", 8000), REQUEST).unwrap(), "web 172.17.0.2");
     assert_eq!(call((ADDRESS, 8001), b""), Err(ErrorKind::ConnectionReset));
 
     // busybox has no UDP server.
-    let inside = File::open(format!("/proc/{}/ns/net", tree(launcher.pid())[2].0)).unwrap();
-    let server =
-        thread::spawn(|| setns(inside, CloneFlags::CLONE_NEWNET).map(|()| UdpSocket::bind("0.0.0.0:69")));
-    let (server, client) = (server.join().unwrap().unwrap().unwrap(), UdpSocket::bind((ADDRESS, 0)).unwrap());
+    let server = inside(&launcher, || UdpSocket::bind("0.0.0.0:69").unwrap());
+    let client = UdpSocket::bind((ADDRESS, 0)).unwrap();
     let sender = |socket: &UdpSocket| {
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         socket.recv_from(&mut [0; 4]).unwrap().1
@@ -67,6 +62,13 @@ fn published_ports_keep_the_address_of_the_caller() {
     assert_eq!(sender(&server), client.local_addr().unwrap());
     server.send_to(b"pong", client.local_addr().unwrap()).unwrap();
     assert_eq!(sender(&client).port(), 8000);
+    // A connected client takes only replies from the address that it has called.
+    for (from, to) in [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), (ADDRESS, LINK_LOCAL)] {
+        let client = UdpSocket::bind((from, 0)).unwrap();
+        client.connect((to, 8000)).and_then(|()| client.send(b"ping")).unwrap();
+        server.send_to(b"pong", sender(&server)).unwrap();
+        assert_eq!(sender(&client), client.peer_addr().unwrap());
+    }
     let second = Launch { ports: vec![port("0.0.0.0:8000", 69, true)], ..cell.launch("second", "true") };
     let (code, reason) = cell.failure(second.invocation());
     assert!(code == 125 && reason.contains("cannot listen on 0.0.0.0:8000/udp"), "{reason}");
@@ -89,7 +91,7 @@ fn a_container_reaches_neither_loopback_nor_link_local_addresses() {
     }
 }
 
-/// Starts a DNS server that has one address for all names.
+/// Starts a DNS server that has one address for all names. With 0.0.0.0 it fails.
 fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
     let (socket, mut buffer) = (UdpSocket::bind(listen).unwrap(), [0; 512]);
     let listening = socket.local_addr().unwrap();
@@ -97,6 +99,9 @@ fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
         while let Ok((length, client)) = socket.recv_from(&mut buffer) {
             let query = Message::from_vec(&buffer[..length]).unwrap();
             let mut response = Message::response(query.metadata.id, OpCode::Query);
+            if address.is_unspecified() {
+                response.metadata.response_code = ResponseCode::ServFail;
+            }
             response.add_query(query.queries[0].clone());
             response.add_answer(Record::from_rdata(
                 query.queries[0].name().clone(),
@@ -110,19 +115,26 @@ fn resolver(listen: &str, address: Ipv4Addr) -> SocketAddr {
 }
 
 #[test]
-fn members_call_each_other_by_name_and_strangers_are_refused() {
+fn members_without_addresses_call_each_other_by_name_and_strangers_are_refused() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let file = cell.at("network.json");
     let door = |port, byte| Door { address: ADDRESS.parse().unwrap(), port, ticket: [byte; 16] };
     let publish = |doors: Vec<Door>| {
         let names = [("db_1".to_owned(), doors), ("web".to_owned(), vec![])].into();
-        fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names }).unwrap()).unwrap();
+        fs::write(cell.at("new"), serde_json::to_vec(&NetworkFile::V1 { names, instances: vec![] }).unwrap())
+            .unwrap();
         fs::rename(cell.at("new"), &file).unwrap();
     };
     resolver("127.0.0.1:53", Ipv4Addr::new(192, 0, 2, 1));
     let node = resolver("127.0.0.1:0", Ipv4Addr::new(192, 0, 2, 2));
     let member = |name: &str, door| Launch {
-        network: Some(Membership { file: file.clone(), names: vec![name.into()], door: Some(door) }),
+        network: Some(Membership {
+            file: file.clone(),
+            names: vec![name.into()],
+            door: Some(door),
+            address: None,
+            further: vec![],
+        }),
         cluster_dns: Some((node, "capstan".into())),
         ..cell.launch(name, SERVER)
     };
@@ -147,4 +159,21 @@ fn members_call_each_other_by_name_and_strangers_are_refused() {
     let knock = |ticket: u8| call((ADDRESS, 9002), &[&[ticket; 16], &[0, 80][..], REQUEST].concat());
     assert_eq!(knock(2).unwrap(), "db_1 10.9.0.1");
     assert_eq!(knock(1), Err(ErrorKind::ConnectionReset));
+}
+
+#[test]
+fn a_manifest_chooses_resolvers_and_hosts_and_may_close_the_way_out() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    resolver(&format!("{LINK_LOCAL}:53"), Ipv4Addr::UNSPECIFIED);
+    resolver(&format!("{ADDRESS}:53"), Ipv4Addr::new(192, 0, 2, 7));
+    let _server = TcpListener::bind("0.0.0.0:7000").unwrap();
+    let script = "nslookup -type=a x.test | grep '^Address: '; nc cell 7000 -e true && echo reached; true";
+    for (name, expected) in [("open", "Address: 192.0.2.7\nreached\n"), ("internal", "")] {
+        let mut launch = Launch { link_local: true, ..cell.launch(name, "") };
+        launch.extras.dns = [LINK_LOCAL, ADDRESS].map(|server| server.parse().unwrap()).into();
+        launch.extras.extra_hosts = [("cell".into(), vec![ADDRESS.into()])].into();
+        launch.extras.internal = name == "internal";
+        let _launcher = cell.start(&launch);
+        assert_eq!(cell.run(name, script), expected);
+    }
 }

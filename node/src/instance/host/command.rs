@@ -94,7 +94,10 @@ impl HostDriver {
         let enter = Enter {
             command: [process.path.to_string()].into_iter().chain(args).collect(),
             workdir: process.dir.to_string(),
-            env: self.environment.in_container(&process.env),
+            env: self
+                .environment
+                .with_inside(self.launch.get().map(|launch| launch.address()))
+                .in_container(&process.env),
             open_files: process.open_files,
             terminal,
             ..self.enter(&process.user)

@@ -136,7 +136,7 @@ async fn serve(listeners: Vec<Relayed>, connections: usize) -> io::Result<Infall
 async fn connect(inside: &[SocketAddr], caller: IpAddr) -> Option<net::TcpStream> {
     for address in inside {
         let socket = net::TcpSocket::new_v4().ok()?;
-        impersonate(&socket, caller, ADDRESS, GATEWAY).ok()?;
+        impersonate(&socket, (caller, 0).into(), ADDRESS, GATEWAY).ok()?;
         if let Ok(stream) = socket.connect(*address).await {
             return Some(stream);
         }

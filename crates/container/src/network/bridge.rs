@@ -1,0 +1,166 @@
+//! Joins the instances of one network on one cell by a bridge, so that their packets need no launcher.
+//!
+//! A bridge has a network namespace of its own, which each of its launchers holds open. So it ends with the last of
+//! them. A veth pair needs rights on both sides, so these launchers share one user namespace. They find each other by
+//! files: each holds a lock on one that has its [`Entry`].
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File},
+    io::{self, BufReader},
+    os::{
+        fd::{AsRawFd, OwnedFd, RawFd},
+        unix::fs::DirBuilderExt,
+    },
+    path::{Path, PathBuf},
+    process, thread,
+};
+
+use nix::{
+    sched::{CloneFlags, setns, unshare},
+    unistd::Pid,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{MTU, inside::TUN, routes::PeerId, rules::ip};
+use crate::{
+    failure::{Context, report},
+    request::Launch,
+    userns,
+};
+
+/// Launchers of different releases read it, so it may only gain optional fields.
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    pid: u32,
+    /// The descriptors of the namespaces, by the files of their networks.
+    bridges: BTreeMap<PathBuf, RawFd>,
+}
+
+/// The bridges of a launcher's first stage, in the order of its networks.
+#[derive(Default)]
+pub(crate) struct Bridges {
+    pub(crate) namespaces: Vec<File>,
+    _lock: Option<File>,
+}
+
+impl Bridges {
+    /// Moves this process into its user namespace. It must have only one thread.
+    pub(crate) fn enter(launch: &Launch) -> io::Result<Self> {
+        let Neighbours { dir, networks } = Neighbours::of(launch);
+        let Some(id) = id_of(launch) else {
+            return userns::enter_launcher_namespace().map(|()| Self::default());
+        };
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        let turn = File::open(&dir)?;
+        turn.lock()?;
+        let (mut user, mut found) = (None, BTreeMap::new());
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            match open_namespaces(&path, &networks) {
+                Some((of_user, bridges)) => {
+                    user = Some(of_user);
+                    found.extend(bridges);
+                }
+                None => drop(fs::remove_file(path)),
+            }
+        }
+        match user {
+            Some(user) => setns(user, CloneFlags::CLONE_NEWUSER)
+                .cannot("join the user namespace of other containers")?,
+            None => userns::enter_launcher_namespace()?,
+        }
+        let namespace = |network| found.remove(network).map_or_else(|| in_thread(create_namespace), Ok);
+        let namespaces = networks.iter().map(namespace).collect::<io::Result<Vec<_>>>()?;
+        let bridges = networks.into_iter().zip(namespaces.iter().map(AsRawFd::as_raw_fd)).collect();
+        fs::write(dir.join(mac(id)), serde_json::to_vec(&Entry { pid: process::id(), bridges })?)?;
+        let lock = File::open(dir.join(mac(id)))?;
+        lock.lock()?;
+        Ok(Self { namespaces, _lock: Some(lock) })
+    }
+}
+
+/// The user namespace of another launcher, and its bridges of these networks. `None` if it has ended.
+fn open_namespaces(path: &Path, networks: &[PathBuf]) -> Option<(File, Vec<(PathBuf, File)>)> {
+    let Entry { pid, mut bridges } = read(path)?;
+    bridges.retain(|network, _| networks.contains(network));
+    let is_alive = || File::open(path).is_ok_and(|file| file.try_lock().is_err());
+    // Another process may get its id at any time.
+    let open = |name: &str| {
+        is_alive().then(|| File::open(format!("/proc/{pid}/{name}")))?.ok().filter(|_| is_alive())
+    };
+    let bridges = bridges.into_iter().map(|(network, fd)| Some((network, open(&format!("fd/{fd}"))?)));
+    Some((open("ns/user")?, bridges.collect::<Option<_>>()?))
+}
+
+fn read(path: &Path) -> Option<Entry> {
+    serde_json::from_reader(BufReader::new(File::open(path).ok()?)).ok()
+}
+
+fn create_namespace() -> io::Result<File> {
+    unshare(CloneFlags::CLONE_NEWNET).cannot("create a network namespace")?;
+    // If this fails, `Neighbours::join` reports it.
+    let _ =
+        ip(&[format!("link add name members mtu {MTU} up type bridge mcast_snooping 0")], "create a bridge");
+    File::open("/proc/thread-self/ns/net")
+}
+
+fn in_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, work)?.join().expect("it does not panic")
+    })
+}
+
+/// Tells the second stage which containers are on its bridges.
+pub(super) struct Neighbours {
+    dir: PathBuf,
+    /// The files of the networks whose bridges the container joins.
+    pub(super) networks: Vec<PathBuf>,
+}
+
+impl Neighbours {
+    pub(super) fn of(launch: &Launch) -> Self {
+        let membership = launch.network.iter().filter(|_| id_of(launch).is_some());
+        Self {
+            dir: launch.store.dir.join("bridges"),
+            networks: membership.flat_map(|it| it.files()).cloned().collect(),
+        }
+    }
+
+    /// Gives the container a [`device`] on each bridge. Without them, tunnels carry all packets.
+    pub(super) fn join(launch: &Launch, container: Pid, namespaces: &[OwnedFd]) -> Self {
+        let mut neighbours = Self::of(launch);
+        let Some(mac) = id_of(launch).map(mac) else { return neighbours };
+        let plug = |(number, namespace)| {
+            setns(namespace, CloneFlags::CLONE_NEWNET)?;
+            let peer = format!("name {} mtu {MTU} address {mac} netns {container}", device(number));
+            ip(&[format!("link add mtu {MTU} master members up type veth peer {peer}")], "join a bridge")
+        };
+        if let Err(error) = in_thread(|| namespaces.iter().enumerate().try_for_each(plug)) {
+            report(format_args!("warning: calls within this cell are slower: {error}"));
+            drop(fs::remove_file(neighbours.dir.join(mac)));
+            neighbours.networks.clear();
+        }
+        neighbours
+    }
+
+    /// The number of a network whose bridge leads to a container.
+    pub(super) fn bridge_to(&self, id: PeerId) -> Option<usize> {
+        let entry = read(&self.dir.join(mac(id)))?;
+        self.networks.iter().position(|network| entry.bridges.contains_key(network))
+    }
+}
+
+/// Only instances with a unique address join bridges.
+fn id_of(launch: &Launch) -> Option<PeerId> {
+    let membership = launch.network.as_ref()?;
+    membership.address.and(membership.door.as_ref()).map(PeerId::of)
+}
+
+pub(super) fn device(number: usize) -> String {
+    format!("{TUN}{number}")
+}
+
+pub(super) fn mac(PeerId([a, b, c, d, e]): PeerId) -> String {
+    format!("02:{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}")
+}

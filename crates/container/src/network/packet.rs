@@ -1,0 +1,68 @@
+//! The little that a launcher has to know of IPv4 packets.
+
+use std::net::Ipv4Addr;
+
+use etherparse::{NetSlice, PacketBuilder, SlicedPacket, TransportSlice};
+
+/// A connection, or a pair of UDP ports, as the container sees it. Other protocols have the ports 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Flow {
+    pub(super) remote: Ipv4Addr,
+    /// That of the container first.
+    pub(super) ports: [u16; 2],
+    pub(super) is_tcp: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Opens a connection.
+    Call,
+    /// Belongs to an open one.
+    Data,
+    /// Says that no process listens.
+    Refusal,
+    /// Accepts one, or is not TCP.
+    Other,
+}
+
+/// `None` unless it is valid IPv4.
+pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, Kind)> {
+    let SlicedPacket { net: Some(NetSlice::Ipv4(ip)), transport, .. } = SlicedPacket::from_ip(packet).ok()?
+    else {
+        return None;
+    };
+    let (from, to, kind) = match &transport {
+        Some(TransportSlice::Tcp(tcp)) => {
+            let kind = match (tcp.syn(), tcp.ack()) {
+                (true, false) => Kind::Call,
+                (true, true) => Kind::Other,
+                _ if tcp.rst() && tcp.sequence_number() == 0 => Kind::Refusal,
+                _ => Kind::Data,
+            };
+            (tcp.source_port(), tcp.destination_port(), kind)
+        }
+        Some(TransportSlice::Udp(udp)) => (udp.source_port(), udp.destination_port(), Kind::Other),
+        _ => (0, 0, Kind::Other),
+    };
+    let (remote, ports) = if is_outgoing {
+        (ip.header().destination_addr(), [from, to])
+    } else {
+        (ip.header().source_addr(), [to, from])
+    };
+    Some((Flow { remote, ports, is_tcp: matches!(transport, Some(TransportSlice::Tcp(_))) }, kind))
+}
+
+/// The response of a host that knows nothing of a TCP segment's connection (RFC 9293, 3.10.7.1).
+pub(super) fn reset(packet: &[u8]) -> Option<Vec<u8>> {
+    let SlicedPacket { net: Some(NetSlice::Ipv4(ip)), transport: Some(TransportSlice::Tcp(tcp)), .. } =
+        SlicedPacket::from_ip(packet).ok()?
+    else {
+        return None;
+    };
+    let reset = PacketBuilder::ipv4(ip.header().destination(), ip.header().source(), 64)
+        .tcp(tcp.destination_port(), tcp.source_port(), tcp.acknowledgment_number(), 0)
+        .rst();
+    let reset = if tcp.ack() { reset } else { reset.ack(tcp.sequence_number().wrapping_add(1)) };
+    let mut bytes = Vec::new();
+    (!tcp.rst() && reset.write(&mut bytes, &[]).is_ok()).then_some(bytes)
+}

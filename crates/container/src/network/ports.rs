@@ -1,0 +1,137 @@
+//! The ports of the cell that lead into a container.
+
+use std::{
+    io,
+    net::{self, IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::fd::OwnedFd,
+    sync::Arc,
+};
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+};
+
+use super::{BACKLOG, door, inside::Inside, router::Router, tunnel, udp};
+use crate::{
+    failure::{Context, with_remedy},
+    relay::{self, accept_all},
+    request::Launch,
+};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Target {
+    Tcp(u16),
+    Udp(u16),
+    /// For callers with this ticket.
+    Door([u8; 16]),
+}
+
+pub(super) fn all(launch: &Launch) -> impl Iterator<Item = (SocketAddr, Target)> {
+    let door = launch.network.as_ref().and_then(|network| network.door).map(|door| {
+        // Another machine may translate the address that callers use.
+        let address: IpAddr = match door.address {
+            address if address.is_loopback() => address,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        (SocketAddr::new(address, door.port), Target::Door(door.ticket))
+    });
+    let target = |udp| if udp { Target::Udp } else { Target::Tcp };
+    launch.ports.iter().map(move |port| (port.listen, target(port.udp)(port.inside))).chain(door)
+}
+
+/// Opens all ports, in their order. `[::]` stands for IPv4 too, and only for that if IPv6 is not available.
+pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
+    let listen = |(mut address, target): (SocketAddr, _)| {
+        let is_udp = matches!(target, Target::Udp(_));
+        let mut opened = open(address, is_udp);
+        if opened.is_err() && address.ip() == Ipv6Addr::UNSPECIFIED {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+            opened = open(address, is_udp);
+        }
+        let is_denied = opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+        let remedy =
+            "give the guardian CAP_NET_BIND_SERVICE, or lower the sysctl net.ipv4.ip_unprivileged_port_start";
+        let opened = opened.cannot(format_args!("listen on {address}{}", if is_udp { "/udp" } else { "" }));
+        opened.map_err(|error| if is_denied { with_remedy(error, remedy) } else { error })
+    };
+    all(launch).map(listen).collect()
+}
+
+fn open(address: SocketAddr, is_udp: bool) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let kind = if is_udp { SocketType::DGRAM } else { SocketType::STREAM };
+    let socket = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
+    sockopt::set_socket_reuseaddr(&socket, !is_udp)?;
+    bind(&socket, &address)?;
+    if !is_udp {
+        rustix::net::listen(&socket, BACKLOG)?;
+    }
+    Ok(socket)
+}
+
+/// Serves the sockets of [`listen`] in the background. Published ports and the door may each have that many
+/// `connections`.
+pub(super) fn serve(
+    launch: &Launch,
+    sockets: Vec<OwnedFd>,
+    inside: &Inside,
+    router: Option<&Arc<Router>>,
+    connections: usize,
+) -> io::Result<()> {
+    let permits = || Arc::new(Semaphore::new(connections));
+    let published = permits();
+    for (socket, (_, target)) in sockets.into_iter().zip(all(launch)) {
+        let (inside, router) = (inside.clone(), router.cloned());
+        match target {
+            Target::Udp(port) => udp::serve(socket.into(), inside, port)?,
+            Target::Tcp(port) => {
+                tokio::spawn(accept_all(
+                    asynchronous(socket.into())?,
+                    Arc::clone(&published),
+                    move |stream, caller| {
+                        let inside = inside.clone();
+                        async move { relay::pass(stream, inside.connect(caller, port).await.ok()).await }
+                    },
+                ));
+            }
+            Target::Door(ticket) => {
+                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), move |stream, caller| {
+                    admit(stream, caller, ticket, inside.clone(), router.clone())
+                }));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn admit(
+    mut stream: TcpStream,
+    caller: IpAddr,
+    ticket: [u8; 16],
+    inside: Inside,
+    router: Option<Arc<Router>>,
+) {
+    let server = match door::read_port(&mut stream, ticket).await {
+        Some(tunnel::PORT) => match router.zip(tunnel::accept(&mut stream).await) {
+            Some((router, peer)) => return router.link(stream, peer).await,
+            None => None,
+        },
+        Some(port) => match inside.connect(caller, port).await {
+            Ok(server) => door::confirm(&mut stream).await.and(Some(server)),
+            Err(_) => None,
+        },
+        None => None,
+    };
+    relay::pass(stream, server).await;
+}
+
+pub(super) fn asynchronous(listener: net::TcpListener) -> io::Result<TcpListener> {
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
+}

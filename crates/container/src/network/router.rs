@@ -1,0 +1,274 @@
+//! Moves packets between a container and the [`tunnel`]s to other members, as [`Routes`] decides. Keeps the routes in
+//! the container up to date with the files of its networks.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, BufReader, Read, Write},
+    mem,
+    net::Ipv4Addr,
+    os::unix::fs::MetadataExt,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    net::TcpStream,
+    task::coop,
+    time::{Instant, sleep},
+};
+
+use super::{
+    MTU,
+    bridge::Neighbours,
+    inside::Inside,
+    names::Names,
+    packet::{self, Kind},
+    routes::{PeerId, Routes},
+    rules::{Path, Rules},
+    tunnel::{self, Tunnel},
+};
+use crate::{failure::report, request::Membership};
+
+/// The time between two looks at the files. A user may have too few instances of inotify for all containers.
+const TICK: Duration = Duration::from_millis(100);
+/// How long a packet waits for a tunnel. It suffices to give up on one door, and to try another.
+const TUNNEL_WAIT: Duration = Duration::from_secs(5);
+/// Further packets that would have to wait are dropped.
+const WAITING_BYTES: usize = 1 << 20;
+const REDIAL_PAUSE: Duration = Duration::from_millis(250);
+
+pub(super) struct Router {
+    id: PeerId,
+    inside: Inside,
+    device: AsyncFd<File>,
+    neighbours: Neighbours,
+    state: Mutex<State>,
+}
+
+struct State {
+    routes: Routes,
+    rules: Rules,
+    /// Each stays open, so that no later one gets its inode.
+    files: Vec<(PathBuf, Option<File>)>,
+    /// Both sides may open one at the same time. The last one is in use.
+    tunnels: BTreeMap<PeerId, Vec<Tunnel>>,
+    dialing: BTreeSet<PeerId>,
+    /// Packets without a tunnel, with their deadlines.
+    waiting: Vec<(Instant, Vec<u8>)>,
+    waiting_bytes: usize,
+    /// Whether the rules may differ from the routes.
+    is_dirty: bool,
+}
+
+impl Router {
+    /// Serves the tun device in the background.
+    pub(super) fn start(
+        membership: &Membership,
+        id: PeerId,
+        inside: Inside,
+        device: File,
+        neighbours: Neighbours,
+    ) -> io::Result<Arc<Self>> {
+        let state = Mutex::new(State {
+            routes: Routes::new(Names::new(inside.range, inside.address, membership.names.clone())),
+            rules: Rules::default(),
+            files: membership.files().map(|path| (path.clone(), None)).collect(),
+            tunnels: BTreeMap::new(),
+            dialing: BTreeSet::new(),
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            is_dirty: false,
+        });
+        #[expect(unsafe_code, reason = "tokio has no safe way to poll a device")]
+        // SAFETY: A `File` keeps its descriptor until it is dropped.
+        let device = unsafe { AsyncFd::register_with_interest(device, Interest::READABLE) }?;
+        let router = Arc::new(Self { id, inside, device, neighbours, state });
+        router.refresh(&mut router.state());
+        tokio::spawn(Arc::clone(&router).read_device());
+        tokio::spawn(Arc::clone(&router).tick());
+        Ok(router)
+    }
+
+    /// The names are up to date, and each address that `ask` gets has its route afterwards.
+    pub(super) fn names<T>(&self, ask: impl FnOnce(&mut Names) -> T) -> T {
+        let mut state = self.state();
+        state.reload();
+        let answer = ask(&mut state.routes.names);
+        state.is_dirty |= state.routes.names.take_news();
+        self.refresh(&mut state);
+        answer
+    }
+
+    /// Whether it has passed on all packets.
+    pub(super) fn is_idle(&self) -> bool {
+        let state = self.state();
+        let mut device = [PollFd::new(self.device.get_ref(), PollFlags::IN)];
+        poll(&mut device, Some(&Timespec::default())) == Ok(0)
+            && state.waiting.is_empty()
+            && state.tunnels.values().flatten().all(Tunnel::is_idle)
+    }
+
+    /// Uses a connection as the tunnel to a container, until it ends.
+    pub(super) async fn link(self: Arc<Self>, stream: TcpStream, (id, address): (PeerId, Ipv4Addr)) {
+        let (tunnel, carry) = Tunnel::new(stream, |packet| self.deliver(id, packet));
+        self.change(|state| {
+            state.tunnels.entry(id).or_default().push(tunnel);
+            state.routes.linked.insert(id, address);
+            state.routes.down.remove(&id);
+        });
+        carry.await;
+        self.change(|state| state.lose(id));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
+        let mut state = self.state();
+        change(&mut state);
+        state.is_dirty = true;
+        self.catch_up(&mut state);
+    }
+
+    async fn tick(self: Arc<Self>) {
+        loop {
+            sleep(TICK).await;
+            self.catch_up(&mut self.state());
+        }
+    }
+
+    fn catch_up(self: &Arc<Self>, state: &mut State) {
+        self.refresh(state);
+        state.waiting_bytes = 0;
+        for (deadline, packet) in mem::take(&mut state.waiting) {
+            self.send(state, &packet, deadline);
+        }
+        // No packet goes to these while their names have other instances.
+        for id in state.routes.down.clone() {
+            self.dial(state, id);
+        }
+    }
+
+    fn refresh(&self, state: &mut State) {
+        state.reload();
+        if !mem::take(&mut state.is_dirty) {
+            return;
+        }
+        let State { routes, rules, .. } = state;
+        let shortcuts = routes.shortcuts(|id| self.neighbours.bridge_to(id).is_some());
+        let near = shortcuts
+            .into_iter()
+            .filter_map(|(address, id)| Some((address, Path::Bridge(self.neighbours.bridge_to(id)?, id))));
+        // Other cells may have other ranges.
+        let all = routes.names.addresses().chain(routes.linked.values().copied());
+        let far = all
+            .filter(|address| !self.inside.range.0.contains(address))
+            .map(|address| (address, Path::Tunnel));
+        let wanted = Rules { paths: far.chain(near).collect(), relayed: routes.names.relayed() };
+        rules.change_to(wanted, &self.inside).unwrap_or_else(report);
+    }
+
+    async fn read_device(self: Arc<Self>) {
+        let mut buffer = vec![0; MTU];
+        // Under the lock, so that `is_idle` sees each packet.
+        let mut pass_on = |mut device: &File| {
+            let mut state = self.state();
+            let length = device.read(&mut buffer)?;
+            self.send(&mut state, &buffer[..length], Instant::now() + TUNNEL_WAIT);
+            Ok(())
+        };
+        while self.device.async_io(Interest::READABLE, &mut pass_on).await.is_ok() {
+            coop::consume_budget().await;
+        }
+    }
+
+    fn send(self: &Arc<Self>, state: &mut State, packet: &[u8], deadline: Instant) {
+        let Some((flow, kind)) = packet::read(packet, true) else { return };
+        if kind == Kind::Call {
+            state.reload();
+        }
+        let peer = state.routes.choose(flow, kind);
+        if let Some((id, tunnel)) = peer.and_then(|id| Some((id, state.tunnels.get(&id)?.last()?))) {
+            tunnel.send(packet);
+            state.routes.note_sent(flow, kind, id, packet);
+            state.is_dirty |= state.routes.bind(flow, id);
+        } else if Instant::now() < deadline {
+            peer.into_iter().for_each(|id| self.dial(state, id));
+            if state.waiting_bytes < WAITING_BYTES {
+                state.waiting_bytes += packet.len();
+                state.waiting.push((deadline, packet.to_vec()));
+            }
+        } else if kind == Kind::Call || peer.is_none() {
+            // An open connection outlasts a partition, as long as its instance is a member.
+            packet::reset(packet).into_iter().for_each(|reset| self.write(&reset));
+        }
+    }
+
+    fn deliver(self: &Arc<Self>, from: PeerId, packet: &[u8]) {
+        if let Some((flow, kind)) = packet::read(packet, false).filter(|(flow, _)| flow.remote.is_private()) {
+            let mut state = self.state();
+            if let Some(call) = state.routes.note_received(flow, kind, from) {
+                return self.send(&mut state, &call, Instant::now() + TUNNEL_WAIT);
+            }
+            state.is_dirty |= state.routes.bind(flow, from);
+            self.write(packet);
+        }
+    }
+
+    fn write(&self, packet: &[u8]) {
+        // Any network may lose a packet.
+        let _ = self.device.get_ref().write(packet);
+    }
+
+    fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
+        let Some((door, address)) = state.routes.instance(id).map(|it| (it.door, it.address)) else {
+            state.routes.down.remove(&id);
+            return;
+        };
+        if !state.dialing.insert(id) {
+            return;
+        }
+        let router = Arc::clone(self);
+        tokio::spawn(async move {
+            match tunnel::open(door, (router.id, router.inside.address)).await {
+                Some(stream) => Arc::clone(&router).link(stream, (id, address)).await,
+                None => router.change(|state| state.lose(id)),
+            }
+            sleep(REDIAL_PAUSE).await;
+            router.state().dialing.remove(&id);
+        });
+    }
+}
+
+impl State {
+    /// Reads the files if the node has replaced one, so that no node has to tell this process about a change.
+    fn reload(&mut self) {
+        let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|metadata| metadata.ino());
+        let is_current = |(path, file): &(PathBuf, Option<File>)| {
+            inode(fs::metadata(path)) == file.as_ref().and_then(|file| inode(file.metadata()))
+        };
+        if !self.files.iter().all(is_current) {
+            self.routes.names.load(self.files.iter_mut().filter_map(|(path, file)| {
+                *file = File::open(path).ok();
+                serde_json::from_reader(BufReader::new(file.as_ref()?)).ok()
+            }));
+            self.is_dirty = true;
+        }
+    }
+
+    /// Forgets the ended tunnels to a container.
+    fn lose(&mut self, id: PeerId) {
+        let tunnels = self.tunnels.entry(id).or_default();
+        tunnels.retain(|tunnel| !tunnel.is_closed());
+        if tunnels.is_empty() {
+            self.tunnels.remove(&id);
+            self.routes.linked.remove(&id);
+            self.routes.down.insert(id);
+        }
+    }
+}

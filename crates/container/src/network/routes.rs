@@ -1,0 +1,173 @@
+//! Chooses the container that gets a packet. It does no I/O.
+//!
+//! A new connection goes to an instance that [`Names`] has behind its address. It then stays with that container,
+//! also while an update stops it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    mem,
+    net::Ipv4Addr,
+};
+
+use super::{
+    names::Names,
+    packet::{Flow, Kind},
+};
+use crate::request::{Door, Instance};
+
+/// A flow is forgotten after this many others have been used, or up to twice as many.
+const GENERATION_FLOWS: usize = 50_000;
+
+/// A refused call is offered to at most this many further instances.
+const SUBSTITUTES: usize = 4;
+/// With this many unanswered calls, all are forgotten. Their callers repeat them.
+const CALLS: usize = 10_000;
+
+/// Identifies one container among the members of its networks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PeerId(pub(super) [u8; 5]);
+
+impl PeerId {
+    pub(super) fn of(door: &Door) -> Self {
+        Self::from_secret(door.ticket)
+    }
+
+    /// It reveals only 40 of the 128 bits.
+    pub(super) fn from_secret([a, b, c, d, e, ..]: [u8; 16]) -> Self {
+        Self([a, b, c, d, e])
+    }
+}
+
+pub(super) struct Routes {
+    pub(super) names: Names,
+    /// The containers to which a tunnel is open, with their own addresses.
+    pub(super) linked: BTreeMap<PeerId, Ipv4Addr>,
+    /// Those whose last tunnel has ended, or could not be opened.
+    pub(super) down: BTreeSet<PeerId>,
+    /// The calls that are not known to be answered.
+    calls: HashMap<Flow, Call>,
+    /// The newer generation first.
+    flows: [HashMap<Flow, PeerId>; 2],
+    /// The containers that have had flows of each address.
+    users: BTreeMap<Ipv4Addr, BTreeSet<PeerId>>,
+    /// The last shortcut of each address. The flows that took it are unknown here.
+    bypassed: BTreeMap<Ipv4Addr, PeerId>,
+}
+
+struct Call {
+    packet: Vec<u8>,
+    /// In the order in which they are asked.
+    callees: Vec<PeerId>,
+    refusals: usize,
+}
+
+impl Call {
+    fn substitute(&self) -> Option<PeerId> {
+        self.callees.get(self.refusals).copied().filter(|_| self.refusals > 0)
+    }
+}
+
+impl Routes {
+    pub(super) fn new(names: Names) -> Self {
+        let (linked, down, calls, flows, users, bypassed) = Default::default();
+        Self { names, linked, down, calls, flows, users, bypassed }
+    }
+
+    pub(super) fn instance(&self, id: PeerId) -> Option<&Instance> {
+        self.names.instances().find(|instance| PeerId::of(&instance.door) == id)
+    }
+
+    pub(super) fn choose(&self, flow: Flow, kind: Kind) -> Option<PeerId> {
+        let exists = |id: &PeerId| self.linked.contains_key(id) || self.instance(*id).is_some();
+        let known = || self.flows.iter().find_map(|flows| flows.get(&flow)).copied().filter(exists);
+        let holder = || self.holder(flow.remote);
+        let new = || {
+            let targets = self.targets(flow.remote);
+            let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(flow) as usize;
+            Some(targets[hash.checked_rem(targets.len())?])
+        };
+        match kind {
+            Kind::Call => {
+                self.calls.get(&flow).and_then(Call::substitute).filter(exists).or_else(new).or_else(holder)
+            }
+            Kind::Data => {
+                let bypassed = || self.bypassed.get(&flow.remote).copied().filter(exists);
+                known().or_else(bypassed).or_else(holder).or_else(new)
+            }
+            Kind::Refusal | Kind::Other => known().or_else(holder).or_else(new),
+        }
+    }
+
+    /// Notes a packet that went to `callee`.
+    pub(super) fn note_sent(&mut self, flow: Flow, kind: Kind, callee: PeerId, packet: &[u8]) {
+        if kind != Kind::Call {
+            // The answer may have taken a bridge.
+            return drop(self.calls.remove(&flow));
+        } else if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
+            return;
+        }
+        if self.calls.len() >= CALLS {
+            self.calls.clear();
+        }
+        let callees =
+            [callee].into_iter().chain(self.substitutes(flow.remote, callee).take(SUBSTITUTES)).collect();
+        self.calls.insert(flow, Call { packet: packet.to_vec(), callees, refusals: 0 });
+    }
+
+    /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
+    pub(super) fn note_received(&mut self, flow: Flow, kind: Kind, from: PeerId) -> Option<Vec<u8>> {
+        let mut call = self.calls.remove(&flow).filter(|_| kind == Kind::Refusal)?;
+        call.refusals = call.refusals.max(call.callees.iter().position(|callee| *callee == from)? + 1);
+        call.substitute()?;
+        Some(self.calls.entry(flow).or_insert(call).packet.clone())
+    }
+
+    fn substitutes(&self, address: Ipv4Addr, first: PeerId) -> impl Iterator<Item = PeerId> {
+        let found =
+            self.instance(first).into_iter().flat_map(move |first| self.names.substitutes(address, first));
+        found.map(|instance| PeerId::of(&instance.door)).filter(|id| !self.down.contains(id))
+    }
+
+    /// Binds a flow to a container. Returns whether that may change [`Self::shortcuts`].
+    pub(super) fn bind(&mut self, flow: Flow, id: PeerId) -> bool {
+        if self.flows[0].len() >= GENERATION_FLOWS {
+            self.flows[1] = mem::take(&mut self.flows[0]);
+        }
+        self.flows[0].insert(flow, id);
+        self.users.entry(flow.remote).or_default().insert(id)
+    }
+
+    /// The addresses whose packets all go to one container for which `is_near` holds. They need no launcher.
+    pub(super) fn shortcuts(&mut self, is_near: impl Fn(PeerId) -> bool) -> BTreeMap<Ipv4Addr, PeerId> {
+        self.users.retain(|_, users| {
+            users.retain(|id| self.linked.contains_key(id));
+            !users.is_empty()
+        });
+        let only_peer = |(&address, users): (&Ipv4Addr, &BTreeSet<PeerId>)| {
+            let id = *users.first()?;
+            let mut all = users
+                .iter()
+                .copied()
+                .chain(self.holder(address))
+                .chain(self.targets(address))
+                .chain(self.substitutes(address, id));
+            (all.all(|other| other == id) && is_near(id)).then_some((address, id))
+        };
+        let shortcuts: BTreeMap<_, _> = self.users.iter().filter_map(only_peer).collect();
+        self.bypassed.extend(&shortcuts);
+        shortcuts
+    }
+
+    /// Tasks, steps and instances that stop are known only by their tunnels.
+    fn holder(&self, address: Ipv4Addr) -> Option<PeerId> {
+        let listed = self.names.holder(address).map(|instance| PeerId::of(&instance.door));
+        listed.or_else(|| self.linked.iter().find(|(_, own)| **own == address).map(|(id, _)| *id))
+    }
+
+    fn targets(&self, address: Ipv4Addr) -> Vec<PeerId> {
+        let targets =
+            self.names.targets(address, |instance| !self.down.contains(&PeerId::of(&instance.door)));
+        targets.into_iter().map(|instance| PeerId::of(&instance.door)).collect()
+    }
+}

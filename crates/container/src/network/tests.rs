@@ -1,0 +1,121 @@
+//! Names and routes, without a container.
+
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
+use super::{
+    AddressRange,
+    names::Names,
+    packet::{Flow, Kind},
+    routes::{PeerId, Routes},
+};
+use crate::request::{Door, Instance, NetworkFile};
+
+fn address(number: u8) -> Ipv4Addr {
+    Ipv4Addr::new(172, 17, 2, number)
+}
+
+fn door(number: u8) -> Door {
+    Door { address: Ipv4Addr::LOCALHOST.into(), port: number.into(), ticket: [number; 16] }
+}
+
+fn id(number: u8) -> PeerId {
+    PeerId::of(&door(number))
+}
+
+/// The instances of `web`: number, index, and whether it serves.
+fn load(routes: &mut Routes, instances: &[(u8, u8, bool)], is_listed: bool) {
+    let doors = instances.iter().filter(|it| it.2).map(|it| door(it.0)).collect();
+    let instances = instances.iter().map(|&(number, index, is_serving)| Instance {
+        address: address(number),
+        door: door(number),
+        names: vec!["web".into()],
+        host: format!("web-{index}"),
+        alias: String::new(),
+        is_serving,
+        is_listed,
+    });
+    let file = NetworkFile::V1 { names: [("web".into(), doors)].into(), instances: instances.collect() };
+    routes.names.load([file].into_iter());
+}
+
+fn routes_of(name: &str) -> Routes {
+    Routes::new(Names::new(AddressRange::default(), address(9), vec![name.into()]))
+}
+
+fn flow(remote: Ipv4Addr, port: u16) -> Flow {
+    Flow { remote, ports: [port, 80], is_tcp: true }
+}
+
+/// The numbers of the instances that new connections reach.
+fn reached(routes: &Routes, remote: Ipv4Addr) -> Vec<u8> {
+    let ids = (0..100).filter_map(|port| routes.choose(flow(remote, port), Kind::Call));
+    BTreeSet::from_iter(ids.map(|id| id.0[0])).into_iter().collect()
+}
+
+#[test]
+fn a_cached_address_follows_its_index_and_open_connections_stay() {
+    let (mut routes, cached) = (routes_of("proxy"), address(1));
+    load(&mut routes, &[(1, 1, true), (2, 2, true), (3, 1, false)], true);
+    assert_eq!(BTreeSet::from_iter(routes.names.resolve("web")), [cached, address(2)].into());
+    assert_eq!([reached(&routes, cached), reached(&routes, address(3))], [[1], [3]]);
+    routes.linked.extend([(id(1), cached), (id(3), address(3))]);
+    routes.bind(flow(cached, 1), id(1));
+    assert!(routes.shortcuts(|_| true).is_empty(), "the index has two copies");
+    load(&mut routes, &[(1, 1, true), (2, 2, true)], true);
+    assert_eq!(routes.shortcuts(|_| true), [(cached, id(1))].into());
+
+    load(&mut routes, &[(2, 2, true), (3, 1, true)], true);
+    assert_eq!((reached(&routes, cached), routes.shortcuts(|_| true).len()), (vec![3], 0));
+    routes.bind(flow(cached, 3), id(3));
+    let open = [1, 2, 3].map(|port| routes.choose(flow(cached, port), Kind::Data).unwrap());
+    assert_eq!(open, [id(1), id(1), id(3)]);
+
+    routes.linked.remove(&id(1));
+    assert_eq!(routes.shortcuts(|_| true), [(cached, id(3))].into());
+    routes.down.insert(id(3));
+    assert_eq!(reached(&routes, cached), [2]);
+}
+
+#[test]
+fn the_address_of_a_name_leads_to_starting_instances_only_while_none_is_healthy() {
+    let mut routes = routes_of("proxy");
+    load(&mut routes, &[], false);
+    let name = routes.names.resolve("web")[0];
+    assert!(reached(&routes, name).is_empty());
+    load(&mut routes, &[(1, 1, false)], false);
+    assert_eq!(reached(&routes, name), [1]);
+    load(&mut routes, &[(1, 1, false), (2, 2, true), (3, 3, true)], false);
+    assert_eq!((routes.names.resolve("web"), reached(&routes, name)), (vec![name], vec![2, 3]));
+    assert_eq!((routes.names.resolve("web-1"), reached(&routes, address(1))), (vec![address(1)], vec![1]));
+    assert!(routes.names.relayed().is_empty() && routes.names.resolve("").is_empty());
+}
+
+#[test]
+fn replicas_reach_exactly_the_one_that_they_call() {
+    let mut routes = routes_of("web");
+    load(&mut routes, &[(1, 1, false), (2, 2, true), (9, 3, true)], true);
+    let found = routes.names.resolve("web");
+    assert_eq!((found[0], found.len(), reached(&routes, address(1))), (address(9), 3, vec![1]));
+}
+
+#[test]
+fn a_name_keeps_its_address_until_another_needs_it() {
+    let mut names = routes_of("me").names;
+    let load = |names: &mut Names, numbers: std::ops::Range<usize>| {
+        let doors = numbers.map(|number| (format!("N{number}"), vec![door(1), door(2)])).collect();
+        names.load([NetworkFile::V1 { names: doors, instances: vec![] }].into_iter());
+    };
+    let last_byte = |names: &mut Names, number: usize| {
+        names.resolve(&format!("n{number}")).first().map(|it| it.octets()[3])
+    };
+    assert_eq!((names.resolve("me"), last_byte(&mut names, 0)), (vec![address(9)], None));
+    load(&mut names, 0..254);
+    assert!((0..254).map(|number| last_byte(&mut names, number)).eq((1..=254).map(Some)));
+    load(&mut names, 1..255);
+    assert_eq!([254, 7, 0].map(|number| last_byte(&mut names, number)), [Some(1), Some(8), None]);
+
+    assert_eq!(names.relayed().len(), 254);
+    let first_port = |_| names.doors_at(Ipv4Addr::new(172, 17, 1, 8)).unwrap()[0].port;
+    assert_eq!((0..8).map(first_port).collect::<BTreeSet<_>>().len(), 2);
+    assert_eq!(names.doors_at(address(9)), None);
+}

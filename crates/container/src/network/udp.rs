@@ -1,0 +1,136 @@
+//! Relays the datagrams of a published port. Each client gets a socket with its address in the container.
+
+use std::{
+    collections::HashMap,
+    io::{self, IoSlice, IoSliceMut},
+    net::{self, SocketAddr},
+    os::fd::AsRawFd,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use nix::{
+    cmsg_space, libc,
+    sys::socket::{
+        ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
+    },
+};
+use rustix::net::SocketType;
+use tokio::{io::Interest, net::UdpSocket, sync::Notify, task::coop, time::sleep};
+
+use super::inside::Inside;
+
+const DATAGRAM_BYTES: usize = 65_535;
+const FIRST_EPHEMERAL: u16 = 32_768;
+/// A client loses its socket after this time without a datagram in either direction.
+const IDLE_WAIT: Duration = Duration::from_secs(120);
+/// With this many clients, the quieter half loses its sockets.
+const CLIENTS: usize = 8_192;
+
+struct Client {
+    socket: UdpSocket,
+    has_sent: Notify,
+}
+
+/// Serves the port in the background.
+pub(super) fn serve(outside: net::UdpSocket, inside: Inside, port: u16) -> io::Result<()> {
+    setsockopt(&outside, sockopt::Ipv4PacketInfo, &true)?;
+    if outside.local_addr()?.is_ipv6() {
+        setsockopt(&outside, sockopt::Ipv6RecvPacketInfo, &true)?;
+    }
+    outside.set_nonblocking(true)?;
+    tokio::spawn(pass_requests(Arc::new(UdpSocket::from_std(outside)?), inside, port));
+    Ok(())
+}
+
+async fn pass_requests(outside: Arc<UdpSocket>, inside: Inside, port: u16) {
+    let mut clients = HashMap::<SocketAddr, (Weak<Client>, tokio::task::AbortHandle, u64)>::new();
+    let mut buffer = vec![0; DATAGRAM_BYTES];
+    for turn in 0_u64.. {
+        coop::consume_budget().await;
+        let received = outside.async_io(Interest::READABLE, || receive(&outside, &mut buffer)).await;
+        let Ok((length, from, called)) = received else { continue };
+        if clients.len() >= CLIENTS {
+            let mut turns = Vec::from_iter(clients.values().map(|(.., turn)| *turn));
+            let median = *turns.select_nth_unstable(CLIENTS / 2).1;
+            clients.extract_if(|_, (.., turn)| *turn < median).for_each(|(_, (_, task, _))| task.abort());
+        }
+        let known = clients.remove(&from).and_then(|(client, task, _)| Some((client.upgrade()?, task)));
+        let new = || {
+            let client =
+                Arc::new(Client { socket: connect(&inside, from, port).ok()?, has_sent: Notify::new() });
+            let task = tokio::spawn(pass_replies(Arc::clone(&client), Arc::clone(&outside), from, called));
+            Some((client, task.abort_handle()))
+        };
+        if let Some((client, task)) = known.or_else(new) {
+            // Any network may lose a datagram.
+            let _ = client.socket.send(&buffer[..length]).await;
+            client.has_sent.notify_one();
+            clients.insert(from, (Arc::downgrade(&client), task, turn));
+        }
+    }
+}
+
+/// The server sees the port of the client too, unless the container may need that itself.
+fn connect(inside: &Inside, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
+    let any_port = |_| inside.socket_of((client.ip(), 0).into(), SocketType::DGRAM);
+    let is_spare = client.port() >= FIRST_EPHEMERAL && client.port() != port;
+    let seen = (client.ip(), if is_spare { client.port() } else { 0 }).into();
+    let socket = net::UdpSocket::from(inside.socket_of(seen, SocketType::DGRAM).or_else(any_port)?);
+    socket.connect((inside.address, port))?;
+    UdpSocket::from_std(socket)
+}
+
+/// Returns the length, the sender, and the address of the cell that it has called.
+fn receive(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+) -> io::Result<(usize, SocketAddr, Option<ControlMessageOwned>)> {
+    let (mut control, mut parts) =
+        (cmsg_space!(libc::in6_pktinfo, libc::in_pktinfo), [IoSliceMut::new(buffer)]);
+    let message =
+        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
+    let from = message.address.and_then(|from| {
+        from.as_sockaddr_in()
+            .map(|v4| SocketAddr::from(*v4))
+            .or_else(|| Some((*from.as_sockaddr_in6()?).into()))
+    });
+    // An IPv4 call to an IPv6 socket has both kinds. Only that of IPv4 is right for a broadcast.
+    let called = message.cmsgs()?.max_by_key(|it| matches!(it, ControlMessageOwned::Ipv4PacketInfo(_)));
+    Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, called))
+}
+
+/// A client takes only replies from the address that it has `called`.
+async fn pass_replies(
+    client: Arc<Client>,
+    outside: Arc<UdpSocket>,
+    to: SocketAddr,
+    mut called: Option<ControlMessageOwned>,
+) {
+    if let Some(ControlMessageOwned::Ipv4PacketInfo(info)) = &mut called {
+        // The routes choose the device.
+        info.ipi_ifindex = 0;
+    }
+    loop {
+        tokio::select! {
+            _ = client.socket.readable() => {}
+            () = client.has_sent.notified() => continue,
+            () = sleep(IDLE_WAIT) => return,
+        }
+        let source = match &called {
+            Some(ControlMessageOwned::Ipv4PacketInfo(info)) => Some(ControlMessage::Ipv4PacketInfo(info)),
+            Some(ControlMessageOwned::Ipv6PacketInfo(info)) => Some(ControlMessage::Ipv6PacketInfo(info)),
+            _ => None,
+        };
+        let (mut reply, to) = (Vec::with_capacity(DATAGRAM_BYTES), SockaddrStorage::from(to));
+        if client.socket.try_recv_buf(&mut reply).is_ok() {
+            let _ = sendmsg(
+                outside.as_raw_fd(),
+                &[IoSlice::new(&reply)],
+                source.as_slice(),
+                MsgFlags::empty(),
+                Some(&to),
+            );
+        }
+    }
+}
