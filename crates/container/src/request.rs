@@ -192,7 +192,7 @@ pub struct Instance {
     pub names: Vec<String>,
     /// The name of its index, which both copies have during an update.
     pub host: String,
-    /// A further name, or empty.
+    /// The name that the container itself sees.
     pub alias: String,
     /// Whether callers of its LRP should use it.
     pub is_serving: bool,

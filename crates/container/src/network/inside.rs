@@ -21,7 +21,7 @@ use rustix::{
 };
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::{AddressRange, BACKLOG, RESOLVER};
+use super::{AddressRange, BACKLOG, RESOLVER, packet::Flow};
 use crate::{failure::Context, relay, request::Launch};
 
 /// Marks the connections of the relay. They have the addresses of remote callers, so only the mark routes
@@ -108,8 +108,29 @@ impl Inside {
 
     /// Whether a closed connection has not delivered all its data.
     pub(super) fn is_sending(&self) -> bool {
-        let table = self.run(|| fs::read_to_string("/proc/thread-self/net/tcp")).unwrap_or_default();
         // FIN_WAIT1, LAST_ACK and CLOSING.
-        table.lines().any(|line| matches!(line.split_whitespace().nth(3), Some("04" | "09" | "0B")))
+        !self.connections(&["04", "09", "0B"]).is_empty()
+    }
+
+    /// The connections that wait for data: ESTABLISHED and FIN_WAIT2.
+    pub(super) fn open_connections(&self) -> Vec<Flow> {
+        self.connections(&["01", "05"])
+    }
+
+    /// See proc_net(5). A server on `[::]` has its IPv4 connections in the second table.
+    fn connections(&self, states: &[&str]) -> Vec<Flow> {
+        let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
+        let tables = self.run(move || Ok(["tcp", "tcp6"].map(read).concat())).unwrap_or_default();
+        let end = |text: &str| {
+            let (address, port) = text.split_once(':')?;
+            let address = u128::from_str_radix(address, 16).ok()? as u32;
+            Some((Ipv4Addr::from(address.to_ne_bytes()), u16::from_str_radix(port, 16).ok()?))
+        };
+        let flow = |line: &str| {
+            let mut columns = line.split_whitespace().skip(1);
+            let ((_, own), (remote, port)) = (end(columns.next()?)?, end(columns.next()?)?);
+            states.contains(&columns.next()?).then_some(Flow { remote, ports: [own, port], is_tcp: true })
+        };
+        tables.lines().filter_map(flow).collect()
     }
 }

@@ -18,6 +18,8 @@ pub(super) struct Names {
     doors: BTreeMap<String, Vec<Door>>,
     instances: BTreeMap<Ipv4Addr, Instance>,
     given: BTreeMap<Ipv4Addr, Meaning>,
+    /// The names whose instances have had no addresses, as those that 0.3.0 started.
+    behind_doors: BTreeSet<String>,
     has_news: bool,
     turn: usize,
 }
@@ -32,8 +34,8 @@ struct Meaning {
 
 impl Names {
     pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>) -> Self {
-        let (doors, instances, given) = Default::default();
-        Self { range, own, own_names, doors, instances, given, has_news: false, turn: 0 }
+        let (doors, instances, given, behind_doors) = Default::default();
+        Self { range, own, own_names, doors, instances, given, behind_doors, has_news: false, turn: 0 }
     }
 
     /// Replaces the members by those of these networks.
@@ -49,6 +51,7 @@ impl Names {
                 known.and_modify(|known| known.names.extend_from_slice(&instance.names)).or_insert(instance);
             }
         }
+        self.behind_doors = self.doors.keys().filter(|name| self.is_behind_doors(name)).cloned().collect();
     }
 
     pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
@@ -69,13 +72,20 @@ impl Names {
                 it.host == name || it.alias == name
             }
         };
-        self.instances().filter(has_name).filter(|_| !name.is_empty()).collect()
+        let mut found = Vec::from_iter(self.instances().filter(has_name).filter(|_| !name.is_empty()));
+        // A host name must lead to its own instance, even if it is the name of the LRP.
+        if found.iter().any(|it| it.alias == name && it.is_listed) {
+            let hosts: BTreeSet<_> = found.iter().filter(|it| it.alias == name).map(|it| &it.host).collect();
+            found = found.iter().copied().filter(|it| hosts.contains(&it.host)).collect();
+        }
+        found
     }
 
     /// Empty unless a network has the name, which must be in lower case.
     pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
         let (is_of_lrp, mut found) = (self.doors.contains_key(name), self.named(name));
-        let is_listed = !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.has_only_a_door(name);
+        let is_listed =
+            !is_of_lrp || found.iter().all(|it| it.is_listed) && !self.behind_doors.contains(name);
         found.retain(|_| is_listed);
         found.sort_by_key(|it| (&it.host, it.address != self.own, !it.is_serving));
         found.dedup_by(|a, b| a.host == b.host);
@@ -92,6 +102,12 @@ impl Names {
             found.extend(self.stand_in(name).map(|address| (address, None)));
         }
         for (address, host) in &found {
+            // Whoever has asked for one instance must not reach another.
+            let is_of_instance =
+                |known: &Meaning| known.host == *host && !self.doors.contains_key(&known.name);
+            if host.is_some() && self.given.get(address).is_some_and(is_of_instance) {
+                continue;
+            }
             let meaning = Meaning { name: name.to_owned(), host: host.clone() };
             self.has_news |= self.given.insert(*address, meaning.clone()) != Some(meaning);
         }
@@ -144,17 +160,20 @@ impl Names {
         found
     }
 
-    /// Whether a name has a healthy instance without an address, as those that 0.3.0 started.
-    fn has_only_a_door(&self, name: &str) -> bool {
-        let tickets: BTreeSet<_> = self.named(name).into_iter().map(|it| it.door.ticket).collect();
-        self.doors.get(name).into_iter().flatten().any(|door| !tickets.contains(&door.ticket))
+    /// A name stays so while it has no instance, because the relay waits for the next one.
+    fn is_behind_doors(&self, name: &String) -> bool {
+        let named = self.instances().filter(|it| it.names.contains(name));
+        let tickets: BTreeSet<_> = named.map(|it| it.door.ticket).collect();
+        self.doors[name].iter().any(|door| !tickets.contains(&door.ticket))
+            || tickets.is_empty() && self.behind_doors.contains(name)
     }
 
     /// The addresses whose connections have to pass through [`super::door::call`].
     pub(super) fn relayed(&self) -> BTreeSet<Ipv4Addr> {
         let free = self.given.iter().filter(|(address, _)| self.holder(**address).is_none());
-        let relayed = free
-            .filter(|(_, meaning)| self.own == self.range.common() || self.has_only_a_door(&meaning.name));
+        let relayed = free.filter(|(_, meaning)| {
+            self.own == self.range.common() || self.behind_doors.contains(&meaning.name)
+        });
         relayed.map(|(address, _)| *address).collect()
     }
 

@@ -66,3 +66,12 @@ pub(super) fn reset(packet: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     (!tcp.rst() && reset.write(&mut bytes, &[]).is_ok()).then_some(bytes)
 }
+
+/// A segment that makes the container acknowledge what it has received, as a keepalive does.
+pub(super) fn probe(flow: Flow, own: Ipv4Addr) -> Option<Vec<u8>> {
+    let probe = PacketBuilder::ipv4(flow.remote.octets(), own.octets(), 64)
+        .tcp(flow.ports[1], flow.ports[0], 0, 0)
+        .ack(0);
+    let mut bytes = Vec::new();
+    probe.write(&mut bytes, &[]).ok().map(|()| bytes)
+}

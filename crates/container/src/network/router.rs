@@ -39,6 +39,8 @@ const TICK: Duration = Duration::from_millis(100);
 const TUNNEL_WAIT: Duration = Duration::from_secs(5);
 /// Further packets that would have to wait are dropped.
 const WAITING_BYTES: usize = 1 << 20;
+/// After the rules could not be changed.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) struct Router {
@@ -62,6 +64,7 @@ struct State {
     waiting_bytes: usize,
     /// Whether the rules may differ from the routes.
     is_dirty: bool,
+    retry_at: Instant,
 }
 
 impl Router {
@@ -82,6 +85,7 @@ impl Router {
             waiting: Vec::new(),
             waiting_bytes: 0,
             is_dirty: false,
+            retry_at: Instant::now(),
         });
         #[expect(unsafe_code, reason = "tokio has no safe way to poll a device")]
         // SAFETY: A `File` keeps its descriptor until it is dropped.
@@ -114,6 +118,9 @@ impl Router {
 
     /// Uses a connection as the tunnel to a container, until it ends.
     pub(super) async fn link(self: Arc<Self>, stream: TcpStream, (id, address): (PeerId, Ipv4Addr)) {
+        if self.names(|names| names.holder(address).is_some()) {
+            tunnel::give_up_after_silence(&stream);
+        }
         let (tunnel, carry) = Tunnel::new(stream, |packet| self.deliver(id, packet));
         self.change(|state| {
             state.tunnels.entry(id).or_default().push(tunnel);
@@ -156,7 +163,7 @@ impl Router {
 
     fn refresh(&self, state: &mut State) {
         state.reload();
-        if !mem::take(&mut state.is_dirty) {
+        if Instant::now() < state.retry_at || !mem::take(&mut state.is_dirty) {
             return;
         }
         let State { routes, rules, .. } = state;
@@ -170,7 +177,10 @@ impl Router {
             .filter(|address| !self.inside.range.0.contains(address))
             .map(|address| (address, Path::Tunnel));
         let wanted = Rules { paths: far.chain(near).collect(), relayed: routes.names.relayed() };
-        rules.change_to(wanted, &self.inside).unwrap_or_else(report);
+        if let Err(error) = rules.change_to(wanted, &self.inside) {
+            report(error);
+            (state.is_dirty, state.retry_at) = (true, Instant::now() + RETRY_PAUSE);
+        }
     }
 
     async fn read_device(self: Arc<Self>) {
@@ -225,10 +235,17 @@ impl Router {
         let _ = self.device.get_ref().write(packet);
     }
 
+    /// A container that was killed has closed no connection. The answers to the probes lead to resets.
+    fn forget(&self, state: &mut State, id: PeerId) {
+        state.routes.down.remove(&id);
+        let open =
+            self.inside.open_connections().into_iter().filter(|flow| state.routes.bound(*flow) == Some(id));
+        open.filter_map(|flow| packet::probe(flow, self.inside.address)).for_each(|probe| self.write(&probe));
+    }
+
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
         let Some((door, address)) = state.routes.instance(id).map(|it| (it.door, it.address)) else {
-            state.routes.down.remove(&id);
-            return;
+            return self.forget(state, id);
         };
         if !state.dialing.insert(id) {
             return;

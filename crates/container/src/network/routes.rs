@@ -78,9 +78,13 @@ impl Routes {
         self.names.instances().find(|instance| PeerId::of(&instance.door) == id)
     }
 
+    pub(super) fn bound(&self, flow: Flow) -> Option<PeerId> {
+        self.flows.iter().find_map(|flows| flows.get(&flow)).copied()
+    }
+
     pub(super) fn choose(&self, flow: Flow, kind: Kind) -> Option<PeerId> {
         let exists = |id: &PeerId| self.linked.contains_key(id) || self.instance(*id).is_some();
-        let known = || self.flows.iter().find_map(|flows| flows.get(&flow)).copied().filter(exists);
+        let known = || self.bound(flow).filter(exists);
         let holder = || self.holder(flow.remote);
         let new = || {
             let targets = self.targets(flow.remote);

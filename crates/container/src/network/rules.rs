@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Write},
-    mem,
     net::Ipv4Addr,
     process::{Child, Stdio},
 };
@@ -48,11 +47,13 @@ pub(super) enum Path {
 
 impl Rules {
     pub(super) fn change_to(&mut self, wanted: Self, inside: &Inside) -> io::Result<()> {
-        let (before, own, mut lines) = (mem::replace(self, wanted), inside.address, Vec::new());
-        let gone = before.paths.keys().filter(|address| !self.paths.contains_key(address));
-        lines.extend(gone.map(|address| format!("route delete {address}")));
+        let (own, mut lines) = (inside.address, Vec::new());
+        // An earlier attempt may have deleted the route.
+        let gone = self.paths.keys().filter(|address| !wanted.paths.contains_key(address));
+        lines
+            .extend(gone.map(|address| format!("route replace {address} dev {TUN}\nroute delete {address}")));
         for (address, path) in
-            self.paths.iter().filter(|(address, path)| before.paths.get(address) != Some(path))
+            wanted.paths.iter().filter(|(address, path)| self.paths.get(address) != Some(path))
         {
             let mut device = TUN.to_owned();
             if let Path::Bridge(number, id) = path {
@@ -61,19 +62,21 @@ impl Rules {
             }
             lines.push(format!("route replace {address} dev {device} src {own}"));
         }
-        if self.relayed != before.relayed {
-            let added =
-                self.relayed.iter().map(|address| format!("add element ip capstan relayed {{ {address} }}"));
+        if wanted.relayed != self.relayed {
+            let added = wanted
+                .relayed
+                .iter()
+                .map(|address| format!("add element ip capstan relayed {{ {address} }}"));
             let script = format!("flush set ip capstan relayed\n{}", Vec::from_iter(added).join("\n"));
             inside.run(|| {
                 tools::finish(tools::command("nft")?.arg(script).spawn(), "change the container's rules")
             })?;
         }
-        if lines.is_empty() {
-            Ok(())
-        } else {
-            inside.run(move || ip(&lines, "change the container's routes"))
+        if !lines.is_empty() {
+            inside.run(move || ip(&lines, "change the container's routes"))?;
         }
+        *self = wanted;
+        Ok(())
     }
 }
 

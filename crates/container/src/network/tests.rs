@@ -99,6 +99,27 @@ fn replicas_reach_exactly_the_one_that_they_call() {
 }
 
 #[test]
+fn the_name_of_an_instance_leads_to_no_other_replica() {
+    let mut routes = routes_of("setup");
+    load(&mut routes, &[(1, 1, false), (2, 2, true)], true);
+    assert_eq!(["web-1", "web"].map(|name| routes.names.resolve(name).len()), [1, 2]);
+    assert_eq!(reached(&routes, address(1)), [1]);
+}
+
+#[test]
+fn a_name_stays_behind_doors_until_an_instance_has_an_address() {
+    let mut routes = routes_of("task");
+    routes.names.load(
+        [NetworkFile::V1 { names: [("web".into(), vec![door(1)])].into(), instances: vec![] }].into_iter(),
+    );
+    let name = routes.names.resolve("web")[0];
+    load(&mut routes, &[], true);
+    assert_eq!(routes.names.relayed(), [name].into());
+    load(&mut routes, &[(2, 1, true)], true);
+    assert_eq!((routes.names.relayed().len(), reached(&routes, name)), (0, vec![2]));
+}
+
+#[test]
 fn a_name_keeps_its_address_until_another_needs_it() {
     let mut names = routes_of("me").names;
     let load = |names: &mut Names, numbers: std::ops::Range<usize>| {

@@ -37,6 +37,12 @@ pub(super) async fn open(door: Door, (id, address): (PeerId, Ipv4Addr)) -> Optio
     Some(stream)
 }
 
+/// Only for a side that can open the next tunnel.
+pub(super) fn give_up_after_silence(stream: &TcpStream) {
+    // Without it, TCP gives up later.
+    let _ = set_tcp_user_timeout(stream, SILENCE_MS);
+}
+
 /// Returns the id and the address of the caller.
 pub(super) async fn accept(stream: &mut TcpStream) -> Option<(PeerId, Ipv4Addr)> {
     door::confirm(stream).await?;
@@ -81,7 +87,6 @@ async fn carry(
     deliver: impl Fn(&[u8]),
 ) -> io::Result<Infallible> {
     relay::watch(&stream);
-    set_tcp_user_timeout(&stream, SILENCE_MS)?;
     let (reader, writer) = stream.split();
     let (mut reader, mut writer, mut packet) = (BufReader::new(reader), BufWriter::new(writer), Vec::new());
     let receive = async move {

@@ -176,6 +176,19 @@ fn the_old_copy_takes_the_calls_until_the_new_one_listens() {
 }
 
 #[test]
+fn a_client_that_only_reads_learns_that_its_server_was_killed() {
+    let Some(cell) = Cell::new(NOBODY) else { return };
+    let members = [instance("web", 1), instance("db", 10)];
+    publish(&cell, "net", &members.each_ref());
+    let [caller, callee] = members.each_ref().map(|member| cell.start(&launch(&cell, member, &["net"])));
+    let [mut client, _server] = connect(&caller, members[1].address, &listen(&callee));
+    drop(callee);
+    publish(&cell, "net", &[&members[0]]);
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[test]
 fn only_members_of_a_common_network_reach_each_other() {
     let Some(cell) = Cell::new(NOBODY) else { return };
     let [proxy, app, db] = [instance("proxy", 1), instance("app", 2), instance("db", 3)];
@@ -209,8 +222,8 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
     const PORTS: [u16; 3] = [8000, 8001, 8002];
     let Some(cell) = Cell::new(NOBODY) else { return };
     let relayed = allow_connections().unwrap().min(10_000);
-    if relayed < 5_000 {
-        return capstan_fixtures::skip("this process may not open 10,100 files");
+    if relayed < 6_000 {
+        return capstan_fixtures::skip("this process may not open 12,100 files");
     }
     let [web, db] = [instance("web", 1), instance("db", 10)];
     publish(&cell, "net", &[&web, &db]);
@@ -220,10 +233,14 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
     let callee = cell.start(&Launch { ports: ports.into(), ..launch(&cell, &db, &["net"]) });
     let listeners = inside(&callee, || ports.map(|port| TcpListener::bind(port.listen).unwrap()));
     listeners.iter().for_each(|listener| rustix::net::listen(listener, 4096).unwrap());
+    listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
     let hold = |to: Ipv4Addr, count| {
         let clients = Vec::from_iter((0..count).map(|n| TcpStream::connect((to, PORTS[n % 3])).unwrap()));
-        (0..count).for_each(|n| listeners[n % 3].accept().unwrap().0.write_all(b"!").unwrap());
-        clients.iter().for_each(|mut client| client.read_exact(&mut [0]).unwrap());
+        (0..count)
+            .for_each(|n| until("the call", || listeners[n % 3].accept().ok()).0.write_all(b"!").unwrap());
+        clients.iter().for_each(|mut client| {
+            client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut [0])).unwrap()
+        });
     };
     inside(&caller, || hold(db.address, 10_000));
     hold(ADDRESS.parse().unwrap(), relayed);

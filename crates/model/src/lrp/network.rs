@@ -44,7 +44,7 @@ pub struct Host {
     pub address: u32,
     /// The name of its index, such as `web-1`.
     pub name: String,
-    /// The field `container.hostname`, in lower case.
+    /// The name that the container itself sees, in lower case.
     pub alias: String,
     /// Whether it is the healthy copy of its index, which callers of its LRP should use.
     pub is_serving: bool,
@@ -79,7 +79,9 @@ fn instance_name(key: &ActualKey) -> String {
 /// The default host name of an instance with an address. The first index keeps the name of its LRP where data may
 /// depend on it, as that of RabbitMQ does.
 pub fn hostname(key: &ActualKey, sandbox: &Sandbox) -> String {
-    let may_have_data = !sandbox.lists_instances() || sandbox.volumes.iter().any(|mount| !mount.read_only);
+    let may_have_data = !sandbox.lists_instances()
+        || sandbox.volumes.iter().any(|mount| !mount.read_only)
+        || !sandbox.kept_paths().is_empty();
     if key.index == 0 && may_have_data { key.guid.to_string() } else { instance_name(key) }
 }
 
@@ -179,12 +181,15 @@ fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer
         let is_serving = chosen == Some(presence) && actual.is_running();
         match (&actual.attachment, &actual.phase) {
             (Some(attachment), _) => {
-                let alias =
-                    sandbox.container.as_ref().map(|container| container.hostname.to_ascii_lowercase());
+                let alias = sandbox
+                    .container
+                    .as_ref()
+                    .map(|container| container.hostname.clone())
+                    .filter(|name| !name.is_empty());
                 let host = Host {
                     address: attachment.address,
                     name: instance_name(key),
-                    alias: alias.unwrap_or_default(),
+                    alias: alias.unwrap_or_else(|| hostname(key, sandbox)).to_ascii_lowercase(),
                     is_serving,
                     is_listed: sandbox.lists_instances(),
                 };
