@@ -131,8 +131,10 @@ fn lrp_after(command: &LrpCommand) -> Option<LrpCommand> {
         LrpCommand::CellAway { .. } => {
             LrpCommand::AnnounceKept { announcement: Box::new(announcement()), kept: vec![7, 300] }
         }
-        // `with_labels` has this one.
-        LrpCommand::AnnounceKept { .. } | LrpCommand::Rebalance { .. } => return None,
+        // `with_labels` and `assignment.rs` have the later ones.
+        LrpCommand::AnnounceKept { .. } | LrpCommand::Rebalance { .. } | LrpCommand::Attach { .. } => {
+            return None;
+        }
     })
 }
 

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::{MTU, inside::TUN, routes::PeerId, rules::ip};
 use crate::{
     failure::{Context, report},
-    request::Launch,
+    request::{Launch, Membership},
     userns,
 };
 
@@ -123,7 +123,7 @@ impl Neighbours {
         let membership = launch.network.iter().filter(|_| id_of(launch).is_some());
         Self {
             dir: launch.store.dir.join("bridges"),
-            networks: membership.flat_map(|it| it.files()).cloned().collect(),
+            networks: membership.flat_map(Membership::files).cloned().collect(),
         }
     }
 

@@ -22,7 +22,7 @@ use tokio::{
 use super::{RESOLV_CONF, inside::Inside, router::Router};
 use crate::{
     relay::{ACCEPT_PAUSE, accept_all},
-    request::Launch,
+    request::{Launch, Membership},
 };
 
 /// For each transport. Further queries wait.
@@ -53,8 +53,7 @@ impl Resolver {
         let others =
             extras.dns.iter().copied().filter(|server| *server != super::RESOLVER).collect::<Vec<_>>();
         let own_servers = (extras.internal || !others.is_empty()).then_some(others);
-        let files =
-            launch.network.iter().filter(|_| extras.like_docker).flat_map(|membership| membership.files());
+        let files = launch.network.iter().filter(|_| extras.like_docker).flat_map(Membership::files);
         let suffixes =
             files.filter_map(|file| Some(format!(".{}", file.file_name()?.to_str()?.to_ascii_lowercase())));
         Self {

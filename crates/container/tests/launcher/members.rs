@@ -239,7 +239,7 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
         (0..count)
             .for_each(|n| until("the call", || listeners[n % 3].accept().ok()).0.write_all(b"!").unwrap());
         clients.iter().for_each(|mut client| {
-            client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut [0])).unwrap()
+            client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut [0])).unwrap();
         });
     };
     inside(&caller, || hold(db.address, 10_000));

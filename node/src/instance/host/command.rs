@@ -7,7 +7,7 @@ use std::{mem, path::PathBuf};
 
 use capstan_container::{
     PROGRAM,
-    request::{Enter, Invocation},
+    request::{Enter, Invocation, Launch},
 };
 use capstan_guardian::{
     client::InstanceStarted,
@@ -96,7 +96,7 @@ impl HostDriver {
             workdir: process.dir.to_string(),
             env: self
                 .environment
-                .with_inside(self.launch.get().map(|launch| launch.address()))
+                .with_inside(self.launch.get().map(Launch::address))
                 .in_container(&process.env),
             open_files: process.open_files,
             terminal,

@@ -124,11 +124,8 @@ impl HostDriver {
             port: door.host_port(),
             ticket: door.ticket,
         });
-        let names = first
-            .names
-            .iter()
-            .map(|name| name.to_string())
-            .chain(further.iter().flat_map(|it| it.names.clone()));
+        let names =
+            first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
         Some(Membership {
             file: images.networks.file(&first.name),
             names: names.chain(door.map(|_| self.contents.name.clone())).collect(),
