@@ -50,6 +50,22 @@ check_installed() {
   run_tests --test suite -- installed::
 }
 
+check_compose() {
+  require_namespaces
+  require "to test containers" "${CONTAINER_PROGRAMS[@]}" curl
+  local binary
+  binary=$(build_for_tests capstan)
+  "$ROOT/tools/compose/compare" "$binary"
+}
+
+# Debian 12 has only version 1 of docker-compose.
+check_podman() {
+  check_compose
+  require "to compare with podman" "${PODMAN_PROGRAMS[@]}"
+  [[ $(docker-compose version --short 2>/dev/null) == [2-9]* ]] || skip "needs a current docker-compose, such as that of conda-forge"
+  "$ROOT/tools/compose/compare" podman
+}
+
 check_sim() {
   if have cargo-nextest; then
     run_tests --filterset 'package(capstan-sim-tests)'

@@ -1,0 +1,4 @@
+services:
+  app:
+    environment: [OVERRIDDEN=override]
+    working_dir: !reset null
