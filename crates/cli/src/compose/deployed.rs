@@ -55,6 +55,30 @@ pub(super) struct DeployedLrp {
     pub(super) is_classic: bool,
 }
 
+/// Where local paths have their data already. A change of the file must not cover that.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ExistingData {
+    pub(super) volumes: BTreeSet<String>,
+    /// The files that LRPs copy into their volumes, by guid and path.
+    pub(super) copied: BTreeSet<(String, String)>,
+}
+
+impl ExistingData {
+    pub(super) async fn read(client: &Client, project: Option<&str>) -> Result<Self, Failure> {
+        let mut copied = BTreeSet::new();
+        for DesiredLrp { manifest: lrp, extras, .. } in client.desired_lrps(project).await? {
+            let is_copied = |path: &String| {
+                let mut volumes = lrp.volumes.iter().filter(|it| !it.name.is_empty());
+                volumes.any(|it| path.starts_with(&format!("{}/", it.path)))
+                    && extras.paths.get(path).is_none_or(|options| options.mount.is_empty())
+            };
+            let paths = lrp.files.into_iter().map(|file| file.path).filter(is_copied);
+            copied.extend(paths.map(|path| (lrp.process_guid.clone(), path)));
+        }
+        Ok(Self { volumes: client.volumes().await?.into_iter().map(|volume| volume.name).collect(), copied })
+    }
+}
+
 impl DeployedLrp {
     /// Stores the marker, which restarts nothing, and a new number of instances.
     pub(super) async fn store(&self, client: &Client, instances: Option<i64>) -> Result<(), Failure> {

@@ -47,6 +47,10 @@ pub(super) async fn run(
         guids.chain(tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect();
     let mounted = lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| mount.name.clone());
     let mut kept: BTreeSet<String> = mounted.filter(|name| !name.is_empty()).collect();
+    let all = client.volumes().await?.into_iter().map(|volume| volume.name);
+    kept.extend(
+        all.filter(|name| instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()))),
+    );
     let doomed = if down.volumes {
         confirmed_volumes(down, selection, &client, &removed, console).await?
     } else {
@@ -97,7 +101,7 @@ async fn confirmed_volumes(
     own: &BTreeSet<String>,
     console: &mut Console,
 ) -> Result<Vec<String>, Failure> {
-    let project = super::read_project(selection, false, console)?;
+    let project = super::read_project(&super::with_existing_data(selection, client).await?, false, console)?;
     let is_own =
         |guid: &str| own.contains(guid) || project.services.iter().any(|service| service.guid() == guid);
     let mut volumes = client.volumes().await?;

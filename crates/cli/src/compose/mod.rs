@@ -142,6 +142,15 @@ fn converted(mut loader: Loader<'_>, selection: &Selection, is_classic: bool) ->
         .unwrap_or_default()
 }
 
+/// Adds the data that the cluster has. It reads no file, because a pipe can be read only once.
+async fn with_existing_data(
+    selection: &Selection,
+    client: &capstan_client::Client,
+) -> Result<Selection, Failure> {
+    let existing = deployed::ExistingData::read(client, selection.project_name.as_deref()).await?;
+    Ok(Selection { existing, ..selection.clone() })
+}
+
 /// The project as 0.3.0 converted it.
 fn classic_project(selection: &Selection) -> Result<Project, Failure> {
     Ok(converted(local_loader(&Findings::default())?, selection, true))

@@ -127,10 +127,11 @@ impl ProjectPlan {
             .filter_map(|service| Some((service, self.decisions.actions.get(&service.name)?)))
     }
 
-    /// The LRPs whose containers `up` replaces.
-    pub(super) fn replaced(&self) -> Vec<DeployedLrp> {
+    /// The LRPs whose containers `up` ends.
+    pub(super) fn replaced(&self, wishes: &Wishes) -> Vec<DeployedLrp> {
         let replaced = self.actions().filter(|(_, action)| **action != ServiceAction::Keep);
-        replaced.filter_map(|(service, _)| self.survey.lrp(service.guid()).cloned()).collect()
+        let replaced = replaced.filter_map(|(service, _)| self.survey.lrp(service.guid()));
+        replaced.chain(self.orphans.iter().filter(|_| wishes.remove_orphans)).cloned().collect()
     }
 }
 
@@ -142,7 +143,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let plan = make(wishes, selection, &client, console).await?;
-    classic::warn_of_loss(&client, &plan.replaced(), console).await?;
+    classic::warn_of_loss(&client, &plan.replaced(wishes), console).await?;
     let ProjectPlan { project, placement, effects, orphans, .. } = &plan;
     let secrets: Vec<_> =
         project.secrets.iter().filter_map(|(name, secret)| secret.value.as_ref().and(Some(name))).collect();
@@ -174,7 +175,7 @@ pub(super) async fn run(
         }
         match action {
             ServiceAction::Keep if service.is_task => {
-                console.line(format!("{guid}: no change; the task has run"))?
+                console.line(format!("{guid}: no change; the task has run"))?;
             }
             ServiceAction::Renew if service.is_task => console.line(format!("{guid}: the task would run"))?,
             ServiceAction::Restart(reason) => console.line(format!("  it would restart {reason}"))?,
@@ -202,6 +203,11 @@ pub(super) async fn make(
     }
     let selection = &Selection { named: wishes.services.clone(), ..selection.clone() };
     let is_old = client.cluster_status().await.map(|status| status.version < Some(versions::V5));
+    let informed = match is_old {
+        Ok(false) => Some(super::with_existing_data(selection, client).await?),
+        _ => None,
+    };
+    let selection = informed.as_ref().unwrap_or(selection);
     let mut project = super::read_project(selection, matches!(is_old, Ok(true)), console)?;
     let (selected, is_old) = (wishes.select(&mut project)?, is_old?);
     let survey = survey(client, &project.name).await?;

@@ -25,6 +25,8 @@ use crate::{
 
 /// The owner of a file whose real owner has no id in this namespace.
 const UNMAPPED: u32 = 65_534;
+/// Another owner or ACL would damage the machine.
+const SYSTEM_PATHS: &str = "/ /boot /dev /etc /home /proc /root /run /sys /usr /var /var/lib /var/log";
 
 /// With `creates`, missing directories are created, and passed to `hand_over`.
 pub(super) fn open(
@@ -63,7 +65,15 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
     };
     let (shown, is_foreign) =
         (quoted(path), fs::metadata(staged).is_ok_and(|found| [0, UNMAPPED].contains(&found.uid())));
-    if !read_only && statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+    if SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system)) {
+        if is_denied() {
+            report(format_args!(
+                "warning: the host path {shown} belongs to the machine; containers cannot {verb} it"
+            ));
+        }
+    } else if !read_only
+        && statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
+    {
         report(format_args!(
             "warning: the host path {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
         ));

@@ -124,7 +124,7 @@ impl<'a> Bundle<'a> {
         let Bind { source, path, read_only } = mount;
         match source {
             BindSource::Volume(dir) => {
-                self.volume(dir, mount).cannot(format_args!("prepare the volume at {path}"))?
+                self.volume(dir, mount).cannot(format_args!("prepare the volume at {path}"))?;
             }
             BindSource::Host(host) => {
                 let creates = self.launch.options(path).directory;
@@ -151,8 +151,13 @@ impl<'a> Bundle<'a> {
         };
         let mut of_top = PathOptions::default();
         of_top.nocopy = options.nocopy;
-        let top =
-            if options.subpath.is_empty() { seed } else { Seed { source: None, options: &of_top, ..seed } };
+        // The first writer of the whole volume gets the rest.
+        let read_only = mount.read_only || options.nocopy;
+        let top = if options.subpath.is_empty() {
+            seed
+        } else {
+            Seed { source: None, read_only, options: &of_top, ..seed }
+        };
         let files = Vec::from_iter(launch.files.iter().filter_map(|file| {
             let (_, rest) = launch.volume_of(file).filter(|(top, _)| *top == mount.path)?;
             let path: PathBuf = subpath.join(rest).components().collect();

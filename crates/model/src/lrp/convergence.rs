@@ -143,7 +143,7 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
                 without_second_run(&mut draft, &key, |draft| draft.replace(&key, presence, draw));
             }
             ConvergenceStep::Evacuate { key } => {
-                without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw))
+                without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));
             }
             ConvergenceStep::Restart { key } => {
                 sometimes!("an instance is started again after its wait");

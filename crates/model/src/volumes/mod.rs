@@ -17,7 +17,7 @@ use crate::{
     assignment::diff,
     encoding::added,
     ids::NodeId,
-    lrp::{bindings::Bindings, guid::Guid},
+    lrp::{actual::Group, bindings::Bindings, guid::Guid},
     rejection::Rejection,
     rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     state::State,
@@ -178,7 +178,7 @@ fn placed_users(state: &State, name: &VolumeName) -> Users {
     let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
     let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
     let owner = instance::owner(name.as_str()).filter(|key| {
-        let copies = state.lrps.group(key).into_iter().flat_map(|group| group.records());
+        let copies = state.lrps.group(key).into_iter().flat_map(Group::records);
         copies.filter_map(|(_, actual)| actual.instance()).any(|instance| instance.cell.node == volume.node)
             && instance::in_use(state.volumes.on_node(volume.node), key).is_some_and(|(used, _)| used == name)
     });

@@ -175,7 +175,7 @@ fn instance_spec(process: InstanceProcess) -> InstanceSpec {
         directory: Some("app".into()),
         user: Some("vcap".to_owned()),
         open_files: Some(100),
-        resources: Resources { memory_bytes: 300, cpu_weight: 50 },
+        resources: Resources { cpu_millis: 500, memory_bytes: 300, cpu_weight: 50 },
         output: Output::Files(destination()),
         place: ProcessPlacement::Inside { network: Some("/proc/7/fd/9".into()) },
         step: Some(StepId(300)),

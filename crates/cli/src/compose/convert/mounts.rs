@@ -1,27 +1,29 @@
-//! The `volumes` of services. A container runs on another machine, so local paths cannot be mounted: files
-//! travel in the manifest, and a writable directory becomes a volume.
+//! The `volumes` of services.
+
+mod local;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
+    collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use capstan_client::{File, Mount, receptor::DesiredLrpCreate};
+pub(super) use capstan_client::TIME_ZONE_PATHS;
+use capstan_client::{File, Mount, PathOptions, receptor::DesiredLrpCreate};
+use capstan_model::lrp::validate::MOUNTS_MAX;
 
+use self::local::{DirVolumes, LocalMount};
 use super::{Converter, MANIFEST_BYTES_MAX, Project, Service, Volume, no_effect, unsupported, values};
 use crate::compose::{
-    finding::{Checked, Finding},
-    load::{Entry, Node, Value, joined},
+    finding::Checked,
+    load::{Node, Value, joined},
 };
 
-/// The default of the setting `cell.folders`.
-pub(super) const TIME_ZONE_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
-/// Options that only concern SELinux labels and Docker Desktop's caches.
-const IRRELEVANT_OPTIONS: [&str; 6] = ["rw", "z", "Z", "cached", "delegated", "consistent"];
-/// What an entry of a directory adds to a manifest, beside its path and content.
-const ENTRY_BYTES: usize = 32;
+/// Docker would show later mounts of the host in the container.
+const SLAVE_OPTIONS: [&str; 2] = ["slave", "rslave"];
+/// Defaults, and options that only concern SELinux labels and Docker Desktop's caches.
+const IRRELEVANT_OPTIONS: [&str; 8] =
+    ["rw", "private", "rprivate", "z", "Z", "cached", "delegated", "consistent"];
 
 /// One item of `volumes`.
 pub(super) struct MountItem<'a> {
@@ -29,6 +31,9 @@ pub(super) struct MountItem<'a> {
     source: MountSource,
     target: String,
     read_only: bool,
+    options: PathOptions,
+    /// The targets of the service's other items below this one.
+    hidden: Vec<String>,
 }
 
 enum MountSource {
@@ -36,8 +41,8 @@ enum MountSource {
     Anonymous,
     /// A path of this machine, and whether it may be missing.
     Local(PathBuf, bool),
-    /// A path of the cell.
-    Host(PathBuf),
+    /// A path of the cell, likewise.
+    Host(PathBuf, bool),
     /// With its options.
     Tmpfs(Vec<String>),
 }
@@ -58,6 +63,12 @@ impl<'a> Converter<'a> {
             items.insert(item.target.clone(), item);
             Ok(())
         });
+        let targets: Vec<String> =
+            items.keys().filter(|_| !self.is_classic).take(2 * MOUNTS_MAX).cloned().collect();
+        for item in items.values_mut() {
+            let below = format!("{}/", item.target);
+            item.hidden = targets.iter().filter(|target| target.starts_with(&below)).cloned().collect();
+        }
         items.into_values().collect()
     }
 
@@ -68,21 +79,30 @@ impl<'a> Converter<'a> {
             [source, target, options] if !source.is_empty() => (Some(source), target, options),
             _ => return Err(node.must_be("[SOURCE:]PATH[:ro]")),
         };
-        let mut options =
+        let mut flags =
             options.split(',').filter(|option| !option.is_empty() && !IRRELEVANT_OPTIONS.contains(option));
-        if let Some(option) = options.clone().find(|option| *option != "ro") {
-            return Err(node.at.error(format!("Capstan does not support the option {option}"), "remove it"));
+        for option in flags.clone().filter(|flag| !matches!(*flag, "ro" | "nocopy")) {
+            if !SLAVE_OPTIONS.contains(&option) {
+                return Err(node
+                    .at
+                    .error(format!("Capstan does not support the option {option}"), "remove it"));
+            }
+            self.add(node.at.note(format!("the option {option} has no effect")));
         }
         let source = match source {
             None => MountSource::Anonymous,
             Some(path) if path.starts_with(['.', '/', '~']) => self.bind(path, true),
             Some(name) => MountSource::Named(name.to_owned()),
         };
-        Ok(MountItem { node, source, target: target.to_owned(), read_only: options.next().is_some() })
+        let mut options = PathOptions::default();
+        options.nocopy = flags.clone().any(|flag| flag == "nocopy");
+        let read_only = flags.any(|flag| flag == "ro");
+        Ok(MountItem { node, source, target: target.to_owned(), read_only, options, hidden: Vec::new() })
     }
 
     fn long(&self, node: &'a Node) -> Checked<MountItem<'a>> {
         let (mut read_only, mut may_be_missing, mut options) = (false, false, Vec::new());
+        let mut of_volume = PathOptions::default();
         self.fields(node, |key, field| match key {
             "type" | "source" | "target" | "consistency" => Ok(()),
             "read_only" => field.flag().map(|flag| read_only = flag),
@@ -90,6 +110,16 @@ impl<'a> Converter<'a> {
                 match (key, option) {
                     ("bind", "create_host_path") => may_be_missing = value.flag()?,
                     ("bind", "selinux") => {}
+                    ("bind", "propagation") if IRRELEVANT_OPTIONS.contains(&value.text()?) => {}
+                    ("bind", "propagation") if SLAVE_OPTIONS.contains(&value.text()?) => {
+                        return Err(no_effect(value));
+                    }
+                    ("volume", "nocopy") => of_volume.nocopy = value.flag()?,
+                    ("volume", "subpath") => value
+                        .text()?
+                        .trim_start_matches("./")
+                        .trim_end_matches('/')
+                        .clone_into(&mut of_volume.subpath),
                     ("tmpfs", "size") => options.push(format!("size={}m", values::mebibytes(value)?)),
                     ("tmpfs", "mode") => options.push(format!("mode={:o}", values::mode(value)?)),
                     _ => return Err(unsupported(value)),
@@ -106,7 +136,14 @@ impl<'a> Converter<'a> {
             ("tmpfs", None) => MountSource::Tmpfs(options),
             _ => return Err(kind.must_be("volume, bind, or tmpfs without a source")),
         };
-        Ok(MountItem { node, source, target: node.required("target")?.string()?, read_only })
+        Ok(MountItem {
+            node,
+            source,
+            target: node.required("target")?.string()?,
+            read_only,
+            options: of_volume,
+            hidden: Vec::new(),
+        })
     }
 
     /// An absolute path within the project, as from `${PWD}`, is local too.
@@ -114,7 +151,7 @@ impl<'a> Converter<'a> {
         let (path, dir) = (self.loader.path(written), &self.loader.dir);
         let is_in_project = path.starts_with(dir) && dir.parent().is_some();
         if self.is_listed(&path) || (written.starts_with('/') && !is_in_project) {
-            MountSource::Host(path)
+            MountSource::Host(path, may_be_missing)
         } else {
             MountSource::Local(path, may_be_missing)
         }
@@ -124,28 +161,34 @@ impl<'a> Converter<'a> {
         self.folders.iter().any(|folder| path.starts_with(folder))
     }
 
-    /// The local directories that some service may write to. All services that mount one share its volume.
-    pub(super) fn writable_dirs(&self, items: &[Vec<MountItem<'_>>]) -> BTreeSet<PathBuf> {
+    /// The volumes for the local directories that some service may write to.
+    pub(super) fn writable_dirs(&self, items: &[Vec<MountItem<'_>>]) -> DirVolumes {
         let writable = items.iter().flatten().filter_map(|item| match &item.source {
             MountSource::Local(path, _) if !item.read_only && !self.loader.is_file(path) => {
                 Some(path.clone())
             }
             _ => None,
         });
-        writable.collect()
+        self.dir_volumes(&writable.collect())
     }
 
     pub(super) fn mount(
         &self,
         item: &MountItem<'_>,
-        writable: &BTreeSet<PathBuf>,
+        writable: &DirVolumes,
         service: &mut Service,
         project: &mut Project,
     ) -> Checked {
-        let MountItem { node, source, target, read_only } = item;
-        let lrp = &mut service.manifest.lrp;
+        let MountItem { node, source, target, read_only, options, .. } = item;
         let mount = Mount { path: target.clone(), read_only: *read_only, ..Mount::default() };
         let mut volume = Volume { source: String::new(), is_external: false, at: node.at.clone() };
+        if *options != PathOptions::default() {
+            if self.is_classic {
+                return Err(super::needs_version_5(node));
+            }
+            *service.options(target) = options.clone();
+        }
+        let lrp = &mut service.manifest.base.lrp;
         let name = match source {
             MountSource::Tmpfs(options) => {
                 let options =
@@ -153,57 +196,39 @@ impl<'a> Converter<'a> {
                 add_tmpfs(lrp, format!("{target}:{options}").trim_end_matches(':'));
                 return Ok(());
             }
-            MountSource::Host(path) if self.is_listed(path) => {
-                lrp.volumes.push(Mount { host: path.display().to_string(), ..mount });
-                return Ok(());
+            MountSource::Host(path, _) if path.ends_with("docker.sock") && !self.is_listed(path) => {
+                let next = "remove it; docs/guides/endpoints.md shows how proxies find services";
+                return Err(node.at.error("cells have no Docker socket", next));
             }
-            MountSource::Host(path) => return Err(unlisted(node, path)),
+            MountSource::Host(path, may_be_missing) => {
+                lrp.volumes.push(Mount { host: path.display().to_string(), ..mount });
+                if *may_be_missing && !TIME_ZONE_PATHS.iter().any(|zone| path.starts_with(zone)) {
+                    service.options(target).directory = true;
+                }
+                let text = format!(
+                    "{} is a path of the cell, whose setting cell.folders must allow it",
+                    path.display()
+                );
+                return if self.is_listed(path) { Ok(()) } else { Err(node.at.note(text)) };
+            }
             MountSource::Named(key) => self.named_volume(key, node, &mut volume)?,
             MountSource::Anonymous => {
                 volume.source = node.at.key.to_string();
                 format!("{}-{}", lrp.process_guid, slug(target))
             }
             MountSource::Local(path, may_be_missing) => {
-                let (shown, is_volume) = (self.loader.shown(path), writable.contains(path));
-                if *may_be_missing
-                    && self.loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
-                {
-                    if !is_volume {
-                        self.add(node.at.note(format!("{shown} does not exist, so the directory is empty")));
-                    }
-                } else {
-                    self.copy(node, path, target, &mut lrp.files, &mut { MANIFEST_BYTES_MAX })?;
-                }
-                if let Some(outer) = writable.iter().find(|outer| *outer != path && path.starts_with(outer)) {
-                    self.add(
-                        node.at.note(format!("is separate from the volume of {}", self.loader.shown(outer))),
-                    );
-                }
-                if self.loader.is_file(path) {
-                    let text =
-                        format!("is a copy of {shown}, and each start discards changes to it; add :ro");
-                    return if *read_only { Ok(()) } else { Err(node.at.note(text)) };
-                } else if !is_volume {
-                    // A mount hides the files that the image has there.
-                    add_tmpfs(lrp, &format!("{target}:mode=755,exec"));
-                    return Ok(());
-                }
-                let home = self.loader.variables.get("HOME").and_then(|home| path.strip_prefix(home).ok());
-                let short = path.strip_prefix(&self.loader.dir).ok().or(home).unwrap_or(path);
-                let name = format!("{}-dir-{}", self.name, slug(&short.to_string_lossy()));
-                let name = name.trim_end_matches('-').to_owned();
-                self.add(node.at.note(format!("{shown} becomes the volume {name}; nothing is copied back")));
-                volume.source = shown;
-                name
+                let mut local = LocalMount {
+                    converter: self,
+                    item,
+                    writable,
+                    service,
+                    project,
+                    bytes_left: MANIFEST_BYTES_MAX,
+                };
+                return local.add(path, *may_be_missing);
             }
         };
-        let known = project.volumes.entry(name.clone()).or_insert_with(|| volume.clone());
-        if known.source != volume.source {
-            let text = format!("would share the volume {name} with {}", known.source);
-            return Err(node.at.error(text, "use a named volume with another name"));
-        }
-        lrp.volumes.push(Mount { name, ..mount });
-        Ok(())
+        add_volume(Mount { name, ..mount }, &volume, node, lrp, project)
     }
 
     /// Returns the name of the volume in the cluster.
@@ -222,51 +247,28 @@ impl<'a> Converter<'a> {
         *volume = Volume { source: declared.at.key.to_string(), is_external, at: declared.at.clone() };
         Ok(name.unwrap_or_else(|| format!("{}-{key}", self.name)))
     }
+}
 
-    /// Adds a local file, or all files below a local directory.
-    fn copy(
-        &self,
-        node: &Node,
-        path: &Path,
-        target: &str,
-        files: &mut Vec<File>,
-        left: &mut usize,
-    ) -> Checked {
-        let (disk, shown) = (self.loader.disk, self.loader.shown(path));
-        let too_large = || {
-            let next =
-                "put the files into the image, or use a named volume and fill it with capstan exec and tar";
-            node.at.error(format!("{shown} does not fit into the 256 KiB of a manifest"), next)
-        };
-        let unreadable = |error: io::Error| match error.kind() {
-            io::ErrorKind::FileTooLarge => too_large(),
-            _ => node.at.error(format!("cannot read {shown}: {error}"), "create it, or correct its path"),
-        };
-        *left = left.checked_sub(target.len() + ENTRY_BYTES).ok_or_else(too_large)?;
-        match disk.entry(path).map_err(unreadable)? {
-            Entry::File { mode } => {
-                let bytes = disk.read(path).map_err(unreadable)?;
-                *left = left.checked_sub(bytes.len()).ok_or_else(too_large)?;
-                if mode & 0o044 == 0 {
-                    self.add(
-                        node.at.note(format!("{shown} is private, but the role read shows it; use secrets")),
-                    );
-                }
-                // As in git, so that the umask of a checkout changes no service.
-                files.push(file(target, bytes, (mode & 0o100 != 0).then_some(0o755)));
-            }
-            Entry::Directory => {
-                for child in disk.list(path).map_err(unreadable)? {
-                    let name = child.file_name().and_then(|name| name.to_str());
-                    let name =
-                        name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
-                    self.copy(node, &child, &format!("{target}/{name}"), files, left)?;
-                }
-            }
-            Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
-        }
-        Ok(())
+impl Service {
+    fn options(&mut self, path: &str) -> &mut PathOptions {
+        self.manifest.extras.paths.entry(path.to_owned()).or_default()
     }
+}
+
+fn add_volume(
+    mount: Mount,
+    volume: &Volume,
+    node: &Node,
+    lrp: &mut DesiredLrpCreate,
+    project: &mut Project,
+) -> Checked {
+    let known = project.volumes.entry(mount.name.clone()).or_insert_with(|| volume.clone());
+    if known.source != volume.source {
+        let text = format!("would share the volume {} with {}", mount.name, known.source);
+        return Err(node.at.error(text, "use a named volume with another name"));
+    }
+    lrp.volumes.push(mount);
+    Ok(())
 }
 
 pub(super) fn file(path: &str, bytes: Vec<u8>, mode: Option<u32>) -> File {
@@ -285,17 +287,6 @@ pub(super) fn file(path: &str, bytes: Vec<u8>, mode: Option<u32>) -> File {
 
 fn add_tmpfs(lrp: &mut DesiredLrpCreate, tmpfs: &str) {
     lrp.container.get_or_insert_default().tmpfs.push(tmpfs.to_owned());
-}
-
-fn unlisted(node: &Node, path: &Path) -> Finding {
-    if path.ends_with("docker.sock") {
-        return node.at.error(
-            "cells have no Docker socket",
-            "remove it; docs/guides/endpoints.md shows how proxies find services",
-        );
-    }
-    let next = "use a named volume, or list the path in the setting cell.folders and in x-capstan.folders";
-    node.at.error(format!("{} is a path of the cell", path.display()), next)
 }
 
 /// A path as a part of a name.

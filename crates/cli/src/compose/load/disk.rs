@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, Read},
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -27,11 +27,20 @@ pub(crate) trait Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
     fn list(&self, directory: &Path) -> io::Result<BTreeSet<PathBuf>>;
+
+    /// The user, the group and the permissions, if the disk has them.
+    fn access(&self, _path: &Path) -> Option<(u32, u32, u32)> {
+        None
+    }
 }
 
 pub(crate) struct LocalDisk;
 
 impl Disk for LocalDisk {
+    fn access(&self, path: &Path) -> Option<(u32, u32, u32)> {
+        fs::metadata(path).ok().map(|found| (found.uid(), found.gid(), found.mode() & 0o1777))
+    }
+
     fn entry(&self, path: &Path) -> io::Result<Entry> {
         Ok(match fs::metadata(path)? {
             found if found.is_file() => Entry::File { mode: found.permissions().mode() },

@@ -8,6 +8,7 @@ mod volumes_from;
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     path::{Component, Path, PathBuf},
 };
 
@@ -19,7 +20,10 @@ pub(super) use self::{
     node::{Node, Value},
     variables::Variables,
 };
-use super::finding::{Checked, Findings, Origin};
+use super::{
+    deployed::ExistingData,
+    finding::{Checked, Findings, Origin},
+};
 
 /// The names of a compose file, in the order of preference.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -47,6 +51,8 @@ pub(super) struct Selection {
     /// The services that the command names. Their profiles are active.
     #[arg(skip)]
     pub(super) named: Vec<String>,
+    #[arg(skip)]
+    pub(super) existing: ExistingData,
 }
 
 /// The surroundings of a project, and the findings about it.
@@ -57,9 +63,12 @@ pub(super) struct Loader<'a> {
     pub(super) variables: Variables,
     /// The directory at which relative paths begin.
     pub(super) dir: PathBuf,
+    pub(super) existing: ExistingData,
     working_dir: PathBuf,
     expansion_left: Cell<usize>,
     imports_left: usize,
+    /// The variables of included projects, by file.
+    included: BTreeMap<String, Variables>,
 }
 
 /// All files of a project as one.
@@ -82,14 +91,17 @@ impl<'a> Loader<'a> {
             findings,
             variables: env,
             working_dir: dir.clone(),
+            existing: ExistingData::default(),
             dir,
             expansion_left,
             imports_left: imports::IMPORTED_BYTES_MAX,
+            included: BTreeMap::new(),
         }
     }
 
     /// Returns `None` after an error that leaves nothing to check.
     pub(super) fn load(&mut self, selection: &Selection) -> Option<Document> {
+        self.existing.clone_from(&selection.existing);
         let paths = self.findings.keep(self.choose_files(selection))?;
         let parse = |path: &PathBuf| {
             let file = self.shown(path);
@@ -175,6 +187,11 @@ impl<'a> Loader<'a> {
         };
         let name: String = name.to_lowercase().chars().filter(|c| is_name_char(*c)).collect();
         checked_name(name.trim_start_matches(['-', '_']), &at)
+    }
+
+    /// The variables that a key sees.
+    pub(super) fn variables_at(&self, at: &Origin) -> &Variables {
+        self.included.get(&*at.file).unwrap_or(&self.variables)
     }
 
     /// An empty variable counts as not set.

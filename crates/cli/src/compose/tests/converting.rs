@@ -83,7 +83,7 @@ fn keys_become_fields() {
         (
             "secrets: [{source: s, target: /key, mode: 0400, uid: '7'}]\nsecrets: {s: {external: true}}",
             "/paths",
-            json!({ "/key": { "secret": "s", "mode": "0400", "uid": 7 } }),
+            json!({ "/key": { "secret": "target-0", "mode": "0400", "uid": 7 } }),
         ),
         ("ports: [80, '90-91', {target: 92}]", "/ports", json!([80, 90, 91, 92])),
         (
@@ -237,6 +237,41 @@ networks: {edge: {driver: macvlan}}
 }
 
 #[test]
+fn a_change_of_the_file_covers_no_data_that_exists() {
+    let file = "services:
+  db: {image: d, volumes: [./data:/data, ./app.db:/data/app.db]}
+  backup: {image: b, volumes: [./data/pg:/src]}";
+    let cases = [
+        ("", "data", "data"),
+        ("data", "data", "data"),
+        ("data data-pg", "data", "data-pg"),
+        ("data-pg", "data.rest data-pg", "data-pg"),
+        ("data.rest data-pg", "data.rest data-pg", "data-pg"),
+    ];
+    let names = |short: &str| Vec::from_iter(short.split_whitespace().map(|name| format!("shop-dir-{name}")));
+    for (existing, of_db, of_backup) in cases {
+        let mut selection = super::Selection::default();
+        selection.existing.volumes.extend(names(existing));
+        let was_copied = existing == "data";
+        selection
+            .existing
+            .copied
+            .extend(was_copied.then(|| ("shop-db".to_owned(), "/data/app.db".to_owned())));
+        let sample = super::sample_with(&selection, &[], &[("compose.yaml", file), ("app.db", "")]);
+        for (service, expected) in [("db", of_db), ("backup", of_backup)] {
+            let mounts = &sample.project.service(service).unwrap().manifest.lrp.volumes;
+            assert_eq!(
+                Vec::from_iter(mounts.iter().map(|mount| mount.name.clone())),
+                names(expected),
+                "{existing}"
+            );
+        }
+        assert_eq!(sample.manifest("backup")["paths"]["/src"]["subpath"] == "pg", of_backup == "data");
+        assert_eq!(sample.manifest("db")["paths"]["/data/app.db"].is_null(), was_copied);
+    }
+}
+
+#[test]
 fn nested_local_paths_are_the_same_files_in_all_services() {
     let keys = "volumes: [./data/up:/up]
   backup: {image: b, volumes: [./data:/all:ro]}
@@ -314,7 +349,7 @@ volumes: {data: }
         outline,
         [volume, "---", "name: shop-db", "---", task, "name: shop-migrate", "---", "name: shop-web"]
     );
-    assert!(ran.out.contains("mode: \"0755\""), "{}", ran.out);
+    assert!(ran.out.contains("mode: \"0750\""), "{}", ran.out);
 
     // `-f` means `--follow` after `logs`.
     for line in

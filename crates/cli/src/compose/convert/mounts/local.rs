@@ -1,0 +1,211 @@
+//! Mounts of local paths. A container runs on another machine, so files travel in the manifest, and the outermost
+//! writable directories become volumes. Each local file lives in one volume, for all services.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+};
+
+use capstan_client::Mount;
+
+use super::{Converter, MountItem, Project, Service, Volume, add_tmpfs, add_volume, file, slug};
+use crate::compose::{finding::Checked, load::Entry};
+
+/// What an entry of a directory adds to a manifest, beside its path and content.
+const ENTRY_BYTES: usize = 32;
+/// Ends the name of a volume that was created around older ones, and has nothing at their paths. Without it, the
+/// nested volumes are from 0.3.0, where each had data of its own.
+const REST: &str = ".rest";
+
+/// The names of volumes, by local directory.
+pub(super) type DirVolumes = BTreeMap<PathBuf, String>;
+
+impl Converter<'_> {
+    /// A volume that exists stays. Any other directory is a part of the one above it.
+    pub(super) fn dir_volumes(&self, writable: &BTreeSet<PathBuf>) -> DirVolumes {
+        if self.is_classic {
+            return writable.iter().map(|dir| (dir.clone(), self.dir_volume(dir))).collect();
+        }
+        let existing = |dir: &Path| {
+            let name = self.dir_volume(dir);
+            let found = [name.clone(), name + REST]
+                .into_iter()
+                .find(|name| self.loader.existing.volumes.contains(name));
+            Some((dir.to_owned(), found?))
+        };
+        let above = writable.iter().flat_map(|dir| dir.ancestors());
+        let known = above.filter(|dir| writable.contains(*dir) || dir.starts_with(&self.loader.dir));
+        let mut volumes: DirVolumes = known.filter_map(existing).collect();
+        for dir in writable {
+            if !dir.ancestors().any(|outer| volumes.contains_key(outer)) {
+                let end = if volumes.keys().any(|inner| inner.starts_with(dir)) { REST } else { "" };
+                volumes.insert(dir.clone(), self.dir_volume(dir) + end);
+            }
+        }
+        volumes
+    }
+
+    fn dir_volume(&self, dir: &Path) -> String {
+        let home = self.loader.variables.get("HOME").and_then(|home| dir.strip_prefix(home).ok());
+        let short = dir.strip_prefix(&self.loader.dir).ok().or(home).unwrap_or(dir);
+        format!("{}-dir-{}", self.name, slug(&short.to_string_lossy())).trim_end_matches('-').to_owned()
+    }
+}
+
+/// Adds one item to a service.
+pub(super) struct LocalMount<'a> {
+    pub(super) converter: &'a Converter<'a>,
+    pub(super) item: &'a MountItem<'a>,
+    pub(super) writable: &'a DirVolumes,
+    pub(super) service: &'a mut Service,
+    pub(super) project: &'a mut Project,
+    pub(super) bytes_left: usize,
+}
+
+impl LocalMount<'_> {
+    pub(super) fn add(&mut self, path: &Path, may_be_missing: bool) -> Checked {
+        let (loader, writable, MountItem { target, read_only, .. }) =
+            (self.converter.loader, self.writable, self.item);
+        let shown = loader.shown(path);
+        let is_missing =
+            may_be_missing && loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
+        if !is_missing {
+            self.copy(path, target)?;
+        }
+        let outer = path.ancestors().find(|outer| writable.contains_key(*outer));
+        let (is_file, lrp) = (loader.is_file(path), &self.service.manifest.lrp);
+        // 0.3.0 copied such a file into the volume below it, which has the program's changes.
+        if is_file
+            && !read_only
+            && loader.existing.copied.contains(&(lrp.process_guid.clone(), target.clone()))
+            && let Some(below) = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))
+            && !below.name.is_empty()
+        {
+            self.note(format!("{shown} stays a copy in the volume {}", below.name));
+            return Ok(());
+        }
+        let outer = outer.filter(|outer| *outer == path || !(*read_only || is_file) || self.may_share(outer));
+        if let Some(outer) = outer {
+            let name = self.volume(outer, path, target)?;
+            let verb = if outer == path { "becomes" } else { "is in" };
+            self.note(format!("{shown} {verb} the volume {name}; nothing is copied back"));
+        } else if is_file {
+            self.service.options(target).mount = if *read_only { "ro" } else { "rw" }.to_owned();
+            if !read_only && !self.converter.is_classic && !self.service.is_task {
+                self.note(format!("each instance keeps its own copy of {shown}, so updates stop it first; add :ro to avoid that"));
+            } else if !read_only {
+                self.note(format!("is a copy of {shown}, and each start discards changes to it; add :ro"));
+            }
+        } else {
+            if is_missing {
+                self.note(format!("{shown} does not exist, so the directory is empty"));
+            }
+            add_tmpfs(&mut self.service.manifest.base.lrp, &format!("{target}:mode=755,exec"));
+            "ro".clone_into(&mut self.service.options(target).mount);
+        }
+        for inner in writable.keys().filter(|inner| *inner != path) {
+            let Ok(rest) = inner.strip_prefix(path) else { continue };
+            let target = format!("{target}/{}", rest.display());
+            if outer.is_some_and(|outer| !writable[outer].ends_with(REST)) {
+                self.note(format!("is separate from the volume of {}", loader.shown(inner)));
+            } else if !self.is_hidden(&target) && self.may_share(inner) {
+                let name = self.volume(inner, inner, &target)?;
+                self.note(format!("{target} is the volume {name}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the service can take the volume of a directory that it does not mount itself.
+    fn may_share(&self, dir: &Path) -> bool {
+        let (lrp, own) = (&self.service.manifest.lrp, &self.service.manifest.own);
+        let is_single = own.instances <= Some(1) && lrp.everywhere.is_none() && lrp.selector.is_empty();
+        let may_share = is_single && !self.converter.is_classic;
+        if !may_share {
+            self.note(format!("is separate from the volume of {}", self.converter.loader.shown(dir)));
+        }
+        may_share
+    }
+
+    /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
+    fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> Checked<String> {
+        let (loader, node) = (self.converter.loader, self.item.node);
+        let name = self.writable[dir].clone();
+        let options = self.service.options(target);
+        options.nocopy = true;
+        options.subpath = path.strip_prefix(dir).unwrap_or(path).display().to_string();
+        let mount = Mount {
+            name: name.clone(),
+            path: target.to_owned(),
+            read_only: self.item.read_only,
+            ..Mount::default()
+        };
+        let volume = Volume { source: loader.shown(dir), is_external: false, at: node.at.clone() };
+        add_volume(mount, &volume, node, &mut self.service.manifest.base.lrp, self.project).map(|()| name)
+    }
+
+    /// Whether another item covers a path in the container.
+    fn is_hidden(&self, target: &str) -> bool {
+        self.item.hidden.iter().any(|other| Path::new(target).starts_with(other))
+    }
+
+    /// Adds a local file, or all files below a local directory.
+    fn copy(&mut self, path: &Path, target: &str) -> Checked {
+        if self.is_hidden(target) {
+            return Ok(());
+        }
+        let (loader, node) = (self.converter.loader, self.item.node);
+        let (disk, shown) = (loader.disk, loader.shown(path));
+        let too_large = || {
+            let next =
+                "put the files into the image, or use a named volume and fill it with capstan exec and tar";
+            node.at.error(format!("{shown} does not fit into the 256 KiB of a manifest"), next)
+        };
+        let unreadable = |error: io::Error| match error.kind() {
+            io::ErrorKind::FileTooLarge => too_large(),
+            _ => node.at.error(format!("cannot read {shown}: {error}"), "create it, or correct its path"),
+        };
+        self.bytes_left = self.bytes_left.checked_sub(target.len() + ENTRY_BYTES).ok_or_else(too_large)?;
+        // The project's owner stands for the container's user. Any other owner was chosen for the container.
+        let access = disk.access(path);
+        let owner = access.filter(|(uid, ..)| disk.access(&loader.dir).is_some_and(|(own, ..)| own != *uid));
+        if let Some((uid, gid, _)) = owner {
+            let options = self.service.options(target);
+            (options.uid, options.gid) = (uid.try_into().ok(), gid.try_into().ok());
+        }
+        match disk.entry(path).map_err(unreadable)? {
+            Entry::File { mode } => {
+                let bytes = disk.read(path).map_err(unreadable)?;
+                self.bytes_left = self.bytes_left.checked_sub(bytes.len()).ok_or_else(too_large)?;
+                if mode & 0o044 == 0 {
+                    self.note(format!("{shown} is private, but the role read shows it; use secrets"));
+                }
+                let classic = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
+                let mode = if self.converter.is_classic { classic } else { mode & 0o777 };
+                self.service.manifest.lrp.files.push(file(target, bytes, (mode != 0o644).then_some(mode)));
+            }
+            Entry::Directory => {
+                let children = disk.list(path).map_err(unreadable)?;
+                let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
+                if children.is_empty() || mode.is_some() || owner.is_some() {
+                    let options = self.service.options(target);
+                    options.directory = target != self.item.target;
+                    options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
+                }
+                for child in children {
+                    let name = child.file_name().and_then(|name| name.to_str());
+                    let name =
+                        name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
+                    self.copy(&child, &format!("{target}/{name}"))?;
+                }
+            }
+            Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
+        }
+        Ok(())
+    }
+
+    fn note(&self, text: String) {
+        self.converter.add(self.item.node.at.note(text));
+    }
+}
