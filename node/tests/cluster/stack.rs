@@ -314,10 +314,10 @@ async fn update(user: &User, client: &Client, callers: &Callers, shop: &Shop) {
     callers.may_fail.set(false);
 
     let old = settled(client, None).await;
-    let mut web = client.lrp_versions("shop-web", Some(1)).await.unwrap().versions.remove(0).manifest;
+    let mut web = client.lrp_versions("shop-web", Some(1)).await.unwrap().versions.remove(0).extended();
     web.own.update =
         Some(UpdateRules { healthy_for: Some("0s".into()), at_once: Some(3), ..UpdateRules::default() });
-    client.apply_lrp(&web, None).await.unwrap();
+    client.apply_extended_lrp(&web, None, None).await.unwrap();
     user.done(&["lrp", "restart", "shop-web"]).await;
     let new = settled(client, None).await;
     assert_eq!(

@@ -3,12 +3,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{
-    CallError, Client, Extended,
+    CallError, Client, Extended, LogQuery,
     cluster::{ExecEnd, ExecInput, ExecStart, LrpManifest, OwnMembers},
+    receptor::OutputLine,
 };
 use tokio::time::timeout;
 
-use super::{convert::Project, deployed::DeployedLrp, watch::lines_after};
+use super::{convert::Project, deployed::DeployedLrp};
 use crate::{
     confirm::{self, Consent},
     console::Console,
@@ -77,7 +78,15 @@ pub(super) async fn warn_of_loss(
             .filter(|record| record.cell_id.is_some() && !record.idle)
             .map(|record| record.index)
         {
-            for path in image_volumes(client, deployed, index).await {
+            let paths = image_volumes(client, deployed, index).await;
+            if paths.is_none() {
+                console.note(&format!(
+                    "warning: cannot tell whether {guid}/{index} has data in a VOLUME of its image, \
+                     which is lost when its container ends"
+                ))?;
+                has_warned = true;
+            }
+            for path in paths.unwrap_or_default() {
                 if !matches!(timeout(CHECK_MAX, is_empty(client, guid, index, &path)).await, Ok(Ok(true))) {
                     console.note(&escape::line(&format!(
                         "warning: {guid}/{index} loses the data in the image's VOLUME {path} when its container \
@@ -92,22 +101,27 @@ pub(super) async fn warn_of_loss(
     Ok(has_warned)
 }
 
-/// Before cluster version 5, or without the registry, only the output of the instance has the paths.
-async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> BTreeSet<String> {
+/// Before cluster version 5, or without the registry, only the output of the instance has the paths. `None` if
+/// its beginning is gone.
+async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> Option<BTreeSet<String>> {
     let lrp = &deployed.lrp;
     let mut probe = Extended::from(LrpManifest { lrp: lrp.clone(), own: OwnMembers::default() });
     probe.extras.like_docker = true;
     if let Ok(plan) = client.plan_extended_lrp(&probe, None).await {
-        return plan
-            .after_extras
-            .kept_paths(&lrp.volumes, lrp.container.as_ref())
-            .into_iter()
-            .map(str::to_owned)
-            .collect();
+        let paths = plan.after_extras.kept_paths(&lrp.volumes, lrp.container.as_ref());
+        return Some(paths.into_iter().map(str::to_owned).collect());
     }
-    let lines =
-        lines_after("warning: the image keeps data in ", client, &lrp.process_guid, index, None).await;
-    lines.iter().filter_map(|line| Some(line.split_once(", ")?.0.to_owned())).collect()
+    let mut lines = client.instance_logs(&lrp.process_guid, index, LogQuery::default()).await.ok()?;
+    let mut paths = None;
+    while let Some(line) = timeout(CHECK_MAX, lines.next()).await.ok()?.ok()? {
+        let text = serde_json::from_str::<OutputLine>(&line).ok()?.text;
+        if text == "Successfully created container" {
+            paths.get_or_insert_with(BTreeSet::new);
+        } else if let Some((_, rest)) = text.split_once("warning: the image keeps data in ") {
+            paths.get_or_insert_default().extend(rest.split_once(", ").map(|(path, _)| path.to_owned()));
+        }
+    }
+    paths
 }
 
 async fn is_empty(client: &Client, guid: &str, index: u32, path: &str) -> Result<bool, CallError> {

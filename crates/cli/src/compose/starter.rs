@@ -130,8 +130,11 @@ impl Starter<'_> {
     }
 
     fn holds_up(&self, other: &Start<'_>, dependant: &Start<'_>) -> bool {
-        let least = if other.is_classic { Condition::Healthy } else { Condition::Started };
-        let reached = self.watches.get(other.name).and_then(|watch| watch.reached);
+        let watch = self.watches.get(other.name);
+        let is_early =
+            matches!(dependant.kind, StartKind::Task(_)) && watch.is_some_and(Watch::is_warming_up);
+        let least = if other.is_classic || is_early { Condition::Healthy } else { Condition::Started };
+        let reached = watch.and_then(|watch| watch.reached);
         dependant
             .after
             .iter()

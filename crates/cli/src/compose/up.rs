@@ -72,7 +72,7 @@ pub(super) async fn execute(
     console: &mut Console,
 ) -> Result<ProjectPlan, Failure> {
     let mut plan = plan::make(wishes, selection, client, console).await?;
-    let confirmed = plan.replaced();
+    let confirmed = plan.replaced(wishes);
     classic::confirm_loss(client, &confirmed, consent, console).await?;
     for (name, secret) in &plan.project.secrets {
         if let Some(value) = secret.value.clone() {
@@ -81,7 +81,7 @@ pub(super) async fn execute(
     }
     let secrets = plan::stored_secrets(&plan.project, client).await?;
     plan.decide(&secrets);
-    let mut further = plan.replaced();
+    let mut further = plan.replaced(wishes);
     further.retain(|lrp| confirmed.iter().all(|other| other.marker.service != lrp.marker.service));
     classic::confirm_loss(client, &further, consent, console).await?;
     let ProjectPlan { project, placement, orphans, .. } = &plan;

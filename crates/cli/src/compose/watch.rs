@@ -25,6 +25,8 @@ const CRASHES_FOR_MAX: Duration = Duration::from_secs(60);
 const CRASHES_ALONE_MAX: u32 = 5;
 /// A container with its image counts as started after this time, even if its health check hangs.
 const START_MAX: Duration = Duration::from_secs(10);
+/// A task has only one try, so it waits this long for the health check of a service that need only have started.
+const WARM_UP_MAX: Duration = Duration::from_secs(20);
 const READ_MAX: Duration = Duration::from_secs(3);
 const LINES_MAX: usize = 64;
 
@@ -58,6 +60,10 @@ pub(super) fn activity(records: &[ExplainedRecord]) -> Activity {
 impl Watch {
     pub(super) fn of_version(version: u32) -> Self {
         Self { version, reason: "it is starting".to_owned(), ..Self::default() }
+    }
+
+    pub(super) fn is_warming_up(&self) -> bool {
+        !self.has_ended && self.starts_since.is_some_and(|since| since.elapsed() < WARM_UP_MAX)
     }
 
     pub(super) fn is_over(&self) -> bool {

@@ -105,7 +105,10 @@ pub(crate) async fn check_crashes(client: &Client, instances: &[ActualLrp]) -> R
     let Some(crashed) = crashed else { return Ok(()) };
     let (guid, index) = (&crashed.process_guid, crashed.index);
     let why = if crashed.crash_reason.is_empty() { "without an error" } else { &crashed.crash_reason };
-    let mut message = format!("{guid}/{index} has crashed {} times in a row: {why}", crashed.crash_count);
+    let mut message = match crashed.crash_count {
+        1 => format!("{guid}/{index} has failed: {why}"),
+        count => format!("{guid}/{index} has crashed {count} times in a row: {why}"),
+    };
     last_lines::append(&mut message, client.instance_logs(guid, index, last_lines::query(None))).await;
     Err(Failure::new(Exit::Refused, message, format!("capstan lrp logs {guid} --index {index}")))
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::compose::{
     finding::Checked,
-    load::{Node, Value},
+    load::{Entry, Node, Value},
 };
 
 const SECRETS_DIR: &str = "/run/secrets/";
@@ -49,7 +49,9 @@ impl<'a> Converter<'a> {
             if is_elsewhere && self.is_classic {
                 return Err(needs_version_5(item));
             }
-            let file = if is_elsewhere { key } else { target };
+            // One secret may have several targets.
+            let numbered = format!("target-{}", service.manifest.lrp.secret_files.len());
+            let file = if is_elsewhere { &numbered } else { target };
             if is_elsewhere || options != PathOptions::default() {
                 file.clone_into(&mut options.secret);
                 let dir = if target.starts_with('/') { "" } else { SECRETS_DIR };
@@ -67,7 +69,12 @@ impl<'a> Converter<'a> {
             let declared = self.declared("configs", key, item)?;
             self.only(declared, &["file", "environment", "content", "name"])?;
             let path = format!("/{}", target.unwrap_or(key).trim_start_matches('/'));
-            let mode = item.get("mode").map_or(Ok(0o444), values::mode)?;
+            let local = declared
+                .get("file")
+                .and_then(|file| self.loader.disk.entry(&self.loader.path(file.text().ok()?)).ok());
+            let is_script =
+                !self.is_classic && matches!(local, Some(Entry::File { mode }) if mode & 0o100 != 0);
+            let mode = item.get("mode").map_or(Ok(if is_script { 0o555 } else { 0o444 }), values::mode)?;
             let files = &mut service.manifest.lrp.files;
             files.retain(|file| file.path != path);
             files.push(mounts::file(&path, self.content(declared)?, Some(mode)));
@@ -103,7 +110,11 @@ impl<'a> Converter<'a> {
                 let unset = || {
                     variable.at.error(format!("{name} is not set"), "set it in the environment or in .env")
                 };
-                self.loader.variables.get(name).map(|value| value.clone().into_bytes()).ok_or_else(unset)
+                self.loader
+                    .variables_at(&variable.at)
+                    .get(name)
+                    .map(|value| value.clone().into_bytes())
+                    .ok_or_else(unset)
             }
             [None, None, Some(content)] => Ok(content.string()?.into_bytes()),
             _ => Err(declared.at.error("must have exactly one source", "give either file or environment")),

@@ -251,7 +251,7 @@ impl Converter<'_> {
             if entry.name.is_empty() {
                 return Err(entry.at.error("must be NAME=VALUE or NAME", "quote the item if it has a colon"));
             }
-            let inherited = self.loader.variables.get(&entry.name).cloned();
+            let inherited = self.loader.variables_at(&entry.at).get(&entry.name).cloned();
             match if entry.is_null() { inherited } else { Some(entry.string()?) } {
                 Some(value) => variables.insert(entry.name.clone(), value),
                 None => variables.remove(&entry.name),

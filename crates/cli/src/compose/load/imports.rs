@@ -47,12 +47,9 @@ impl Loader<'_> {
         self.add_defaults(paths_in(item.get("env_file"))?, &dir)?;
         let mut root = self.merged(files, &dir, depth + 1)?;
         let inner = mem::replace(&mut self.variables, outer);
-        self.charge(inner.iter().map(|(name, value)| name.len() + value.len()).sum(), &item.at)?;
-        for entry in root.children_of("services").flat_map(|service| service.children_of("environment")) {
-            if let Some(value) = inner.get(&entry.name).filter(|_| entry.is_null()) {
-                self.charge(value.len(), &item.at)?;
-                entry.value = Value::Text(value.clone());
-            }
+        for path in &paths {
+            self.charge(inner.iter().map(|(name, value)| name.len() + value.len()).sum(), &item.at)?;
+            self.included.insert(self.shown(path), inner.clone());
         }
         root.remove("name");
         Ok(root)

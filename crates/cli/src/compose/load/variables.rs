@@ -16,6 +16,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 /// The interpolation of one value.
 struct Interpolation<'a> {
     loader: &'a Loader<'a>,
+    variables: &'a Variables,
     /// The variables of earlier lines. Those of the project take precedence.
     earlier: &'a Variables,
     at: &'a Origin,
@@ -49,7 +50,7 @@ impl Interpolation<'_> {
         if name.is_empty() || depth > DEPTH_MAX {
             return Err(invalid());
         }
-        let value = self.loader.variables.get(name).or_else(|| self.earlier.get(name));
+        let value = self.variables.get(name).or_else(|| self.earlier.get(name));
         let (operation, value) = match rest.strip_prefix(':') {
             Some(operation) => (operation, value.filter(|value| !value.is_empty())),
             None => (rest, value),
@@ -99,7 +100,12 @@ impl Loader<'_> {
     /// Interpolates all values, but no keys.
     pub(super) fn interpolate(&self, node: &mut Node) {
         if let Value::Text(text) = &mut node.value {
-            let interpolation = Interpolation { loader: self, earlier: &Variables::new(), at: &node.at };
+            let interpolation = Interpolation {
+                loader: self,
+                variables: &self.variables,
+                earlier: &Variables::new(),
+                at: &node.at,
+            };
             *text = self.findings.keep(interpolation.expand(text, 0)).unwrap_or_default();
         }
         node.children_mut().iter_mut().for_each(|child| self.interpolate(child));
@@ -122,10 +128,11 @@ impl Loader<'_> {
             line += rest[..rest.len() - after.len()].matches('\n').count() as u64;
             rest = after;
             let Some((name, template)) = assignment else { continue };
-            let interpolation = Interpolation { loader: self, earlier: into, at: &at };
+            let interpolation =
+                Interpolation { loader: self, variables: self.variables_at(named), earlier: into, at: &at };
             let value = match template {
                 Some(template) => self.findings.keep(interpolation.expand(&template, 0)),
-                None => self.variables.get(name).cloned(),
+                None => self.variables_at(named).get(name).cloned(),
             };
             into.extend(value.map(|value| (name.to_owned(), value)));
         }

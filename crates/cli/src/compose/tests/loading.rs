@@ -220,10 +220,15 @@ fn extends_merges_a_chain_whose_paths_begin_at_their_own_files() {
 #[test]
 fn an_included_project_has_its_own_directory_and_defaults() {
     let file = "include: [db/compose.yaml]\nservices: {web: {image: i, environment: [B], depends_on: [db]}}";
-    let db = "name: other\nservices: {db: {image: i, environment: [A=$A, B], volumes: ['./data:/data']}}";
-    let found =
-        sample(file, &[("db/compose.yaml", db), ("db/.env", "A=inner\nB=inner"), (".env", "A=outer")]);
-    assert_eq!((found.env("db"), found.env("web")), (json!({ "A": "outer", "B": "inner" }), json!({})));
+    let db = "name: other\nservices: {db: {image: i, environment: [A=$A, B], env_file: e, volumes: ['./data:/data']}}";
+    let found = sample(
+        file,
+        &[("db/compose.yaml", db), ("db/e", "C=$B"), ("db/.env", "A=inner\nB=inner"), (".env", "A=outer")],
+    );
+    assert_eq!(
+        (found.env("db"), found.env("web")),
+        (json!({ "A": "outer", "B": "inner", "C": "inner" }), json!({}))
+    );
     assert_eq!(found.manifest("db")["volumes"][0]["name"], "shop-dir-db-data");
 }
 
