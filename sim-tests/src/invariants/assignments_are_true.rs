@@ -57,7 +57,13 @@ impl AssignmentsAreTrue {
             let now = then.refreshed(after, me);
             let difference = then.difference(&now);
             self.newest.insert(me, now);
-            if !difference.is_empty() && !assignment::changed(before, after).contains(&node) {
+            // As a gateway does.
+            let is_member = || {
+                assignment::changed_networks(before, after)
+                    .iter()
+                    .any(|name| then.networks.contains_key(name))
+            };
+            if !difference.is_empty() && !is_member() && !assignment::changed(before, after).contains(&node) {
                 return Err(format!("index {index} changes node {node} unnoticed: {difference:?}"));
             }
         }

@@ -41,6 +41,8 @@ impl Invariant for UpdatesKeepCopies {
                 Event::Lrp(LrpEvent::StopAsked { key, presence, cause: StopCause::Renewed }) => {
                     let group = committed.after.lrps.group(key);
                     let stopped = group.and_then(|group| group.get(*presence));
+                    // The same entry may have its end too. The record is then that of its successor.
+                    let stopped = stopped.filter(|actual| actual.stopping().is_some());
                     stopped.and_then(|actual| is_spared(committed, key, actual))
                 }
                 Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Evacuating, actual }) => {

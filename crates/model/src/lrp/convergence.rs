@@ -170,7 +170,7 @@ fn without_second_run(draft: &mut Draft, key: &ActualKey, take: impl FnOnce(&mut
     {
         draft.change(key, |next| {
             Arc::make_mut(next.bindings.get_or_insert_default()).restarts.get_or_insert_default().has_run =
-                true
+                true;
         });
     }
 }

@@ -115,9 +115,10 @@ pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
     }
 }
 
-/// The cell of a node, if its instances still count. Of a silent cell, only the pinned ones do.
+/// The cell of a node, if its instances still count. Of a silent cell, only those with a pin or a volume do.
 fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
-    lrps.cells.get(&node).filter(|cell| !cell.silent || lrps.pinned_to(node).next().is_some())
+    let bindings = || lrps.bound_to(node).filter_map(|record| record.actual.bindings.as_ref());
+    lrps.cells.get(&node).filter(|cell| !cell.silent || bindings().any(|it| it.outlasts_silence()))
 }
 
 /// Ends a cell, and keeps its instances and tasks for its node's next incarnation.
