@@ -1,17 +1,25 @@
 //! If a try does not count, its node stopped it because of a drain or a shutdown, or has never accepted it.
+//! A try that only starts a child request is accepted when that exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Committed, Invariant, claims::Claims};
+use super::{
+    Committed, Invariant,
+    claims::{Claims, Try},
+};
 use crate::{
     event::Event,
     ids::NodeId,
-    workflow::event::{AfterTry, WorkflowEvent},
+    workflow::{
+        event::{AfterTry, WorkflowEvent},
+        job::is_child,
+    },
 };
 
 #[derive(Default)]
 pub(crate) struct ResumedAfterDrain {
     claims: Claims,
+    delegated: BTreeSet<Try>,
     /// The log index up to which a node was last unavailable; `u64::MAX` while it is.
     unavailable_until: BTreeMap<NodeId, u64>,
 }
@@ -54,14 +62,20 @@ impl ResumedAfterDrain {
     fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
         // Other invariants judge the claims themselves.
         drop(self.claims.record(index, event));
+        if let WorkflowEvent::TryDelegated { request, job, .. } = event {
+            self.delegated
+                .extend(self.claims.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no)));
+        }
         let WorkflowEvent::TryEnded(ended) = event else { return Ok(()) };
         if ended.then != AfterTry::Resumed {
             return Ok(());
         }
-        let name = (ended.request, self.claims.spec(ended.request, ended.job).id, ended.try_no);
+        let spec = self.claims.spec(ended.request, ended.job);
+        let name = (ended.request, spec.id, ended.try_no);
+        let lacks_its_child = is_child(&spec.job_type) && !self.delegated.contains(&name);
         let Some(claim) = self.claims.of(&name) else { return Ok(()) };
         let unavailable_until = self.unavailable_until.get(&claim.owner.node).copied().unwrap_or(0);
-        if claim.is_offered || unavailable_until >= claim.index {
+        if claim.is_offered || lacks_its_child || unavailable_until >= claim.index {
             return Ok(());
         }
         Err(format!("index {index} ends {name:?}, claimed as {claim:?}, without a drain: {:?}", ended.report))
