@@ -148,13 +148,14 @@ impl Names {
         found
     }
 
-    /// The instances that may take a call which `first` refuses: the other copy of its index, and with the address of a
-    /// name all healthy ones. Without a health check, an instance counts as healthy before it listens.
-    pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance) -> Vec<&Instance> {
+    /// The instances that may take a call which `first` refuses: the other copy of its index, and all healthy ones if
+    /// the address is that of a name or `first` is new. Without a health check, it counts as healthy before it listens.
+    pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance, is_new: bool) -> Vec<&Instance> {
         let Some(Meaning { name, host }) = self.given.get(&address) else { return Vec::new() };
         let mut found = self.named(name);
+        let takes_any = (host.is_none() || is_new) && found.contains(&first);
         found.retain(|it| {
-            it.address != first.address && (it.host == first.host || host.is_none() && it.is_serving)
+            it.address != first.address && (it.host == first.host || takes_any && it.is_serving)
         });
         found.sort_by_key(|it| it.host != first.host);
         found

@@ -163,6 +163,7 @@ impl Router {
 
     fn refresh(&self, state: &mut State) {
         state.reload();
+        state.is_dirty |= state.routes.has_news;
         if Instant::now() < state.retry_at || !mem::take(&mut state.is_dirty) {
             return;
         }
@@ -206,7 +207,7 @@ impl Router {
         if let Some((id, tunnel)) = peer.and_then(|id| Some((id, state.tunnels.get(&id)?.last()?))) {
             tunnel.send(packet);
             state.routes.note_sent(flow, kind, id, packet);
-            state.is_dirty |= state.routes.bind(flow, id);
+            state.routes.bind(flow, id);
         } else if Instant::now() < deadline {
             peer.into_iter().for_each(|id| self.dial(state, id));
             if state.waiting_bytes < WAITING_BYTES {
@@ -225,7 +226,7 @@ impl Router {
             if let Some(call) = state.routes.note_received(flow, kind, from) {
                 return self.send(&mut state, &call, Instant::now() + TUNNEL_WAIT);
             }
-            state.is_dirty |= state.routes.bind(flow, from);
+            state.routes.bind(flow, from);
             self.write(packet);
         }
     }

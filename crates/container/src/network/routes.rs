@@ -47,6 +47,10 @@ pub(super) struct Routes {
     pub(super) down: BTreeSet<PeerId>,
     /// The calls that are not known to be answered.
     calls: HashMap<Flow, Call>,
+    /// The linked containers that have accepted a call.
+    listening: BTreeSet<PeerId>,
+    /// Whether [`Self::shortcuts`] may have changed since its last call.
+    pub(super) has_news: bool,
     /// The newer generation first.
     flows: [HashMap<Flow, PeerId>; 2],
     /// The containers that have had flows of each address.
@@ -70,8 +74,8 @@ impl Call {
 
 impl Routes {
     pub(super) fn new(names: Names) -> Self {
-        let (linked, down, calls, flows, users, bypassed) = Default::default();
-        Self { names, linked, down, calls, flows, users, bypassed }
+        let (linked, down, calls, listening, flows, users, bypassed) = Default::default();
+        Self { names, linked, down, calls, listening, has_news: false, flows, users, bypassed }
     }
 
     pub(super) fn instance(&self, id: PeerId) -> Option<&Instance> {
@@ -107,7 +111,7 @@ impl Routes {
     pub(super) fn note_sent(&mut self, flow: Flow, kind: Kind, callee: PeerId, packet: &[u8]) {
         if kind != Kind::Call {
             // The answer may have taken a bridge.
-            return drop(self.calls.remove(&flow));
+            return drop(self.end_call(flow, kind, callee));
         } else if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
             return;
         }
@@ -121,29 +125,47 @@ impl Routes {
 
     /// Notes an incoming packet. If it refuses a call that another instance may take, returns the packet of that call.
     pub(super) fn note_received(&mut self, flow: Flow, kind: Kind, from: PeerId) -> Option<Vec<u8>> {
-        let mut call = self.calls.remove(&flow).filter(|_| kind == Kind::Refusal)?;
+        let mut call = self.end_call(flow, kind, from).filter(|_| kind == Kind::Refusal)?;
         call.refusals = call.refusals.max(call.callees.iter().position(|callee| *callee == from)? + 1);
         call.substitute()?;
         Some(self.calls.entry(flow).or_insert(call).packet.clone())
     }
 
-    fn substitutes(&self, address: Ipv4Addr, first: PeerId) -> impl Iterator<Item = PeerId> {
-        let found =
-            self.instance(first).into_iter().flat_map(move |first| self.names.substitutes(address, first));
-        found.map(|instance| PeerId::of(&instance.door)).filter(|id| !self.down.contains(id))
+    fn end_call(&mut self, flow: Flow, kind: Kind, callee: PeerId) -> Option<Call> {
+        let call = self.calls.remove(&flow)?;
+        self.has_news |= kind != Kind::Refusal && self.listening.insert(callee);
+        Some(call)
     }
 
-    /// Binds a flow to a container. Returns whether that may change [`Self::shortcuts`].
-    pub(super) fn bind(&mut self, flow: Flow, id: PeerId) -> bool {
+    fn substitutes(&self, address: Ipv4Addr, first: PeerId) -> impl Iterator<Item = PeerId> {
+        let is_new = !self.listening.contains(&first);
+        let members = self
+            .instance(first)
+            .into_iter()
+            .flat_map(move |first| self.names.substitutes(address, first, is_new));
+        // The predecessor has left the network, but serves until it gets its signal.
+        let stopping = self.users.get(&address).into_iter().flatten().copied().filter(move |id| {
+            is_new && *id != first && self.linked.contains_key(id) && self.instance(*id).is_none()
+        });
+        members
+            .map(|instance| PeerId::of(&instance.door))
+            .filter(|id| !self.down.contains(id))
+            .chain(stopping)
+    }
+
+    /// Binds a flow to a container.
+    pub(super) fn bind(&mut self, flow: Flow, id: PeerId) {
         if self.flows[0].len() >= GENERATION_FLOWS {
             self.flows[1] = mem::take(&mut self.flows[0]);
         }
         self.flows[0].insert(flow, id);
-        self.users.entry(flow.remote).or_default().insert(id)
+        self.has_news |= self.users.entry(flow.remote).or_default().insert(id);
     }
 
     /// The addresses whose packets all go to one container for which `is_near` holds. They need no launcher.
     pub(super) fn shortcuts(&mut self, is_near: impl Fn(PeerId) -> bool) -> BTreeMap<Ipv4Addr, PeerId> {
+        self.has_news = false;
+        self.listening.retain(|id| self.linked.contains_key(id));
         self.users.retain(|_, users| {
             users.retain(|id| self.linked.contains_key(id));
             !users.is_empty()

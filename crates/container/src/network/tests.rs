@@ -52,6 +52,34 @@ fn reached(routes: &Routes, remote: Ipv4Addr) -> Vec<u8> {
     BTreeSet::from_iter(ids.map(|id| id.0[0])).into_iter().collect()
 }
 
+/// The instance that accepts a call, if only these listen.
+fn call(routes: &mut Routes, flow: Flow, listening: &[u8]) -> Option<u8> {
+    loop {
+        let callee = routes.choose(flow, Kind::Call)?;
+        routes.note_sent(flow, Kind::Call, callee, &[]);
+        routes.bind(flow, callee);
+        let accepted = Some(callee.0[0]).filter(|number| listening.contains(number));
+        if routes.note_received(flow, accepted.map_or(Kind::Refusal, |_| Kind::Other), callee).is_none() {
+            return accepted;
+        }
+    }
+}
+
+#[test]
+fn others_take_the_calls_of_a_moved_instance_until_it_has_accepted_one() {
+    let (mut routes, cached) = (routes_of("proxy"), address(1));
+    routes.linked.extend([1, 2, 3].map(|number| (id(number), address(number))));
+    load(&mut routes, &[(1, 1, true)], true);
+    assert_eq!(routes.names.resolve("web"), [cached]);
+    assert_eq!(call(&mut routes, flow(cached, 1), &[1]), Some(1));
+    load(&mut routes, &[(3, 1, true)], true);
+    assert_eq!(call(&mut routes, flow(cached, 2), &[1]), Some(1));
+    load(&mut routes, &[(2, 2, true), (3, 1, true)], true);
+    assert_eq!(call(&mut routes, flow(cached, 3), &[1, 2]), Some(2));
+    assert_eq!(call(&mut routes, flow(cached, 4), &[1, 2, 3]), Some(3));
+    assert_eq!(call(&mut routes, flow(cached, 5), &[1, 2]), None);
+}
+
 #[test]
 fn a_cached_address_follows_its_index_and_open_connections_stay() {
     let (mut routes, cached) = (routes_of("proxy"), address(1));
@@ -59,14 +87,14 @@ fn a_cached_address_follows_its_index_and_open_connections_stay() {
     assert_eq!(BTreeSet::from_iter(routes.names.resolve("web")), [cached, address(2)].into());
     assert_eq!([reached(&routes, cached), reached(&routes, address(3))], [[1], [3]]);
     routes.linked.extend([(id(1), cached), (id(3), address(3))]);
-    routes.bind(flow(cached, 1), id(1));
+    assert_eq!(call(&mut routes, flow(cached, 1), &[1]), Some(1));
     assert!(routes.shortcuts(|_| true).is_empty(), "the index has two copies");
     load(&mut routes, &[(1, 1, true), (2, 2, true)], true);
     assert_eq!(routes.shortcuts(|_| true), [(cached, id(1))].into());
 
     load(&mut routes, &[(2, 2, true), (3, 1, true)], true);
     assert_eq!((reached(&routes, cached), routes.shortcuts(|_| true).len()), (vec![3], 0));
-    routes.bind(flow(cached, 3), id(3));
+    assert_eq!(call(&mut routes, flow(cached, 3), &[3]), Some(3));
     let open = [1, 2, 3].map(|port| routes.choose(flow(cached, port), Kind::Data).unwrap());
     assert_eq!(open, [id(1), id(1), id(3)]);
 
