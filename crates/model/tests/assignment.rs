@@ -104,7 +104,8 @@ impl World {
                 Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
             let entry = Entry::V2 { time: steps.now(), act: Act::Raise(Box::new(raise)) };
             let index = steps.state().index() + 1;
-            capstan_model::apply::apply(&mut steps.replica.state, index, &entry);
+            let applied = capstan_model::apply::apply(&mut steps.replica.state, index, &entry);
+            steps.replica.write(&applied.rows);
         }
         steps.push(&[("pipeline.yaml".to_owned(), PIPELINE.to_owned())].into()).unwrap();
         let (id, hash) = (InvitationId([1; 8]), SecretHash([7; 32]));
@@ -562,6 +563,7 @@ fn stored_bytes_of_addresses_are_as_shipped() {
     world.steps.raise(versions::V5);
     world.apply_lrp(0, 3, 1_000, true).unwrap();
     world.place();
+    world.steps.is_unchecked = false;
     world.steps.commands.clear();
     world.report(0, world.reports(0).remove(0)).unwrap();
     let record = world.state().lrps.on_cell(world.workers[0]).next().unwrap();

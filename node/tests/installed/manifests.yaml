@@ -145,12 +145,13 @@ group_add: ["4321"]
 stop: {after: 0s, within: 1s}
 #$ apply
 #$ inside 'test -z "${PORT:-}" && test -c /dev/own && id -G | grep 4321 && grep 777 /proc/sys/net/core/somaxconn'
-#$ inside 'grep "processes *50 " /proc/self/limits'
+#$ inside 'grep "processes *50 " /proc/1/limits'
 #$ inside 'grep "^50000 " /sys/fs/cgroup/cpu.max' || logs 'cannot limit CPU'
 #$ inside 'touch /dev/shm/crash' || true
 #$ await prints '^2$' inside 'grep -c start /kept/starts'
 #$ inside 'touch /dev/shm/crash' || true
 #$ await prints 'does not restart' capstan lrp explain "$ID"
+#$ capstan lrp restart "$ID"
 
 --- # paths, needs an image
 cell: $CELL

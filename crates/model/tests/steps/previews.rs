@@ -11,7 +11,7 @@ args: {live: false}
 steps:
   a: {run: x, if: args.live}
   b: {run: x, if: not args.live}
-  c: {approve: go, if: steps.b.stdout == 'x'}
+  c: {approve: go, if: steps.b.stdout | default('') == 'x'}
   d: {if: args.live, steps: {e: x}}
 ";
     let mut world = World::new();
