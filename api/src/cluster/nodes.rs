@@ -14,7 +14,7 @@ use crate::{
     },
     ops::{
         nodes::{resolve, views},
-        volumes::pinned_to,
+        volumes::{left_by_drain, pinned_to},
     },
 };
 
@@ -30,11 +30,16 @@ pub(crate) async fn drain(
     draining: bool,
 ) -> Result<Response, ApiError> {
     let node = resolve(api, id).await?;
+    let left_volumes =
+        if draining { left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
     let command = if draining { Command::DrainNode { node } } else { Command::UndrainNode { node } };
     let Committed { reply, index } = api.parts.cluster.propose(command, auth::options(head, b"")?).await?;
     reply?;
     let pinned = if draining { pinned_to(api.parts.cluster.view().state(), node) } else { Vec::new() };
-    Ok(at_index(response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining, pinned }), index))
+    Ok(at_index(
+        response::json(StatusCode::ACCEPTED, &NodeDrain { id: node.0, draining, pinned, left_volumes }),
+        index,
+    ))
 }
 
 /// Asks the leader to hand leadership to a node. The node leads after the response.

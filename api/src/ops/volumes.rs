@@ -37,6 +37,18 @@ pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
     guids
 }
 
+/// The volumes of the instances that a drain moves.
+pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
+    let pinned = pinned_to(state, node);
+    let moves = |name: &&VolumeName| {
+        volumes::instance::owner(name.as_str()).is_some_and(|key| {
+            state.lrps.is_desired(&key) && !pinned.iter().any(|guid| guid == key.guid.as_str())
+        })
+    };
+    let attached = state.volumes.on_node(node).filter(|(_, volume)| volume.is_attached);
+    attached.map(|(name, _)| name).filter(moves).map(ToString::to_string).collect()
+}
+
 /// The volumes of removed nodes, by name.
 pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume)> {
     state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node))

@@ -36,8 +36,9 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (client, id) = (options.client()?, &evacuate.id);
     let node = client.cell(id).await.map_err(about_cell)?.status.node;
-    let pinned = client.drain_node(node, true).await?.pinned;
-    note_pinned(&pinned, console)?;
+    let drain = client.drain_node(node, true).await?;
+    note_pinned(&drain, console)?;
+    let pinned = drain.pinned;
     if evacuate.wait {
         wait_until_empty(&client, node, evacuate, console).await?;
     }

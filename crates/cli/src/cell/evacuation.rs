@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{
     Client,
-    cluster::{CellDetail, HostedInstance},
+    cluster::{CellDetail, HostedInstance, NodeDrain},
 };
 
 use super::about_cell;
@@ -82,8 +82,13 @@ impl Evacuation {
 }
 
 /// Names the LRPs that a drain does not move.
-pub(crate) fn note_pinned(guids: &[String], console: &mut Console) -> Result<(), Failure> {
-    for guid in guids {
+pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<(), Failure> {
+    for volume in &drain.left_volumes {
+        let line =
+            format!("warning: the volume {volume} stays here, so its instance starts empty on another cell");
+        console.note(&escape::line(&line))?;
+    }
+    for guid in &drain.pinned {
         let line = format!("{guid} stays, because it is pinned to the cell; it stops if the machine does");
         console.note(&escape::line(&line))?;
     }

@@ -47,7 +47,7 @@ pub(super) async fn drain(
     let client = options.client()?;
     let node = resolve(&client, &drain.node).await?;
     let answer = client.drain_node(node, true).await.map_err(about_node)?;
-    note_pinned(&answer.pinned, console)?;
+    note_pinned(&answer, console)?;
     if drain.wait {
         wait_until_empty(&client, node, drain.wait_max, console).await?;
     }

@@ -118,6 +118,9 @@ pub struct NodeDrain {
     /// absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pinned: Vec<String>,
+    /// The volumes that instances leave behind when they move; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_volumes: Vec<String>,
 }
 
 /// The checksum of the state at one index. It is the same on every node that has applied the index.
