@@ -189,7 +189,7 @@ async fn the_commands_of_docker_work_on_single_services() {
     shop.ends("up", 0, &["2 healthy"]).await;
     let first = shop.instances().await;
     shop.ends("stop many", 0, &["stopped"]).await;
-    shop.ends("exec many true", 1, &["many is not running"]).await;
+    shop.ends("exec many true", 125, &["many is not running"]).await;
     shop.ends("plan", 0, &["it would start again"]).await;
     shop.ends("start many", 0, &["2 healthy"]).await;
     shop.ends("restart two", 0, &[]).await;
@@ -229,5 +229,69 @@ async fn up_leaves_a_service_of_the_previous_release_until_it_is_recreated() {
     assert_eq!(shop.instances().await, first);
     shop.ends("up --force-recreate", 0, &[]).await;
     assert_eq!(shop.client.desired_lrp("shop-db").await.unwrap().extras.max_restarts, Some(0));
+    cluster.end().await;
+}
+
+const FRAGILE: &str = r#"name: shop
+x-box: &box {image: "$IMAGE", init: true, deploy: {update_config: {monitor: 1s}}}
+services:
+  db:
+    <<: *box
+    command: [sh, -c, "until test -e /dev/shm/end; do sleep 0.2; done"]
+    volumes: [/d, ./rows:/rows]
+  migrate: {image: "$IMAGE", command: [sh, -c, "exit $CODE"]}
+  web:
+    <<: *box
+    command: sleep 1000
+    depends_on: {db: {restart: true}, migrate: {condition: service_completed_successfully}}
+  cache: {image: "$REDIS", volumes: ["data:$DATA"], profiles: [cache], deploy: {update_config: {monitor: 1s}}}
+volumes: {data: }
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_command_hides_a_failure_or_takes_data_unasked() {
+    if !allow_containers() {
+        return;
+    }
+    let registry = Registry::start();
+    let mut cluster = Cluster::start_newest(Plan { cell: ", images = true", ..Plan::default() }).await;
+    let dir = cluster.directory.path().join("project");
+    fs::create_dir_all(&dir).unwrap();
+    fs::write(dir.join("compose.yaml"), FRAGILE).unwrap();
+    fs::write(dir.join("other.yaml"), "services: {a: {image: $IMAGE, volumes: ['d:/d']}}\nvolumes: {d: }")
+        .unwrap();
+    let (user, client) = (User::of(&cluster.addresses(&[1])), cluster.node(1).client());
+    let variables = [
+        ("IMAGE", registry.image("busybox")),
+        ("REDIS", registry.image("redis")),
+        ("CODE", "3".into()),
+        ("DATA", "/other".into()),
+    ];
+    let mut shop = Project { dir, user, client, variables: variables.into() };
+
+    for _ in 0..2 {
+        shop.ends("run web true", 125, &["migrate has failed"]).await;
+    }
+    shop.variables.insert("CODE", "0".into());
+    shop.ends("up web cache", 0, &[]).await;
+    let other = format!("-f {}/other.yaml -p shop-db up", shop.dir.display());
+    shop.ends(&other, 1, &["would share the volume shop-db-d with the project shop"]).await;
+    shop.variables.insert("DATA", "/data".into());
+    shop.ends("up cache", 2, &["no longer see its data in the image's VOLUME /data", "add --yes"]).await;
+    shop.ends("run db touch /d/bad", 0, &[]).await;
+    shop.ends("exec db test ! -e /d/bad", 0, &[]).await;
+
+    let first = shop.instances().await;
+    shop.ends("restart db", 0, &[]).await;
+    assert_ne!(shop.instances().await["shop-web"], first["shop-web"]);
+    shop.ends("stop web", 0, &[]).await;
+    shop.variables.insert("CODE", "3".into());
+    shop.ends("up", 1, &["migrate has failed"]).await;
+    shop.ends("start", 1, &["web needs migrate"]).await;
+
+    shop.run("exec db touch /dev/shm/end").await;
+    until("the exit", async || shop.run("ps db").await.out.contains("exited 0").then_some(())).await;
+    shop.ends("plan", 0, &["it would restart after its exit"]).await;
+    shop.ends("down --volumes --yes", 0, &["kept volumes: shop-data, shop-dir-rows"]).await;
     cluster.end().await;
 }

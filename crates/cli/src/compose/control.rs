@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use capstan_client::receptor::Task;
+
 use super::{
     classic,
     convert::Condition,
-    deployed,
+    deployed::{self, DeployedLrp},
     load::Selection,
     planner::{read_tag, without_digest},
     ps,
@@ -84,18 +86,30 @@ pub(super) async fn start(
     let named = deployed::named(&client, project, &targets.services).await?;
     if named.is_empty() {
         return Err(Failure::new(Exit::Refused, format!("{project} has no services"), "capstan compose up"));
-    } else if restarts {
-        classic::confirm_loss(&client, &named, targets.consent, console).await?;
     }
     let mut wanted: Vec<String> = named.into_iter().map(|lrp| lrp.marker.service).collect();
     let (mut all, mut lrps) = (deployed::lrps(&client, project).await?, Vec::new());
     while !all.is_empty() {
-        for lrp in deployed::next_to_stop(&mut all) {
-            if wanted.contains(&lrp.marker.service) {
-                wanted.extend(lrp.marker.depends_on.iter().filter(|_| !restarts).cloned());
-                lrps.push(lrp);
+        lrps.extend(deployed::next_to_stop(&mut all));
+    }
+    if restarts {
+        for DeployedLrp { marker, .. } in lrps.iter().rev() {
+            if marker.follows.iter().any(|name| wanted.contains(name)) {
+                wanted.push(marker.service.clone());
             }
         }
+    } else {
+        for DeployedLrp { marker, .. } in &lrps {
+            if wanted.contains(&marker.service) {
+                wanted.extend(marker.depends_on.iter().cloned());
+            }
+        }
+    }
+    lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
+    if restarts {
+        classic::confirm_loss(&client, &lrps, targets.consent, console).await?;
+    } else {
+        check_tasks(&lrps, &deployed::tasks(&client, project).await?)?;
     }
     let starts = lrps.iter().rev().map(|lrp| {
         let condition =
@@ -111,6 +125,19 @@ pub(super) async fn start(
     let starts: Vec<_> = starts.collect();
     starter::run(&client, &starts, targets.patience.limit(), console).await?;
     ps::run(project, options, console).await
+}
+
+/// `start` reads no file, so it cannot run a task that is due.
+fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Failure> {
+    for DeployedLrp { marker, .. } in lrps.iter().filter(|lrp| lrp.marker.stopped.is_some()) {
+        for (name, done) in &marker.tasks {
+            if done.sha256.is_empty() || tasks.iter().any(|(service, task)| service == name && task.failed) {
+                let text = format!("{} needs {name}, which has not succeeded", marker.service);
+                return Err(Failure::new(Exit::Refused, text, "capstan compose up"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Records the present digests in the markers. The cells download the layers when `up` needs them.

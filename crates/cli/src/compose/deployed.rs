@@ -25,6 +25,9 @@ pub(super) struct Marker {
     /// Those of `depends_on` that must be healthy before it starts.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) healthy: BTreeSet<String>,
+    /// Those of `depends_on` whose restart restarts it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) follows: BTreeSet<String>,
     /// The number of its instances before `stop`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stopped: Option<i64>,
@@ -61,21 +64,26 @@ pub(super) struct ExistingData {
     pub(super) volumes: BTreeSet<String>,
     /// The files that LRPs copy into their volumes, by guid and path.
     pub(super) copied: BTreeSet<(String, String)>,
+    /// Each mounted volume with the projects that mount it, and whose names begin its own.
+    pub(super) owners: BTreeSet<(String, String)>,
 }
 
 impl ExistingData {
-    pub(super) async fn read(client: &Client, project: Option<&str>) -> Result<Self, Failure> {
-        let mut copied = BTreeSet::new();
-        for DesiredLrp { manifest: lrp, extras, .. } in client.desired_lrps(project).await? {
+    pub(super) async fn read(client: &Client) -> Result<Self, Failure> {
+        let mut found = Self::default();
+        for DesiredLrp { manifest: lrp, extras, .. } in client.desired_lrps(None).await? {
             let is_copied = |path: &String| {
                 let mut volumes = lrp.volumes.iter().filter(|it| !it.name.is_empty());
                 volumes.any(|it| path.starts_with(&format!("{}/", it.path)))
                     && extras.paths.get(path).is_none_or(|options| options.mount.is_empty())
             };
             let paths = lrp.files.into_iter().map(|file| file.path).filter(is_copied);
-            copied.extend(paths.map(|path| (lrp.process_guid.clone(), path)));
+            found.copied.extend(paths.map(|path| (lrp.process_guid.clone(), path)));
+            let own =
+                lrp.volumes.into_iter().filter(|mount| mount.name.starts_with(&format!("{}-", lrp.domain)));
+            found.owners.extend(own.map(|mount| (mount.name, lrp.domain.clone())));
         }
-        Ok(Self { volumes: client.volumes().await?.into_iter().map(|volume| volume.name).collect(), copied })
+        Ok(Self { volumes: client.volumes().await?.into_iter().map(|volume| volume.name).collect(), ..found })
     }
 }
 
@@ -119,13 +127,17 @@ pub(super) async fn named(
     let mut all = lrps(client, project).await?;
     all.retain(|lrp| names.contains(&lrp.marker.service) || (names.is_empty() && !lrp.marker.one_off));
     match names.iter().find(|name| all.iter().all(|lrp| lrp.marker.service != **name)) {
-        Some(name) => Err(Failure::new(
-            Exit::Refused,
-            format!("{project} runs no service {name}"),
-            format!("capstan compose -p {project} ps"),
-        )),
+        Some(name) => Err(no_service(project, name)),
         None => Ok(all),
     }
+}
+
+pub(super) fn no_service(project: &str, name: &str) -> Failure {
+    Failure::new(
+        Exit::Refused,
+        format!("{project} runs no service {name}"),
+        format!("capstan compose -p {project} ps"),
+    )
 }
 
 /// Takes the LRPs that none of the others depends on.

@@ -7,7 +7,7 @@ use capstan_model::volumes::instance;
 use serde_json::json;
 
 use super::{
-    convert::secret_prefix,
+    convert::{VolumeKind, secret_prefix},
     deployed::{self, DeployedLrp},
     load::Selection,
 };
@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Down {
-    /// Also delete the volumes of the file with all their data, except external ones
+    /// Also delete the volumes of the file with all their data, except external ones and local directories
     #[arg(short, long)]
     volumes: bool,
     /// Accepted as in Docker; down always removes all services
@@ -106,7 +106,7 @@ async fn confirmed_volumes(
         |guid: &str| own.contains(guid) || project.services.iter().any(|service| service.guid() == guid);
     let mut volumes = client.volumes().await?;
     volumes.retain(|volume| match project.volumes.get(&volume.name) {
-        Some(declared) => !declared.is_external,
+        Some(declared) => !matches!(declared.kind, VolumeKind::External | VolumeKind::Directory),
         None => instance::owner(&volume.name).is_some_and(|owner| is_own(owner.guid.as_str())),
     });
     for volume in &volumes {

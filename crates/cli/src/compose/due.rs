@@ -33,6 +33,8 @@ pub(super) enum Demand {
     Included,
     Named,
     Recreated,
+    /// `run` needs only its dependencies.
+    Prepared,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -79,7 +81,7 @@ pub(super) fn decide(
         // A task without `depends_on` may use any database.
         let mut is_fresh =
             renewed.is_some() || (service.is_task && dependencies.is_empty() && has_new_volumes);
-        if let Some(own) = facts.get(name) {
+        if let Some(own) = facts.get(name).filter(|own| own.demand != Demand::Prepared) {
             is_fresh |= own.has_new_volume;
             let has_exited = own.activity == Activity::Exited;
             let acts = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
@@ -93,8 +95,10 @@ pub(super) fn decide(
                     ServiceAction::Restart("for the new value of a secret".to_owned())
                 }
                 Some(cause) => ServiceAction::Restart(format!("after {}", cause.service)),
-                None if own.demand == Demand::Recreated || (has_exited && is_due) => {
-                    ServiceAction::Restart("on request".to_owned())
+                None if own.demand == Demand::Recreated => ServiceAction::Restart("on request".to_owned()),
+                // 0.3.0 did not repeat it, and an upgrade restarts nothing.
+                None if has_exited && (is_due || !service.manifest.extras.is_empty()) => {
+                    ServiceAction::Restart("after its exit".to_owned())
                 }
                 None => ServiceAction::Keep,
             };
@@ -126,6 +130,10 @@ fn mark(
         }
         let mut own_part = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
         if service.is_task {
+            // Nothing records which tasks have run for another task.
+            if facts.get(&name).is_some_and(|own| own.demand != Demand::Included) {
+                due.extend(marker.tasks.keys().cloned());
+            }
             service.manifest.lrp.annotation = marker.annotation();
             set_revisions(service, secrets);
             let sha256 = format!("{:x}", Sha256::digest(json!(service.task()).to_string()));
@@ -146,6 +154,8 @@ fn mark(
             }
             let healthy = service.dependencies.iter().filter(|on| on.condition == Condition::Healthy);
             marker.healthy = healthy.map(|on| on.service.clone()).collect();
+            let followed = service.dependencies.iter().filter(|on| on.restarts);
+            marker.follows = followed.map(|on| on.service.clone()).collect();
             marker.one_network = own.marker.one_network;
         }
         passed_on.insert(name, own_part);

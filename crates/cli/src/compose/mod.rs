@@ -65,11 +65,7 @@ enum ComposeCommand {
     #[command(after_help = crate::EXIT_CODES)]
     Down(down::Down),
     /// List the services with their states and addresses
-    Ps {
-        /// Accepted as in Docker; the list always has stopped services
-        #[arg(short = 'a', long = "all")]
-        _all: bool,
-    },
+    Ps(ps::Ps),
     /// Run a command in a new container of a service
     #[command(after_help = crate::exec::EXIT_CODES)]
     Run(one_off::RunOnce),
@@ -108,9 +104,13 @@ pub(crate) async fn run(
         ComposeCommand::Up(args) => up::run(args, selection, options, console).await,
         ComposeCommand::Plan(wishes) => plan::run(wishes, selection, options, console).await,
         ComposeCommand::Down(args) => down::run(args, selection, options, console).await,
-        ComposeCommand::Run(args) => Box::pin(one_off::run(args, selection, options, console)).await,
+        ComposeCommand::Run(args) => {
+            Box::pin(one_off::run(args, selection, options, console)).await.map_err(crate::exec::not_started)
+        }
         ComposeCommand::Exec(args) => {
-            one_off::exec(args, &project_name(selection, console)?, options, console).await
+            one_off::exec(args, &project_name(selection, console)?, options, console)
+                .await
+                .map_err(crate::exec::not_started)
         }
         ComposeCommand::Restart(args) | ComposeCommand::Start(args) => {
             let restarts = matches!(compose.command, ComposeCommand::Restart(_));
@@ -121,7 +121,9 @@ pub(crate) async fn run(
         }
         ComposeCommand::Pull(args) => control::pull(args, selection, options, console).await,
         ComposeCommand::Config(args) => config::run(args, selection, options.output, console),
-        ComposeCommand::Ps { .. } => ps::run(&project_name(selection, console)?, options, console).await,
+        ComposeCommand::Ps(args) => {
+            ps::list(args, &project_name(selection, console)?, options, console).await
+        }
         ComposeCommand::Logs(args) => {
             logs::run(args, &project_name(selection, console)?, options, console).await
         }
@@ -147,7 +149,7 @@ async fn with_existing_data(
     selection: &Selection,
     client: &capstan_client::Client,
 ) -> Result<Selection, Failure> {
-    let existing = deployed::ExistingData::read(client, selection.project_name.as_deref()).await?;
+    let existing = deployed::ExistingData::read(client).await?;
     Ok(Selection { existing, ..selection.clone() })
 }
 

@@ -8,15 +8,18 @@ use capstan_client::{
     cluster::{Health, OwnMembers, StopRules},
     receptor::EnvironmentVariable,
 };
+use capstan_model::volumes::instance;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
-    convert::{Service, split_words},
+    convert::{Service, VolumeKind, split_words},
     deployed::{self, Marker},
     down,
+    due::Activity,
     load::Selection,
     plan::Wishes,
     up::{self, Patience},
+    watch::activity,
 };
 use crate::{
     confirm::Consent,
@@ -131,7 +134,8 @@ pub(super) async fn exec(
     invocation.command().first().ok_or_else(no_command)?;
     let deployed =
         deployed::named(&options.client()?, project, slice::from_ref(&invocation.words[0])).await?.remove(0);
-    if deployed.lrp.instances == 0 {
+    let records = options.client()?.explain_lrp(&deployed.lrp.process_guid).await?.records;
+    if activity(&records) != Activity::Runs {
         let text = format!("{} is not running", deployed.marker.service);
         return Err(Failure::new(Exit::Refused, text, format!("capstan compose -p {project} start")));
     }
@@ -161,18 +165,43 @@ pub(super) async fn run(
     };
     let plan = up::execute(&wishes, wait_max, args.consent, selection, &client, console).await?;
     let mut service = args.one_off(plan.project.service(name)?.clone());
+    // As in Docker, these belong to the containers of the service.
+    let is_anonymous =
+        |name: &str| plan.project.volumes.get(name).is_some_and(|it| it.kind == VolumeKind::Anonymous);
+    let own = Vec::from_iter(service.manifest.lrp.volumes.extract_if(.., |mount| is_anonymous(&mount.name)));
+    let own = Vec::from_iter(own.into_iter().map(|mount| mount.path));
+    service.manifest.extras.paths.retain(|path, _| !own.contains(path));
     let guid = &service.guid().to_owned();
     if args.detach {
         client.create_extended_task(&service.task()).await?;
         return Ok(console.line(guid)?);
     }
     let command = take_command(&mut service, &client).await?;
+    service.manifest.extras.image_volumes = service.manifest.extras.like_docker.then_some(own);
     let ended = match start(&service, wait_max, &client, console).await {
         Ok(()) => crate::exec::run(args.invocation.exec(guid, None, command), options, console).await,
         failed => failed,
     };
-    let removed = down::unless_gone(client.remove_lrp(guid).await);
-    ended.and(removed.map_err(|error| Failure::from(error).suggesting(format!("capstan lrp rm {guid}"))))
+    let removed = remove(guid, wait_max, &client, console).await;
+    ended.and(removed.map_err(|failure| failure.suggesting(format!("capstan lrp rm {guid}"))))
+}
+
+async fn remove(
+    guid: &str,
+    wait_max: Duration,
+    client: &Client,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    down::unless_gone(client.remove_lrp(guid).await)?;
+    for volume in client.volumes().await? {
+        if instance::owner(&volume.name).is_some_and(|owner| owner.guid.as_str() == guid) {
+            wait::until(Goal::Gone, client, guid, Wait { no_wait: false, wait_max }, console).await?;
+            if let Err(error) = down::unless_gone(client.remove_volume(&volume.name).await) {
+                console.note(&format!("warning: the volume {} stays: {error}", volume.name))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 impl RunOnce {
@@ -216,7 +245,6 @@ async fn take_command(service: &mut Service, client: &Client) -> Result<Vec<Stri
     let manifest = &mut service.manifest;
     let image = client.plan_extended_lrp(manifest, None).await?.image;
     let init = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
-    manifest.extras.image_volumes = manifest.extras.like_docker.then(Vec::new);
     manifest.own.health = Some(Health { command: init("-V"), ..Health::default() });
     manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), within: Some("1s".to_owned()) });
     let container = manifest.lrp.container.get_or_insert_default();

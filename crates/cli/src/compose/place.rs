@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 use capstan_client::cluster::{CellState, CellStatus, ExplainedRecord, VolumeEntry, VolumeState};
 
 use super::{
-    convert::{Pin, Project, Service},
+    convert::{Pin, Project, Service, VolumeKind},
     deployed::DeployedLrp,
     finding::{Findings, Origin},
 };
@@ -143,7 +143,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
     for (name, volume) in &project.volumes {
         let existing = survey.volumes.iter().find(|existing| existing.name == *name);
         let (text, next) = match existing.map(|existing| (existing.state, &existing.cell)) {
-            None if volume.is_external => (
+            None if volume.kind == VolumeKind::External => (
                 "is external, but does not exist".to_owned(),
                 format!("capstan volume create {name} --cell CELL"),
             ),

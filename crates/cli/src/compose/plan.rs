@@ -25,7 +25,7 @@ use crate::{
     failure::{Exit, Failure},
     lrp::apply::show_plan,
     options::{CallOptions, Output},
-    text::escape,
+    text::{escape, quoted},
 };
 
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -75,6 +75,7 @@ impl Wishes {
     fn demand(&self, name: &String) -> Demand {
         match self.services.contains(name) {
             is_named if self.force_recreate && (is_named || self.services.is_empty()) => Demand::Recreated,
+            true if self.only_prepares => Demand::Prepared,
             true => Demand::Named,
             false => Demand::Included,
         }
@@ -133,6 +134,30 @@ impl ProjectPlan {
         let replaced = replaced.filter_map(|(service, _)| self.survey.lrp(service.guid()));
         replaced.chain(self.orphans.iter().filter(|_| wishes.remove_orphans)).cloned().collect()
     }
+
+    /// Warns of each `VOLUME` whose data a new manifest leaves behind. Returns whether there is one.
+    pub(super) fn warn_of_left_data(&self, console: &mut Console) -> Result<bool, Failure> {
+        let mut has_warned = false;
+        for (service, _) in self.actions().filter(|(service, _)| !service.is_task) {
+            let Some(LrpPlan { before: Some(before), before_extras, .. }) = self.effects.get(&service.name)
+            else {
+                continue;
+            };
+            let (old, new, guid) = (&before.lrp, &service.manifest.lrp, service.guid());
+            let kept = service.manifest.extras.kept_paths(&new.volumes, new.container.as_ref());
+            for path in before_extras.kept_paths(&old.volumes, old.container.as_ref()) {
+                if !kept.contains(&path) {
+                    console.note(&escape::line(&format!(
+                        "warning: {guid} would no longer see its data in the image's VOLUME {path}; \
+                         to save it: capstan exec {guid} -- tar -c {} > {guid}.tar",
+                        quoted(path)
+                    )))?;
+                    has_warned = true;
+                }
+            }
+        }
+        Ok(has_warned)
+    }
 }
 
 pub(super) async fn run(
@@ -144,6 +169,7 @@ pub(super) async fn run(
     let client = options.client()?;
     let plan = make(wishes, selection, &client, console).await?;
     classic::warn_of_loss(&client, &plan.replaced(wishes), console).await?;
+    plan.warn_of_left_data(console)?;
     let ProjectPlan { project, placement, effects, orphans, .. } = &plan;
     let secrets: Vec<_> =
         project.secrets.iter().filter_map(|(name, secret)| secret.value.as_ref().and(Some(name))).collect();
@@ -296,7 +322,7 @@ async fn examine(
     for service in services {
         let (name, deployed) = (service.name.clone(), survey.lrp(service.guid()));
         let demand = wishes.demand(&name);
-        let is_prepared = wishes.only_prepares && demand == Demand::Named;
+        let is_prepared = demand == Demand::Prepared;
         let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
         let classic = classic
             .service(&name)
@@ -314,10 +340,7 @@ async fn examine(
         };
         let changes = effect.replaces != Some(effect.version);
         effects.insert(name.clone(), effect);
-        if is_prepared {
-            continue;
-        }
-        if changes && !service.is_task {
+        if changes && !service.is_task && !is_prepared {
             note_image_volumes(service, findings);
         }
         let marker = deployed.map(|lrp| lrp.marker.clone()).unwrap_or_default();

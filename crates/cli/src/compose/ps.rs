@@ -32,7 +32,29 @@ struct ServiceStatus {
     ports: Vec<String>,
 }
 
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct Ps {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Print only the names of their LRPs and tasks
+    #[arg(short, long)]
+    quiet: bool,
+    /// Accepted as in Docker; the list always has stopped services
+    #[arg(short = 'a', long = "all")]
+    _all: bool,
+}
+
 pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
+    list(&Ps::default(), project, options, console).await
+}
+
+pub(super) async fn list(
+    ps: &Ps,
+    project: &str,
+    options: &CallOptions,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let client = options.client()?;
     let actual = client.actual_lrps(Some(project)).await?;
     let mut services = Vec::new();
@@ -41,8 +63,14 @@ pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Cons
     }
     services.extend(deployed::tasks(&client, project).await?.into_iter().map(of_task));
     services.sort_by(|one, other| one.service.cmp(&other.service));
+    if let Some(name) = ps.services.iter().find(|name| services.iter().all(|it| it.service != **name)) {
+        return Err(deployed::no_service(project, name));
+    }
+    services.retain(|it| ps.services.is_empty() || ps.services.contains(&it.service));
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
+    } else if ps.quiet {
+        return Ok(services.iter().try_for_each(|it| console.line(&it.guid))?);
     }
     if services.is_empty() {
         return Ok(console.note(&format!("{project} has no services"))?);
@@ -85,6 +113,9 @@ async fn of_lrp(
         }
         _ if !records.is_empty() && records.iter().all(super::watch::has_given_up) => {
             (format!("failed: {}", records[0].crash_reason), Shade::Bad)
+        }
+        _ if let Some(record) = records.iter().find(|record| super::watch::has_just_restarted(record)) => {
+            (format!("has just restarted after: {}", record.crash_reason), Shade::Busy)
         }
         Rollout { wanted: 1, .. } if rollout.is_done() => ("healthy".to_owned(), Shade::Good),
         Rollout { wanted, .. } if rollout.is_done() => (format!("{wanted} healthy"), Shade::Good),

@@ -103,7 +103,9 @@ impl Starter<'_> {
                 if !self.watches.contains_key(start.name) {
                     if starts[..index].iter().any(|other| self.holds_up(other, start)) {
                         continue;
-                    } else if matches!(start.kind, StartKind::Return) {
+                    }
+                    self.check_dependencies(start)?;
+                    if matches!(start.kind, StartKind::Return) {
                         return Ok(());
                     }
                     let version = self.begin(start).await?;
@@ -134,11 +136,24 @@ impl Starter<'_> {
         let is_early =
             matches!(dependant.kind, StartKind::Task(_)) && watch.is_some_and(Watch::is_warming_up);
         let least = if other.is_classic || is_early { Condition::Healthy } else { Condition::Started };
-        let reached = watch.and_then(|watch| watch.reached);
+        let is_late = watch.is_some_and(Watch::is_late);
+        let reached =
+            watch.and_then(|watch| watch.reached).max(is_late.then_some(Condition::HealthyIfPossible));
         dependant
             .after
             .iter()
             .any(|(name, condition)| *name == other.name && reached < Some(least.max(*condition)))
+    }
+
+    /// An instance that has exited with 0 counts as done, but serves nobody.
+    fn check_dependencies(&self, start: &Start<'_>) -> Result<(), Failure> {
+        let is_dead = |other: &&Start<'_>| {
+            start.after.contains(&(other.name, Condition::Healthy))
+                && self.watches.get(other.name).is_some_and(|watch| watch.has_exited)
+        };
+        let Some(dead) = self.starts.iter().find(is_dead) else { return Ok(()) };
+        let text = format!("{} must be healthy for {}, but has exited with 0", dead.name, start.name);
+        Err(Failure::new(Exit::Refused, text, format!("capstan lrp logs {}", dead.guid)))
     }
 
     /// Returns the target version of an LRP.

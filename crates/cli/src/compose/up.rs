@@ -13,7 +13,11 @@ use super::{
     starter::{self, Start, StartKind},
 };
 use crate::{
-    confirm::Consent, console::Console, failure::Failure, machines::CellNames, options::CallOptions,
+    confirm::{self, Consent},
+    console::Console,
+    failure::Failure,
+    machines::CellNames,
+    options::CallOptions,
     text::escape,
 };
 
@@ -74,6 +78,9 @@ pub(super) async fn execute(
     let mut plan = plan::make(wishes, selection, client, console).await?;
     let confirmed = plan.replaced(wishes);
     classic::confirm_loss(client, &confirmed, consent, console).await?;
+    if plan.warn_of_left_data(console)? {
+        confirm::ask("Start without this data?", consent, console)?;
+    }
     for (name, secret) in &plan.project.secrets {
         if let Some(value) = secret.value.clone() {
             client.put_secret_if_changed(name, value).await?;

@@ -1,6 +1,6 @@
 //! Follows the start of one LRP, and puts its state into words.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use capstan_client::{
     CallError, Client, LogQuery, Stream,
@@ -27,6 +27,8 @@ const CRASHES_ALONE_MAX: u32 = 5;
 const START_MAX: Duration = Duration::from_secs(10);
 /// A task has only one try, so it waits this long for the health check of a service that need only have started.
 const WARM_UP_MAX: Duration = Duration::from_secs(20);
+/// After a crash, an instance must run for this long to count as healthy.
+const RECOVERY: Duration = Duration::from_secs(10);
 const READ_MAX: Duration = Duration::from_secs(3);
 const LINES_MAX: usize = 64;
 
@@ -41,12 +43,21 @@ pub(super) struct Watch {
     pub(super) crash: Option<Failure>,
     /// Whether it has failed, and does not restart.
     pub(super) has_ended: bool,
+    /// Whether all its instances have exited with 0.
+    pub(super) has_exited: bool,
     pub(super) crashes_since: Option<Instant>,
     starts_since: Option<Instant>,
 }
 
 pub(super) fn has_given_up(record: &ExplainedRecord) -> bool {
     record.state == ActualLrpState::Crashed && record.restart_at.is_none()
+}
+
+/// A wrong clock of this machine can hide a restart, but cannot make one last.
+pub(super) fn has_just_restarted(record: &ExplainedRecord) -> bool {
+    let age =
+        UNIX_EPOCH.elapsed().unwrap_or_default().abs_diff(Duration::from_nanos(record.since.unsigned_abs()));
+    record.crash_count > 0 && record.state == ActualLrpState::Running && !record.idle && age < RECOVERY
 }
 
 pub(super) fn activity(records: &[ExplainedRecord]) -> Activity {
@@ -66,21 +77,30 @@ impl Watch {
         !self.has_ended && self.starts_since.is_some_and(|since| since.elapsed() < WARM_UP_MAX)
     }
 
+    /// Whether a dependant that does not require it should wait no longer.
+    pub(super) fn is_late(&self) -> bool {
+        self.crash.is_some() || self.starts_since.is_some_and(|since| since.elapsed() > CRASHES_FOR_MAX)
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.has_ended || self.reached == Some(Condition::Completed)
     }
 
     pub(super) async fn poll(&mut self, client: &Client, guid: &str, is_alone: bool) -> Result<(), Failure> {
         let (version, update) = (self.version, client.lrp_versions(guid, Some(1)).await?.update);
-        if is_settled(&update, version) {
+        let mut records = client.explain_lrp(guid).await?.records;
+        records.retain(|record| record.version == version && !record.stopping);
+        self.has_exited = activity(&records) == Activity::Exited;
+        let is_shaky = |record: &ExplainedRecord| {
+            has_just_restarted(record) || record.crash_count > 0 && record.state != ActualLrpState::Running
+        };
+        if is_settled(&update, version) && !records.iter().any(is_shaky) {
             if update.instances == 0 {
                 check_system_cells(client, guid).await?;
             }
             (self.reached, self.crash) = (Some(Condition::Completed), None);
             return Ok(());
         }
-        let mut records = client.explain_lrp(guid).await?.records;
-        records.retain(|record| record.version == version && !record.stopping);
         let has_failed = matches!(update.course_of(version), Course::Failed { .. } | Course::Replaced);
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
         if (has_failed || crashed.is_some())

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::{session::Session, stdio::RawMode};
 use crate::{
     console::Console,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Message},
     options::CallOptions,
 };
 
@@ -82,6 +82,16 @@ pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console
     };
     let next = "the command may have run in part; check its effects before you run it again";
     Err(Failure::new(FAILED, format!("lost the command in {instance}: {reason}"), next))
+}
+
+/// Gives an error before the command the exit code that tells it from those of the command.
+pub(crate) fn not_started(mut failure: Failure) -> Failure {
+    if let Failure::Shown(exit) | Failure::Message(Message { exit, .. }) = &mut failure
+        && !matches!(exit, Exit::Usage | Exit::Code(_))
+    {
+        *exit = FAILED;
+    }
+    failure
 }
 
 /// Returns at the end of the command, or after a signal. The terminal is then as before.

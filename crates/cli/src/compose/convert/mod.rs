@@ -74,8 +74,19 @@ pub(super) enum Pin {
 pub(super) struct Volume {
     /// The declaration or the directory that it stands for.
     source: String,
-    pub(super) is_external: bool,
+    pub(super) kind: VolumeKind,
     pub(super) at: Origin,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum VolumeKind {
+    Declared,
+    /// Declared with a `name`, so other projects may share it.
+    Named,
+    External,
+    Anonymous,
+    /// It has the only copy of what containers write to a local directory.
+    Directory,
 }
 
 #[derive(Debug)]
@@ -125,6 +136,7 @@ pub(super) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
             format!("the services have {} host names, but a network has at most {NAMES_MAX}", names.len());
         converter.add(root.at.error(text, "remove aliases, or split the project"));
     }
+    converter.check_volume_names(&project);
     for secret in project.secrets.values() {
         if secret.value.as_ref().is_some_and(|value| !(1..=SECRET_BYTES_MAX).contains(&value.len())) {
             converter.add(secret.at.error("a secret must have 1 byte to 64 KiB", "correct its value"));

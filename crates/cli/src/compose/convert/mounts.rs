@@ -13,7 +13,9 @@ use capstan_client::{File, Mount, PathOptions, receptor::DesiredLrpCreate};
 use capstan_model::lrp::validate::MOUNTS_MAX;
 
 use self::local::{DirVolumes, LocalMount};
-use super::{Converter, MANIFEST_BYTES_MAX, Project, Service, Volume, no_effect, unsupported, values};
+use super::{
+    Converter, MANIFEST_BYTES_MAX, Project, Service, Volume, VolumeKind, no_effect, unsupported, values,
+};
 use crate::compose::{
     finding::Checked,
     load::{Node, Value, joined},
@@ -181,7 +183,7 @@ impl<'a> Converter<'a> {
     ) -> Checked {
         let MountItem { node, source, target, read_only, options, .. } = item;
         let mount = Mount { path: target.clone(), read_only: *read_only, ..Mount::default() };
-        let mut volume = Volume { source: String::new(), is_external: false, at: node.at.clone() };
+        let mut volume = Volume { source: String::new(), kind: VolumeKind::Anonymous, at: node.at.clone() };
         if *options != PathOptions::default() {
             if self.is_classic {
                 return Err(super::needs_version_5(node));
@@ -231,6 +233,20 @@ impl<'a> Converter<'a> {
         add_volume(Mount { name, ..mount }, &volume, node, lrp, project)
     }
 
+    /// `app-data` of the project `my` has the same name as `data` of `my-app`.
+    pub(super) fn check_volume_names(&self, project: &Project) {
+        let owners = &self.loader.existing.owners;
+        for (name, other) in owners {
+            if let Some(volume) = project.volumes.get(name)
+                && !matches!(volume.kind, VolumeKind::Named | VolumeKind::External)
+                && !owners.contains(&(name.clone(), project.name.clone()))
+            {
+                let text = format!("would share the volume {name} with the project {other}");
+                self.add(volume.at.error(text, "declare a volume with a name of its own"));
+            }
+        }
+    }
+
     /// Returns the name of the volume in the cluster.
     fn named_volume(&self, key: &str, node: &Node, volume: &mut Volume) -> Checked<String> {
         let declared = self.declared("volumes", key, node)?;
@@ -244,7 +260,12 @@ impl<'a> Converter<'a> {
             _ => Err(unsupported(field)),
         })?;
         let (name, is_external) = self.given_name(declared)?;
-        *volume = Volume { source: declared.at.key.to_string(), is_external, at: declared.at.clone() };
+        let kind = match name {
+            _ if is_external => VolumeKind::External,
+            Some(_) => VolumeKind::Named,
+            None => VolumeKind::Declared,
+        };
+        *volume = Volume { source: declared.at.key.to_string(), kind, at: declared.at.clone() };
         Ok(name.unwrap_or_else(|| format!("{}-{key}", self.name)))
     }
 }

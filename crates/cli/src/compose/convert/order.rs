@@ -22,6 +22,8 @@ pub(crate) struct Dependency {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
     Started,
+    /// With `required: false`.
+    HealthyIfPossible,
     Healthy,
     Completed,
 }
@@ -59,6 +61,13 @@ impl Converter<'_> {
                 Ok(())
             })?;
             if active.iter().any(|other| other.name == *name) {
+                match condition {
+                    Condition::Healthy if !is_required => condition = Condition::HealthyIfPossible,
+                    Condition::Completed if !is_required => {
+                        self.add(at.note(format!("{name} is an active service, so up stops if it fails")));
+                    }
+                    _ => {}
+                }
                 dependencies.push(Dependency { service: name.clone(), condition, restarts, at: at.clone() });
                 Ok(())
             } else if !is_required {

@@ -9,7 +9,7 @@ use std::{
 
 use capstan_client::Mount;
 
-use super::{Converter, MountItem, Project, Service, Volume, add_tmpfs, add_volume, file, slug};
+use super::{Converter, MountItem, Project, Service, Volume, VolumeKind, add_tmpfs, add_volume, file, slug};
 use crate::compose::{finding::Checked, load::Entry};
 
 /// What an entry of a directory adds to a manifest, beside its path and content.
@@ -132,17 +132,18 @@ impl LocalMount<'_> {
     fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> Checked<String> {
         let (loader, node) = (self.converter.loader, self.item.node);
         let name = self.writable[dir].clone();
-        let options = self.service.options(target);
-        options.nocopy = true;
-        options.subpath = path.strip_prefix(dir).unwrap_or(path).display().to_string();
         let mount = Mount {
             name: name.clone(),
             path: target.to_owned(),
             read_only: self.item.read_only,
             ..Mount::default()
         };
-        let volume = Volume { source: loader.shown(dir), is_external: false, at: node.at.clone() };
-        add_volume(mount, &volume, node, &mut self.service.manifest.base.lrp, self.project).map(|()| name)
+        let volume = Volume { source: loader.shown(dir), kind: VolumeKind::Directory, at: node.at.clone() };
+        add_volume(mount, &volume, node, &mut self.service.manifest.base.lrp, self.project)?;
+        let options = self.service.options(target);
+        options.nocopy = true;
+        options.subpath = path.strip_prefix(dir).unwrap_or(path).display().to_string();
+        Ok(name)
     }
 
     /// Whether another item covers a path in the container.
