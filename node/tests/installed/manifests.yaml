@@ -148,7 +148,7 @@ stop: {after: 0s, within: 1s}
 #$ inside 'grep "processes *50 " /proc/1/limits'
 #$ inside 'grep "^50000 " /sys/fs/cgroup/cpu.max' || logs 'cannot limit CPU'
 #$ inside 'touch /dev/shm/crash' || true
-#$ await prints '^2$' inside 'grep -c start /kept/starts'
+#$ await inside 'test "$(grep -c start /kept/starts)" = 2'
 #$ inside 'touch /dev/shm/crash' || true
 #$ await prints 'does not restart' capstan lrp explain "$ID"
 #$ capstan lrp restart "$ID"
@@ -167,7 +167,7 @@ paths:
 stop: {within: 1s}
 #$ capstan volume create "$ID" --cell "$CELL"
 #$ apply
-#$ prints '^conf empty 400:70:71$' inside 'echo $(ls /www) $(stat -c %a:%u:%g /etc/key)'
+#$ inside 'test "$(echo $(ls /www) $(stat -c %a:%u:%g /etc/key))" = "conf empty 400:70:71"'
 #$ fails Read-only inside 'touch /www/conf'
 
 --- # diego
