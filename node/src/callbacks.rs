@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::task::Task;
+use capstan_model::processes::task::Task;
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::json;
 use tokio::task::spawn_blocking;

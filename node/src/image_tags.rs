@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use capstan_api::ports::{ImageTags, ResolveError};
-use capstan_model::{ids::NodeId, lrp::cell::Cell, state::State, versions};
+use capstan_model::{
+    ids::NodeId,
+    machine::{state::State, versions},
+    processes::lrp::cell::Cell,
+};
 use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
 use capstan_types::cluster::{ImageDefaults, RESOLVE_TIME_MAX};
 use futures::future::{BoxFuture, FutureExt, ready};

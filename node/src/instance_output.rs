@@ -143,7 +143,7 @@ fn line(record: Record) -> OutputLine {
 #[cfg(test)]
 mod tests {
     use capstan_guardian::output::{Bounds, Writer};
-    use capstan_model::{lrp::actual::ActualKey, time::Timestamp};
+    use capstan_model::{processes::lrp::actual::ActualKey, time::Timestamp};
     use capstan_raft_store::peer::{KnownPeer, PeerError, PeerReply, PeerRequest};
 
     use super::*;

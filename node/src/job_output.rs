@@ -7,7 +7,7 @@ use capstan_api::ports::{
     JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput,
 };
 use capstan_guardian::output::Stream;
-use capstan_model::{assignment::Assignment, ids::NodeId, workflow::command::TryId};
+use capstan_model::{ids::NodeId, placement::assignment::Assignment, requests::command::TryId};
 use capstan_raft_store::{
     handle::ClusterHandle,
     peer::{Channel, Transport},

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use capstan_model::{assignment::Report, failpoint, ids::Incarnation, sometimes, state::State};
+use capstan_model::{
+    failpoint, ids::Incarnation, machine::state::State, placement::assignment::Report, sometimes,
+};
 use capstan_raft_store::handle::ClusterHandle;
 use futures::TryFutureExt;
 use tokio::{sync::watch, time::timeout};

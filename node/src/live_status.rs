@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::{LiveStatus, TryStatus};
 use capstan_model::{
-    assignment::Assignment,
     ids::{NodeId, RequestId},
-    workflow::view::RunningTry,
+    placement::assignment::Assignment,
+    requests::view::RunningTry,
 };
 use capstan_raft_store::{
     handle::ClusterHandle,

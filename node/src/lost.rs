@@ -7,7 +7,7 @@
 
 use std::{convert::Infallible, io, os::unix::process::CommandExt, process::Command, time::Duration};
 
-use capstan_model::assignment::Standing;
+use capstan_model::placement::assignment::Standing;
 use capstan_raft_store::handle::ClusterHandle;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);

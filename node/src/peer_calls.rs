@@ -24,31 +24,31 @@ pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::n
 /// Reads the output of an instance on a node. The error is the reason that the files cannot be read.
 pub const READ_OUTPUT: PeerCall<ReadOutput, Result<OutputPage, String>> = PeerCall::new(10, 8);
 /// Gets the status of a node, as the JSON of `GET /cluster/v1/status`. Later versions may add members. Nodes
-/// know this call from [`capstan_model::versions::MEMBERS`] on.
+/// know this call from [`capstan_model::machine::versions::MEMBERS`] on.
 pub const NODE_STATUS: PeerCall<(), Vec<u8>> = PeerCall::new(12, 10);
 /// Reads the output of a try that runs on a node. Only programs that know
-/// [`capstan_model::versions::MEMBERS`] answer it.
+/// [`capstan_model::machine::versions::MEMBERS`] answer it.
 pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::new(13, 11);
 /// Measures instances on a node, by their guids. Nodes know this call from
-/// [`capstan_model::versions::MEMBERS`] on.
+/// [`capstan_model::machine::versions::MEMBERS`] on.
 pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCall::new(14, 12);
 /// Wraps another call: the id of the HTTP request that it serves, its number and its content. The reply is
-/// that of the other call. Nodes know it from [`capstan_model::versions::BUDGETS`] on.
+/// that of the other call. Nodes know it from [`capstan_model::machine::versions::BUDGETS`] on.
 pub const FOR_HTTP_REQUEST: PeerCall<(String, u32, Bytes), ()> = PeerCall::new(15, 13);
 
 /// Gets a key of the secrets, if the node has it. Nodes know this call from
-/// [`capstan_model::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::BUDGETS`] on.
 pub const GET_KEY: PeerCall<KeyId, Option<Key>> = PeerCall::new(16, 14);
 
 /// Makes a node store a new key of the secrets durably. Nodes know this call from
-/// [`capstan_model::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::BUDGETS`] on.
 pub const STORE_KEY: PeerCall<Key, Result<(), String>> = PeerCall::new(17, 15);
 
 /// Resolves the tag of an image to its digest. Cells that announce images know this call.
 pub const RESOLVE_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(18, 16);
 
 /// Creates a session of `capstan exec` for a caller, in the instance with this guid. Nodes know this call and
-/// the next two from [`capstan_model::versions::BUDGETS`] on.
+/// the next two from [`capstan_model::machine::versions::BUDGETS`] on.
 pub const CREATE_EXEC: PeerCall<(Author, u128, ExecStart), Result<u128, ExecError>> = PeerCall::new(19, 17);
 /// Sends input to a session.
 pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, ExecError>> =
@@ -57,7 +57,7 @@ pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, Exe
 pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
 
 /// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
-/// [`capstan_model::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::BUDGETS`] on.
 pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
 /// Asks the leader for the gateway of a worker.
 pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
@@ -69,7 +69,7 @@ pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, C
 pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
 
 /// Gets the usage history of the instance with this guid, or of the machine, as JSON. Nodes know this call and
-/// the next one from [`capstan_model::versions::BUDGETS`] on.
+/// the next one from [`capstan_model::machine::versions::BUDGETS`] on.
 pub const USAGE_HISTORY: PeerCall<Option<u128>, Vec<u8>> = PeerCall::new(26, 24);
 /// Gets the host name of a machine.
 pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);
@@ -77,7 +77,7 @@ pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);
 /// As [`READ_OUTPUT`], for the lines that match a pattern. Nodes of 0.2.0 do not know this call.
 pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, String>> = PeerCall::new(28, 26);
 
-/// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::versions::V5`] on.
+/// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
 pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(29, 27);
 
 /// A call with a request of type `Q` and a reply of type `A`.

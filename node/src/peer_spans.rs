@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_api::HttpRequestId;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_raft_store::{
     handle::ClusterHandle,
     peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, Transport},

@@ -6,8 +6,8 @@ use capstan_api::Api;
 use capstan_guardian::client::InstanceClient;
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, KeyHash},
     ids::NodeId,
-    members::{InvitationId, KeyHash},
 };
 use capstan_raft_store::peer::{
     Introduction, JoinRefusal, JoinRequest, Joined, Opaque, PeerIdentity, PeerReply, PeerRequest, PeerService,

@@ -13,8 +13,10 @@ use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools};
 use capstan_guardian::Guardian;
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    spec::JobSignature,
-    workflow::graph::{CreateCall, Created},
+    requests::{
+        build::graph::{CreateCall, Created},
+        spec::JobSignature,
+    },
 };
 use futures::future::{BoxFuture, FutureExt};
 

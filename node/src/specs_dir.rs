@@ -10,8 +10,10 @@ use std::{
 
 use capstan_cli::ports::{SpecFile, SpecFiles};
 use capstan_model::{
-    spec::{self, Finding, Specs},
-    spec_store::{FILES_MAX, VERSION_BYTES_MAX},
+    requests::{
+        spec::{self, Finding, Specs},
+        spec_store::{FILES_MAX, VERSION_BYTES_MAX},
+    },
     text_file::{self, Malformed},
 };
 

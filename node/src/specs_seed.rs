@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use capstan_model::{
-    command::Command,
-    rejection::Rejection,
+    machine::{command::Command, rejection::Rejection},
+    requests::spec_store::{PushSpecs, SpecFile},
     sometimes,
-    spec_store::{PushSpecs, SpecFile},
 };
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
 use tokio::time::sleep;

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 use capstan_guardian::{captured::STREAM_BYTES_MAX, output::Stream, protocol::frame::FRAME_BYTES_MAX};
 use capstan_model::{
     ids::Epoch,
-    workflow::{command::TryEnd, json::JsonText},
+    requests::{command::TryEnd, json::JsonText},
 };
 use capstan_node::executor::{
     Executor, Limits, Outcome, OutputPlace, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey,

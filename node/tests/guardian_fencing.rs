@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_guardian::{BootTime, clean_up};
-use capstan_model::{ids::Incarnation, workflow::command::TryEnd};
+use capstan_model::{ids::Incarnation, requests::command::TryEnd};
 use capstan_node::executor::{ExecEvent, Executor, StartRefused, StartSpec};
 use nix::{
     sys::{

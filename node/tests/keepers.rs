@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::workflow::command::TryEnd;
+use capstan_model::requests::command::TryEnd;
 use capstan_node::executor::{Executor, Limits, StartSpec};
 use nix::{sys::signal::Signal, unistd::Pid};
 

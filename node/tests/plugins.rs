@@ -15,9 +15,9 @@ use std::{
 use capstan_guardian::captured::STREAM_BYTES_MAX;
 use capstan_model::{
     ids::JobId,
-    workflow::{
+    requests::{
+        build::graph::{CreateCall, CreateError},
         command::TryEnd,
-        graph::{CreateCall, CreateError},
         json::{JsonMap, JsonText},
     },
 };

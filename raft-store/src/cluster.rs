@@ -7,9 +7,9 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::members::KeyHash,
     ids::{ClusterId, DiskId, Incarnation, NodeId},
-    members::KeyHash,
-    versions,
+    machine::versions,
 };
 use futures::future::BoxFuture;
 use tokio::{sync::watch, time::Instant};

@@ -8,10 +8,13 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     auth::Author,
-    command::{Command, Idempotency},
     ids::{ClusterId, CommandId, Incarnation, NodeId},
-    reply::Reply,
-    sometimes, versions,
+    machine::{
+        command::{Command, Idempotency},
+        reply::Reply,
+        versions,
+    },
+    sometimes,
 };
 use tokio::{sync::watch, time::Instant};
 

@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = NodeRuntime,
 );
 
-/// The payload of a log entry: an encoded [`capstan_model::command::Entry`]. Only apply decodes it.
+/// The payload of a log entry: an encoded [`capstan_model::machine::command::Entry`]. Only apply decodes it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryData(pub(crate) Bytes);
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::rows::RowChange;
+use capstan_model::machine::rows::RowChange;
 use openraft::EntryPayload;
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
 /// The content of an entry that is about to be applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content<'a> {
-    /// Commands: the bytes of a `capstan_model::command::Entry`.
+    /// Commands: the bytes of a `capstan_model::machine::command::Entry`.
     Commands(&'a [u8]),
     /// No commands. The model only learns the term of the leader that appended it.
     Blank,

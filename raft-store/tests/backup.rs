@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use capstan_backup::{Reader, verify};
-use capstan_model::{state::State, time::Timestamp};
+use capstan_model::{machine::state::State, time::Timestamp};
 use capstan_raft_store::{
     backup::{Backup, BackupFailure},
     handle::{Consistency, ReadError},

@@ -65,7 +65,7 @@ async fn a_follower_that_was_away_catches_up_within_the_frame_limit() {
     let leader = cluster.leader().await;
     let away = if leader == 3 { 2 } else { 3 };
     cluster.net.isolate(away);
-    let largest = capstan_model::command::COMMAND_BYTES_MAX - 64;
+    let largest = capstan_model::machine::command::COMMAND_BYTES_MAX - 64;
     // Apply refuses such large values, but the log carries them.
     for bytes in [largest, 900 << 10, 900 << 10, largest, largest] {
         let told = cluster.node(leader).propose(put_command("big", bytes), ProposeOptions::client()).await;

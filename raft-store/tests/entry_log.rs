@@ -1,6 +1,6 @@
 //! The entries that a running node has applied, as it writes them beside its backups.
 
-use capstan_model::{
+use capstan_model::machine::{
     apply::{apply, apply_blank},
     state::State,
 };

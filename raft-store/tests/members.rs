@@ -4,14 +4,18 @@ use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
     auth::token::SecretHash,
-    command::Command,
-    ids::NodeId,
-    members::{
-        InvitationId, Invite, KeyHash, MembersCommand, Raise, Role,
-        plan::{MembershipChange, RaftMembers, plan},
+    cluster::{
+        members::{
+            InvitationId, Invite, KeyHash, MembersCommand, Raise, Role,
+            plan::{MembershipChange, RaftMembers, plan},
+        },
+        settings::PlainHttp,
     },
-    settings::PlainHttp,
-    versions::{FIRST, MEMBERS, NEWEST, Wish},
+    ids::NodeId,
+    machine::{
+        command::Command,
+        versions::{FIRST, MEMBERS, NEWEST, Wish},
+    },
 };
 use capstan_raft_store::{
     handle::{ChangeError, ClusterHandle, ProposeError, ProposeOptions},

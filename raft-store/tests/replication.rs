@@ -2,7 +2,7 @@
 
 use std::{process::Command, time::Duration};
 
-use capstan_model::{ids::NodeId, versions::NEWEST};
+use capstan_model::{ids::NodeId, machine::versions::NEWEST};
 use capstan_raft_store::{handle::ClusterHandle, timing::Timing};
 use capstan_testing::{
     raise,

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use capstan_model::{
-    command::{Command, Condition},
     ids::VariableName,
+    machine::command::{Command, Condition},
     variables::VALUE_BYTES_MAX,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};

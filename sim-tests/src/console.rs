@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::command::Command;
+use capstan_model::machine::command::Command;
 use capstan_raft_store::handle::{ClusterHandle, Committed, ProposeError, ProposeOptions};
 use tokio::{sync::oneshot, time::timeout};
 

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use capstan_client::cluster::{Endpoint, EndpointList};
 use capstan_model::{
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         actual::{Actual, ActualKey, Phase},
         guid::ProcessGuid,
     },
     sometimes,
-    state::State,
 };
 use http::Response;
 
@@ -79,7 +79,7 @@ mod tests {
 
     use capstan_model::{
         ids::{Incarnation, NodeId},
-        lrp::{
+        processes::lrp::{
             actual::{InstanceKey, Needs, NetInfo, PortMapping, StopCause},
             tag::ModificationTag,
         },

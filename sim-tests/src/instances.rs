@@ -8,7 +8,7 @@ use std::{
 
 use capstan_model::{
     ids::Incarnation,
-    lrp::{
+    processes::lrp::{
         actual::{ActualKey, InstanceKey},
         bindings::Bindings,
         guid::Guid,

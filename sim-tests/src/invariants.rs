@@ -74,7 +74,7 @@ mod worker_leases_are_true;
 mod workers_see_only_their_work;
 mod workspaces_stay;
 
-use capstan_model::invariant::log;
+use capstan_model::machine::invariant::log;
 
 use self::on_sound_disks::OnSoundDisks;
 use crate::oracle::Observation;

@@ -6,8 +6,8 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-pub use capstan_model::invariant::log::{Committed, Sent};
-use capstan_model::{
+pub use capstan_model::machine::invariant::log::{Committed, Sent};
+use capstan_model::machine::{
     apply::{Applied, apply, apply_blank},
     command::Entry,
     rows::RowChange,

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::lrp::cell::{Capacity, RootfsProviders};
+use capstan_model::processes::lrp::cell::{Capacity, RootfsProviders};
 use http::{Method, StatusCode, header::ETAG};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};

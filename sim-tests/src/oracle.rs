@@ -12,7 +12,10 @@ use std::{
 use capstan_guardian::protocol::End;
 use capstan_model::secrets::Key;
 use capstan_model::{
-    assignment::Assignment, command::Entry, event::Event, ids::Incarnation, state::State, time::Timestamp,
+    ids::Incarnation,
+    machine::{command::Entry, event::Event, state::State},
+    placement::assignment::Assignment,
+    time::Timestamp,
 };
 use capstan_raft_store::{
     handle::View,

@@ -4,7 +4,7 @@
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_model::{ids::RequestId, sometimes, state::State, workflow::request::LiveRequest};
+use capstan_model::{ids::RequestId, machine::state::State, requests::request::LiveRequest, sometimes};
 use http::{Method, Response, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
-use capstan_model::{ids::Incarnation, invariant::log::claims::Try};
+use capstan_model::{ids::Incarnation, machine::invariant::log::claims::Try};
 use capstan_node::executor::TryKey;
 
 use crate::{

@@ -7,11 +7,11 @@ use std::{
 };
 
 use capstan_model::{
-    event::Event,
+    cluster::nodes::Nodes,
     ids::{Incarnation, RequestId},
-    nodes::Nodes,
+    machine::event::Event,
+    requests::event::WorkflowEvent,
     sometimes,
-    workflow::event::WorkflowEvent,
 };
 use serde::Serialize;
 

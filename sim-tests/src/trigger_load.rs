@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
+    requests::triggers::{Overlap, When},
     sometimes,
-    triggers::{Overlap, When},
 };
 use http::{HeaderName, Method, StatusCode};
 use rand::{RngExt, rngs::SmallRng};

@@ -26,7 +26,7 @@ use std::{
     },
 };
 
-use capstan_model::{command, versions};
+use capstan_model::machine::{command, versions};
 use capstan_node::worker::connection::WorkerLink;
 use capstan_raft_store::{
     handle::ClusterHandle,

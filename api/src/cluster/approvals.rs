@@ -1,6 +1,6 @@
 //! `/cluster/v1/approvals`: the jobs of all requests that wait for an approval.
 
-use capstan_model::workflow::approval::ApprovalPlace;
+use capstan_model::requests::run::approval::ApprovalPlace;
 use http::StatusCode;
 
 use crate::{

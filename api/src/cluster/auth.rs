@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::{AuthCommand, Credential, PolicyChange},
-    command::Command,
+    machine::command::Command,
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
 use capstan_types::cluster::AuthChange;

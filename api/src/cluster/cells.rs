@@ -1,6 +1,6 @@
 //! `/cluster/v1/cells`: the capacity of cells and its use. `/v1/cells` has only the capacity.
 
-use capstan_model::lrp::cell::parse_cell_id;
+use capstan_model::processes::lrp::cell::parse_cell_id;
 use http::StatusCode;
 
 use crate::{

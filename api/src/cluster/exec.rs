@@ -2,14 +2,12 @@
 
 use capstan_model::{
     auth::{AuthCommand, Author, RecordExec},
-    command::Command,
     ids::NodeId,
-    lrp::{
+    machine::{command::Command, state::State, versions::BUDGETS},
+    processes::lrp::{
         actual::{ActualKey, InstanceKey},
         guid::ProcessGuid,
     },
-    state::State,
-    versions::BUDGETS,
 };
 use capstan_raft_store::handle::Consistency;
 use capstan_types::{

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self as model, ArchiveCursor, Filter, Page},
     auth::Operation,
-    rows::LoadError,
+    machine::rows::LoadError,
+    requests::archive::{self as model, ArchiveCursor, Filter, Page},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::ExportedRequest;

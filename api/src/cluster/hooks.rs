@@ -4,15 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Command, Idempotency, IdempotencyScope},
     ids::RequestId,
-    rejection::Rejection,
-    reply::CommandOutput,
-    state::State,
-    steps::{ExpressionError, Scope},
-    triggers::{Cause, Trigger, TriggerCommand, TriggerSpec, When},
-    versions,
-    workflow::json::JsonText,
+    machine::{
+        command::{Command, Idempotency, IdempotencyScope},
+        rejection::Rejection,
+        reply::CommandOutput,
+        state::State,
+        versions,
+    },
+    requests::{
+        json::JsonText,
+        steps::{ExpressionError, Scope},
+        triggers::{Cause, Trigger, TriggerCommand, TriggerSpec, When},
+    },
 };
 use capstan_raft_store::{
     handle::{Consistency, ProposeOptions},

@@ -1,6 +1,6 @@
 //! `/cluster/v1/nodes`: the status of all nodes, and `POST …/{id}/drain`, `/undrain` and `/lead`.
 
-use capstan_model::command::Command;
+use capstan_model::machine::command::Command;
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{NodeDrain, NodeLead};
 use http::StatusCode;

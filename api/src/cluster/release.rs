@@ -1,6 +1,6 @@
 //! `/cluster/v1/release`: lets a restored cluster run work.
 
-use capstan_model::command::Command;
+use capstan_model::machine::command::Command;
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::ClusterRelease;
 use http::StatusCode;

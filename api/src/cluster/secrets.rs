@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Command, Idempotency},
-    rejection::Rejection,
+    machine::{
+        command::{Command, Idempotency},
+        rejection::Rejection,
+        state::State,
+        versions::BUDGETS,
+    },
     secrets::{Key, KeyId, SecretName, SecretsCommand},
-    state::State,
-    versions::BUDGETS,
 };
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{SecretPut, SecretsRotated};

@@ -7,9 +7,7 @@ use capstan_model::{
         sign_in::{CreateCode, OpenSession, Origin},
         token::TokenId,
     },
-    command::Command,
-    rejection::Rejection,
-    state::State,
+    machine::{command::Command, rejection::Rejection, state::State},
 };
 use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions};
 use capstan_types::{

@@ -1,7 +1,10 @@
 //! `/cluster/v1/settings`: the settings that all nodes share.
 
 use bytes::Bytes;
-use capstan_model::{command::Command, settings::Setting, state::State};
+use capstan_model::{
+    cluster::settings::Setting,
+    machine::{command::Command, state::State},
+};
 use capstan_raft_store::handle::Committed;
 use capstan_types::cluster::{SettingEntry, SettingList};
 use http::StatusCode;

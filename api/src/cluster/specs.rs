@@ -4,13 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    command::Command,
-    rejection::Rejection,
-    reply::CommandOutput,
-    spec::{Finding, JobTypes, Specs, lint},
-    spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
-    triggers::TRIGGERS_MAX,
-    versions::BUDGETS,
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions::BUDGETS},
+    requests::{
+        spec::{Finding, JobTypes, Specs, lint},
+        spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
+        triggers::TRIGGERS_MAX,
+    },
 };
 use capstan_raft_store::{
     handle::{Committed, ProposeOptions, View},

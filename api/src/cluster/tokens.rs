@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::{AuthCommand, CreateToken, token::TokenId},
-    command::Command,
-    reply::CommandOutput,
+    machine::{command::Command, reply::CommandOutput},
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{TokenCreate, TokenCreated};

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::Acl,
-    command::Command,
-    rejection::Rejection,
-    steps::Scope,
-    triggers::{Cause, Fire, Trigger, TriggerCommand, request_type},
-    workflow::graph::BuildError,
+    machine::{command::Command, rejection::Rejection},
+    requests::{
+        build::graph::BuildError,
+        steps::Scope,
+        triggers::{Cause, Fire, Trigger, TriggerCommand, request_type},
+    },
 };
 use capstan_raft_store::{
     handle::{Committed, Consistency, ProposeOptions, View},

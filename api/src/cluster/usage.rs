@@ -1,6 +1,6 @@
 //! The CPU and memory usage of a machine or an instance in the last hour.
 
-use capstan_model::lrp::{actual::ActualKey, guid::ProcessGuid};
+use capstan_model::processes::lrp::{actual::ActualKey, guid::ProcessGuid};
 use http::StatusCode;
 
 use crate::{

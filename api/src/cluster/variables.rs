@@ -1,7 +1,10 @@
 //! `/cluster/v1/variables`: named values of any bytes.
 
 use bytes::Bytes;
-use capstan_model::{command::Command, ids::VariableName, reply::CommandOutput};
+use capstan_model::{
+    ids::VariableName,
+    machine::{command::Command, reply::CommandOutput},
+};
 use capstan_raft_store::handle::Committed;
 use capstan_types::cluster::VariablePut;
 use http::{StatusCode, header::ETAG};

@@ -1,11 +1,12 @@
 //! `/cluster/v1/volumes`. These calls change only records. Cells create and delete the directories.
 
 use capstan_model::{
-    command::Command,
     ids::NodeId,
-    lrp::cell::parse_cell_id,
-    rejection::Rejection,
-    volumes::{VolumeCommand, VolumeName},
+    machine::{command::Command, rejection::Rejection},
+    processes::{
+        lrp::cell::parse_cell_id,
+        volumes::{VolumeCommand, VolumeName},
+    },
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};
 use capstan_types::cluster::{VolumeList, VolumeLocation};

@@ -1,6 +1,6 @@
 //! Reads rows from disk without blocking the runtime.
 
-use capstan_model::rows::LoadError;
+use capstan_model::machine::rows::LoadError;
 use capstan_raft_store::handle::View;
 
 use crate::{context::busy, http::error::ArchiveError};

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::lrp::endpoints::{Endpoints, Table};
+use capstan_model::processes::lrp::endpoints::{Endpoints, Table};
 use capstan_raft_store::{
     handle::{CLIENT_DEADLINE, ClusterHandle, Consistency, ReadError},
     runtime,

@@ -15,7 +15,7 @@ pub(crate) mod streams;
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::state::State;
+use capstan_model::machine::state::State;
 use capstan_raft_store::{
     handle::ClusterHandle,
     ports::{Clock, Entropy},

@@ -10,11 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use capstan_model::{
+    cluster::members::Authority,
     ids::{JobId, NodeId, RequestId, TryNo},
-    members::Authority,
-    spec::Specs,
+    requests::{
+        build::graph::{CreateCall, Created},
+        spec::Specs,
+    },
     time::Timestamp,
-    workflow::graph::{CreateCall, Created},
 };
 use capstan_types::cluster::{ClusterStatus, Diagnosis, ImagePull, UsageHistory};
 use futures::future::BoxFuture;

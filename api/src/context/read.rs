@@ -1,6 +1,6 @@
 //! The freshness of reads.
 
-use capstan_model::{settings::ReadConsistency, state::State};
+use capstan_model::{cluster::settings::ReadConsistency, machine::state::State};
 use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
 
 use crate::http::{

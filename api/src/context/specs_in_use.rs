@@ -5,9 +5,11 @@
 use std::sync::{Arc, Mutex};
 
 use capstan_model::{
-    spec::Specs,
-    spec_store::{SpecsId, VersionRecord},
-    state::State,
+    machine::state::State,
+    requests::{
+        spec::Specs,
+        spec_store::{SpecsId, VersionRecord},
+    },
 };
 use capstan_raft_store::runtime;
 

@@ -1,8 +1,8 @@
 //! Headers that Capstan defines, and conditions of writes.
 
 use capstan_model::{
-    command::{Condition, Idempotency, IdempotencyScope},
-    spec_store::SpecsId,
+    machine::command::{Condition, Idempotency, IdempotencyScope},
+    requests::spec_store::SpecsId,
 };
 use capstan_types::{IDEMPOTENCY_HEADER, INDEX_HEADER};
 use http::{

@@ -2,13 +2,13 @@
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         actual::{Actual, ActualKey, Presence},
         cell::{Cell, Used},
         isolation::Isolation,
         restart::Restart,
     },
-    state::State,
 };
 use capstan_types::{
     cluster::{CellDetail, CellIsolation, CellRestart, CellState, CellStatus, HostedInstance, Unlimited},

@@ -9,12 +9,11 @@ use std::time::Duration;
 use capstan_model::{
     history::{self, EventPlace, PublicEvent, TaskNews},
     ids::NodeId,
-    lrp::{
+    machine::{rows::LoadError, state::State},
+    processes::lrp::{
         actual::{ActualKey, Presence},
         event::LrpEvent,
     },
-    rows::LoadError,
-    state::State,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::receptor as wire;

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
+    cluster::labels::Selector,
     ids::{Incarnation, NodeId},
-    labels::Selector,
-    state::State,
-    versions::BUDGETS,
-    workflow::request::LiveRequest,
+    machine::{state::State, versions::BUDGETS},
+    requests::request::LiveRequest,
 };
 use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
 

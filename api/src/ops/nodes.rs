@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use capstan_model::{ids::NodeId, state::State, versions};
+use capstan_model::{
+    ids::NodeId,
+    machine::{state::State, versions},
+};
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::NodeView;
 use futures::future::join_all;

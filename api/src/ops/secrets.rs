@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    lrp::desired::Desired,
+    machine::state::State,
+    processes::lrp::desired::Desired,
+    requests::spec::{Sequence, Specs},
     secrets::SecretName,
-    spec::{Sequence, Specs},
-    state::State,
 };
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::{OutdatedInstances, SecretEntry, SecretList};

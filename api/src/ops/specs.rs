@@ -1,9 +1,11 @@
 //! The versions of the request specs.
 
 use capstan_model::{
-    spec::{Finding, Level},
-    spec_store::{SpecStore, VersionRecord},
-    state::State,
+    machine::state::State,
+    requests::{
+        spec::{Finding, Level},
+        spec_store::{SpecStore, VersionRecord},
+    },
 };
 use capstan_types::cluster::{SpecFinding, SpecsList, SpecsVersion};
 

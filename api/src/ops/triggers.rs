@@ -3,8 +3,8 @@
 use std::iter;
 
 use capstan_model::{
-    state::State,
-    triggers::{self, Delivery, Trigger, When},
+    machine::state::State,
+    requests::triggers::{self, Delivery, Trigger, When},
 };
 use capstan_types::cluster::{
     DueTime, HookDelivery, RequestPause, TriggerEntry, TriggerList, TriggerMiss, TriggerRun,

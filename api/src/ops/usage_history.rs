@@ -2,8 +2,8 @@
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::ActualKey, isolation::Limit},
-    state::State,
+    machine::state::State,
+    processes::lrp::{actual::ActualKey, isolation::Limit},
 };
 use capstan_types::cluster::UsageHistory;
 

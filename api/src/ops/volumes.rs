@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::Actual, cell::cell_id, guid::ProcessGuid},
-    state::State,
-    volumes::{self, Users, Volume, VolumeName},
+    machine::state::State,
+    processes::{
+        lrp::{actual::Actual, cell::cell_id, guid::ProcessGuid},
+        volumes::{self, Users, Volume, VolumeName},
+    },
 };
 use capstan_types::cluster::{VolumeEntry, VolumeState};
 

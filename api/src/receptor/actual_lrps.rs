@@ -1,8 +1,8 @@
 //! `/v1/actual_lrps`: the instances of LRPs, one record for each index.
 
 use capstan_model::{
-    command::Command,
-    lrp::{
+    machine::command::Command,
+    processes::lrp::{
         actual::{ActualKey, Group},
         command::LrpCommand,
     },

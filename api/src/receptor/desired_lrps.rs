@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    lrp::{
+    machine::command::Command,
+    processes::lrp::{
         command::{Desire, LrpCommand, UpdateDesired},
         guid::ProcessGuid,
         validate::{self, ValidDesired},

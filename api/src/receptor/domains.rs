@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::{command::Command, lrp::command::LrpCommand};
+use capstan_model::{machine::command::Command, processes::lrp::command::LrpCommand};
 use http::StatusCode;
 
 use super::{at_index, max_age, propose};

@@ -1,6 +1,6 @@
 //! Errors in Diego's words. [`crate::http::error`] has their status codes.
 
-use capstan_model::rejection::Rejection;
+use capstan_model::machine::rejection::Rejection;
 use http::StatusCode;
 
 use super::go_json::InvalidJson;

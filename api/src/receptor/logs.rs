@@ -6,7 +6,7 @@ mod wanted;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use capstan_model::{ids::NodeId, lrp::actual::ActualKey};
+use capstan_model::{ids::NodeId, processes::lrp::actual::ActualKey};
 use futures::FutureExt;
 use http::{HeaderValue, StatusCode};
 use tokio::time::{Instant, sleep};

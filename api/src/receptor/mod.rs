@@ -21,7 +21,7 @@ mod page;
 mod placement_tags;
 pub(crate) mod tag;
 
-use capstan_model::command::Command;
+use capstan_model::machine::command::Command;
 
 use crate::{
     context::{Context, auth},

@@ -1,6 +1,6 @@
 //! Modification tags in the headers `ETag` and `If-Match`.
 
-use capstan_model::lrp::tag::ModificationTag;
+use capstan_model::processes::lrp::tag::ModificationTag;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 
 use crate::{http::error::lrps::Refusal, ops::lrps::tag::uuid};

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    lrp::guid::Guid,
-    task::{
-        command::{DesireTask, TaskCommand},
-        validate,
+    machine::command::Command,
+    processes::{
+        lrp::guid::Guid,
+        task::{
+            command::{DesireTask, TaskCommand},
+            validate,
+        },
     },
 };
 use capstan_types::TaskCreate;

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    lrp::{
+    processes::lrp::{
         actual::{Actual, ActualKey, InstanceKey, Needs, NetInfo, Phase, PortMapping, Presence},
         cell::{Capacity, Cell, RootfsProviders},
         desired::Desired,

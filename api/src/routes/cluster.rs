@@ -4,7 +4,7 @@ use capstan_model::{
     auth::Operation::{
         Administer, Metrics, Read, ReadRequests, Start, Stop, WriteCluster, WriteSpecs, WriteVariables,
     },
-    spec_store::VERSION_BYTES_MAX,
+    requests::spec_store::VERSION_BYTES_MAX,
     variables::VALUE_BYTES_MAX,
 };
 use capstan_types::{

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use capstan_model::settings::PlainHttp;
+use capstan_model::cluster::settings::PlainHttp;
 use http::{HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::settings::PlainHttp;
+use capstan_model::cluster::settings::PlainHttp;
 use capstan_types::cluster::ClusterStatus;
 use futures::{FutureExt, StreamExt};
 use http::{HeaderMap, Method, Request, Response, Uri};

@@ -1,4 +1,7 @@
-use capstan_model::{archive, ids::RequestId, workflow::view::RequestDetail};
+use capstan_model::{
+    ids::RequestId,
+    requests::{archive, view::RequestDetail},
+};
 use capstan_raft_store::handle::View;
 
 pub(super) use crate::context::archive::read;

@@ -1,6 +1,6 @@
 //! `POST /api/v1/requests`: creates a request.
 
-use capstan_model::reply::CommandOutput;
+use capstan_model::machine::reply::CommandOutput;
 use capstan_raft_store::handle::{Committed, Consistency};
 use http::{HeaderValue, StatusCode, header::LOCATION};
 

@@ -1,6 +1,6 @@
 //! Errors in Spin Cycle's two shapes. [`crate::http::error`] has their status codes.
 
-use capstan_model::rejection::Rejection;
+use capstan_model::machine::rejection::Rejection;
 use capstan_types::spin_cycle::{FrameworkError, HandlerError};
 use http::StatusCode;
 

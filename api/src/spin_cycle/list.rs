@@ -5,9 +5,11 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self as model, ArchiveCursor, Filter, Page},
     auth::Operation,
-    workflow::view::RequestSummary,
+    requests::{
+        archive::{self as model, ArchiveCursor, Filter, Page},
+        view::RequestSummary,
+    },
 };
 use capstan_raft_store::handle::View;
 use futures::FutureExt;

@@ -1,6 +1,6 @@
 //! `GET /api/v1/requests/{id}/log`: the output of a request's jobs.
 
-use capstan_model::{archive as model, ids::JobId};
+use capstan_model::{ids::JobId, requests::archive as model};
 
 use super::{archive, requests};
 use crate::{

@@ -1,6 +1,6 @@
 //! `GET /api/v1/requests/{id}`, its job chain, and `PUT …/start`.
 
-use capstan_model::workflow::view::RequestDetail;
+use capstan_model::requests::view::RequestDetail;
 use capstan_raft_store::handle::View;
 use http::StatusCode;
 

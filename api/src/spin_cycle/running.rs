@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::{JobId, RequestId},
-    state::State,
-    workflow::{
-        chain::{JobPlace, JobSpec},
+    machine::state::State,
+    requests::{
+        build::chain::{JobPlace, JobSpec},
         job::{Job, Phase, is_child},
-        parts::Needs,
+        placement::parts::Needs,
         request::{LiveRequest, RequestState},
     },
 };

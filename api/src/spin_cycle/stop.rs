@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use capstan_model::{
-    auth::Operation, command::Command, rejection::Rejection, reply::CommandOutput,
-    workflow::command::StopRequest,
+    auth::Operation,
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput},
+    requests::command::StopRequest,
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use http::StatusCode;

@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeSet};
 
 use capstan_model::{
     auth::{Acl, Operation, audit as model, token::TokenId},
-    rows::LoadError,
+    machine::rows::LoadError,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::AuditPage;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{auth::Operation, settings::PlainHttp, state::State};
+use capstan_model::{auth::Operation, cluster::settings::PlainHttp, machine::state::State};
 use capstan_raft_store::runtime;
 use capstan_types::{
     cluster::is_loopback,

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    auction::{Item, after_drain},
     auth::Operation,
+    cluster::nodes::NodeRecord,
     ids::{Incarnation, NodeId},
-    lrp::actual::{Actual, ActualKey, Phase, Presence},
-    nodes::NodeRecord,
-    state::State,
+    machine::state::State,
+    placement::auction::{Item, after_drain},
+    processes::lrp::actual::{Actual, ActualKey, Phase, Presence},
 };
 use capstan_types::{
     cluster::{ClusterStatus, MachineList},

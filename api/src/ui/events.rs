@@ -8,11 +8,10 @@ mod steps;
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
-    archive as model,
     history::{EventId, EventPlace},
     ids::RequestId,
-    rows::LoadError,
-    workflow::view::RequestSummary,
+    machine::rows::LoadError,
+    requests::{archive as model, view::RequestSummary},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{cluster::PastEvent, input::when, spin_cycle::UtcTime};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use capstan_model::{
-    lrp::{actual::ActualKey, desired::Desired},
+    processes::lrp::{actual::ActualKey, desired::Desired},
     time::Timestamp,
 };
 use capstan_types::cluster::LrpUpdate;

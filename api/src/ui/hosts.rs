@@ -8,7 +8,7 @@ use std::{
 
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    state::State,
+    machine::state::State,
 };
 use capstan_ui::pages::cluster::machines::Host;
 use futures::future::join_all;

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    archive::{self, ArchiveCursor, Filter, JobLog, Page},
     ids::RequestId,
-    rows::LoadError,
-    workflow::{
-        chain::JobPlace,
+    machine::rows::LoadError,
+    requests::{
+        archive::{self, ArchiveCursor, Filter, JobLog, Page},
+        build::chain::JobPlace,
         command::RequestArg,
         job::JobState,
         outline::{Outline, StepKind},

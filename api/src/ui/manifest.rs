@@ -1,6 +1,6 @@
 //! `/ui/processes/{guid}?manifest=VERSION`: the manifest of a version; without a number, of the target version.
 
-use capstan_model::lrp::{rollout, version};
+use capstan_model::processes::lrp::{rollout, version};
 use capstan_ui::{
     page::Page,
     pages::manifest::{self as ui, VersionManifest},

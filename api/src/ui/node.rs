@@ -6,8 +6,8 @@ use capstan_model::{
     auth::Operation,
     history::EventPlace,
     ids::{Incarnation, NodeId},
-    rows::LoadError,
-    workflow::{request::LiveRequest, view::RequestSummary},
+    machine::rows::LoadError,
+    requests::{request::LiveRequest, view::RequestSummary},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{

@@ -6,17 +6,16 @@
 use std::{borrow::Cow, cmp::Reverse, sync::Arc, time::Duration};
 
 use capstan_model::{
-    archive::{self as model, Filter},
     auth::Operation,
     ids::RequestId,
-    lrp::version,
-    rows::LoadError,
-    state::State,
-    time::Timestamp,
-    workflow::{
+    machine::{rows::LoadError, state::State},
+    processes::lrp::version,
+    requests::{
+        archive::{self as model, Filter},
         request::{LiveRequest, RequestState},
         view::RequestSummary,
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::{auth::Caller, mutant, sometimes, state::State};
+use capstan_model::{auth::Caller, machine::state::State, mutant, sometimes};
 use capstan_ui::{changes::Sent, page::Page};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};

@@ -5,8 +5,8 @@ use std::{ptr, time::Duration};
 use capstan_model::{
     auth::{Operation, authorise},
     ids::RequestId,
-    state::State,
-    workflow::request::LiveRequest,
+    machine::state::State,
+    requests::request::LiveRequest,
 };
 use capstan_ui::page::{Page, Section};
 

@@ -6,18 +6,17 @@ mod past;
 use std::{collections::BTreeSet, ops::Range};
 
 use capstan_model::{
-    auction::work::AGAIN_AFTER,
     auth::Operation,
     ids::NodeId,
-    lrp::{
+    machine::{state::State, versions::UPDATES},
+    placement::auction::work::AGAIN_AFTER,
+    processes::lrp::{
         actual::{Actual, ActualKey},
         cell::parse_cell_id,
         crash,
         guid::ProcessGuid,
     },
-    state::State,
     time::Timestamp,
-    versions::UPDATES,
 };
 use capstan_types::{cluster::LrpExplanation, receptor::ActualLrp};
 use capstan_ui::{

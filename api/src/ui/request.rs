@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_model::{
-    archive as model,
     auth::{
         Acl, AclOperation, Operation,
         audit::{self, AuditFilter},
@@ -11,9 +10,8 @@ use capstan_model::{
     },
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
-    rows::LoadError,
-    spec::Specs,
-    workflow::{request::LiveRequest, terms::Terms},
+    machine::rows::LoadError,
+    requests::{archive as model, request::LiveRequest, spec::Specs, terms::Terms},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{

@@ -7,11 +7,13 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use capstan_model::{
-    archive::{self as model, ArchiveCursor, Filter},
     auth::Operation,
     ids::RequestId,
-    rows::LoadError,
-    workflow::view::RequestSummary,
+    machine::rows::LoadError,
+    requests::{
+        archive::{self as model, ArchiveCursor, Filter},
+        view::RequestSummary,
+    },
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{

@@ -9,7 +9,7 @@ use std::{
 
 use capstan_model::{
     auth::{Acl, Operation},
-    spec_store::{SpecStore, VersionRecord},
+    requests::spec_store::{SpecStore, VersionRecord},
 };
 use capstan_types::cluster::SpecsVersion;
 use capstan_ui::{

@@ -3,14 +3,14 @@
 use std::{collections::HashMap, sync::Arc};
 
 use capstan_model::{
-    archive as model,
     auth::Operation,
     ids::RequestId,
-    spec::{Sequence, nearest},
-    steps::ArgType,
-    workflow::{
-        chain::JobSpec,
+    requests::{
+        archive as model,
+        build::chain::JobSpec,
         json::{JsonMap, JsonText},
+        spec::{Sequence, nearest},
+        steps::ArgType,
     },
 };
 use capstan_raft_store::handle::View;
@@ -123,7 +123,7 @@ fn accepted(sequence: &Sequence, arg: &str) -> Option<Accepted> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::spec::Specs;
+    use capstan_model::requests::spec::Specs;
 
     use super::*;
 

@@ -2,9 +2,11 @@
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::ActualKey, guid::Guid},
-    state::State,
-    task::{Phase, Task},
+    machine::state::State,
+    processes::{
+        lrp::{actual::ActualKey, guid::Guid},
+        task::{Phase, Task},
+    },
 };
 use capstan_types::receptor::{OutputLine, TaskState};
 use capstan_ui::{

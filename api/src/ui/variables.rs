@@ -6,7 +6,7 @@ use capstan_model::{
     auth::Operation,
     history::{EventPlace, PublicEvent, VariableNews},
     ids::VariableName,
-    rows::LoadError,
+    machine::rows::LoadError,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::PastEvent;

@@ -165,7 +165,7 @@ fn body_for(route: &Route) -> String {
 #[tokio::test]
 async fn the_retry_of_a_file_needs_the_right_to_start_its_children() {
     let node = TestNode::guarded(Access::default()).await;
-    node.raise_to(capstan_model::versions::NEWEST).await;
+    node.raise_to(capstan_model::machine::versions::NEWEST).await;
     let root = make_token(&node, None, "root", "admin").await.bearer();
     let ann = make_token(&node, Some(&root), "ann", "lrps:write").await.bearer();
     call(&node, "PATCH", "/cluster/v1/auth", Some(&root), r#"{"required":true}"#).await;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use capstan_backup::verify;
-use capstan_model::rows::Table;
+use capstan_model::machine::rows::Table;
 use http::{Request, Response, StatusCode};
 
 use crate::node::TestNode;

@@ -4,18 +4,20 @@
 use std::{error::Error, sync::Arc};
 
 use capstan_model::{
-    command::Command as Proposal,
     ids::Incarnation,
-    lrp::{
-        actual::{ActualKey, InstanceKey, NetInfo, PortMapping, Presence},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{AuctionResults, LrpCommand, Placement, PlacementFailure},
-        guid::Guid,
-        isolation::{Isolation, Limit, Unlimited},
-    },
-    task::{
-        Outcome,
-        command::{PlaceTasks, TaskCommand, TaskPlacement},
+    machine::command::Command as Proposal,
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey, NetInfo, PortMapping, Presence},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{AuctionResults, LrpCommand, Placement, PlacementFailure},
+            guid::Guid,
+            isolation::{Isolation, Limit, Unlimited},
+        },
+        task::{
+            Outcome,
+            command::{PlaceTasks, TaskCommand, TaskPlacement},
+        },
     },
 };
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};

@@ -10,7 +10,7 @@ use capstan_api::{
     ports::OutputStream,
     server::{self, Options},
 };
-use capstan_model::lrp::actual::ActualKey;
+use capstan_model::processes::lrp::actual::ActualKey;
 use flate2::{Compression, write::GzEncoder};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

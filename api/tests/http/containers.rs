@@ -8,13 +8,15 @@ use capstan_api::{
     ports::{ImageTags, OtherNodes, ResolveError, StatusOrReason},
 };
 use capstan_model::{
-    command::{Command, NodeJoined},
     ids::{DiskId, Incarnation, NodeId},
-    lrp::{
+    machine::{
+        command::{Command, NodeJoined},
+        versions::BUDGETS,
+    },
+    processes::lrp::{
         actual::{Door, InstanceKey, NetInfo},
         command::{AuctionResults, LrpCommand, Placement},
     },
-    versions::BUDGETS,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use futures::future::{self, BoxFuture};

@@ -8,9 +8,11 @@ use std::sync::{
 use bytes::Bytes;
 use capstan_api::ports::JobTypes;
 use capstan_model::{
-    command::Command,
-    spec_store::{PushSpecs, SpecFile, SpecsId},
-    workflow::graph::{CreateCall, CreateOutput, Created},
+    machine::command::Command,
+    requests::{
+        build::graph::{CreateCall, CreateOutput, Created},
+        spec_store::{PushSpecs, SpecFile, SpecsId},
+    },
 };
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
 use futures::{

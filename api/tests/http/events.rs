@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_model::command::Command;
+use capstan_model::machine::command::Command;
 use capstan_raft_store::handle::ProposeOptions;
 use http::{Request, StatusCode};
 

@@ -1,7 +1,7 @@
 //! Long lists: by pages, piece by piece, and as exports.
 
 use bytes::Bytes;
-use capstan_model::{command::Command, settings::Setting, workflow::request::RequestState};
+use capstan_model::{cluster::settings::Setting, machine::command::Command, requests::request::RequestState};
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_types::{NEXT_HEADER, cluster::ExportedRequest};
 use futures::{StreamExt, stream};
@@ -104,7 +104,8 @@ async fn deleted_requests_are_not_found_and_a_running_export_continues() {
     let fewer = Command::SetSetting(Setting::ArchiveRequestsMax(1_000));
     node.cluster.propose(fewer, ProposeOptions::client()).await.unwrap().reply.unwrap();
     let view = node.cluster.view();
-    let trim = capstan_model::archive::trim_requests(view.state(), &view, view.state().log_time()).unwrap();
+    let trim = capstan_model::requests::archive::trim_requests(view.state(), &view, view.state().log_time())
+        .unwrap();
     let trim = Command::TrimRequests(Box::new(trim.unwrap()));
     node.cluster.propose(trim, ProposeOptions::progress()).await.unwrap().reply.unwrap();
     let view = node.cluster.view();

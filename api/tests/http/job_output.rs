@@ -11,15 +11,17 @@ use capstan_api::{
     ports::{JobOutput, JobOutputPiece, JobOutputRead, OutputError, OutputStream, ReadJobOutput},
 };
 use capstan_model::{
-    command::{Command, NodeJoined},
     ids::{DiskId, Incarnation, JobId, NodeId, TryNo},
-    rejection::Rejection,
-    time::Timestamp,
-    workflow::{
+    machine::{
+        command::{Command, NodeJoined},
+        rejection::Rejection,
+    },
+    requests::{
         command::{FinishTry, StartRetry, TryEnd, TryId, TryReport},
         json::JsonMap,
         output::{Output, Tail},
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_types::cluster::JobOutputLine;

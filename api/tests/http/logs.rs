@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use capstan_api::ports::OutputStream;
 use capstan_model::{
-    command::Command,
-    lrp::{actual::ActualKey, command::LrpCommand},
+    machine::command::Command,
+    processes::lrp::{actual::ActualKey, command::LrpCommand},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use futures::StreamExt;

@@ -9,19 +9,25 @@ use capstan_api::{
 };
 use capstan_model::{
     auth::token::SecretHash,
-    command::{Command, NodeJoined},
+    cluster::{
+        members::{InvitationId, KeyHash},
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::{DiskId, Incarnation, NodeId},
-    lrp::{
-        actual::{ActualKey, InstanceKey},
-        command::{AuctionResults, LrpCommand, Placement},
+    machine::{
+        command::{Command, NodeJoined},
+        versions,
     },
-    members::{InvitationId, KeyHash},
-    task::{
-        Outcome,
-        command::{PlaceTasks, TaskCommand, TaskPlacement},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey},
+            command::{AuctionResults, LrpCommand, Placement},
+        },
+        task::{
+            Outcome,
+            command::{PlaceTasks, TaskCommand, TaskPlacement},
+        },
     },
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_types::NEXT_HEADER;

@@ -1,7 +1,7 @@
 //! Changes of members and of the version that depend on what the caller or the leader has seen.
 
 use bytes::Bytes;
-use capstan_model::versions::NEWEST;
+use capstan_model::machine::versions::NEWEST;
 use capstan_testing::three_nodes::until;
 use http::{Request, StatusCode, header::IF_MATCH};
 use serde_json::{Value, json};

@@ -14,18 +14,22 @@ use capstan_api::{
 };
 use capstan_model::{
     auth::token::SecretHash,
-    command::{Command, NodeJoined},
-    ids::{DiskId, Incarnation, NodeId, RequestId},
-    members::{Admit, InvitationId, Invite, KeyHash, MembersCommand, Raise, free_id},
-    settings::PlainHttp,
-    spec::Specs,
-    time::Timestamp,
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
-    workflow::{
-        graph::{CreateCall, CreateError, CreateOutput, Created},
-        json::JsonText,
+    cluster::{
+        members::{Admit, InvitationId, Invite, KeyHash, MembersCommand, Raise, free_id},
+        settings::PlainHttp,
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
     },
+    ids::{DiskId, Incarnation, NodeId, RequestId},
+    machine::{
+        command::{Command, NodeJoined},
+        versions,
+    },
+    requests::{
+        build::graph::{CreateCall, CreateError, CreateOutput, Created},
+        json::JsonText,
+        spec::Specs,
+    },
+    time::Timestamp,
 };
 use capstan_raft_store::{
     engine::RocksDisk,

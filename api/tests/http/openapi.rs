@@ -1,7 +1,7 @@
 //! Answers match the OpenAPI document.
 
 use bytes::Bytes;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use http::{
     Request,
     header::{ACCEPT, CONTENT_TYPE},

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    command::Command,
-    time::Timestamp,
-    workflow::{
+    machine::command::Command,
+    requests::{
         command::{FinishTry, TryEnd, TryReport},
         json::JsonMap,
         output::Output,
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_types::cluster::{JobTry, OutlineItem, RequestOutline};

@@ -12,7 +12,7 @@ use capstan_api::ports::{
     InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace,
     OutputStream, ReadOutput,
 };
-use capstan_model::{ids::NodeId, lrp::actual::ActualKey, time::Timestamp};
+use capstan_model::{ids::NodeId, processes::lrp::actual::ActualKey, time::Timestamp};
 use futures::future::{self, BoxFuture};
 
 use crate::job_output::TestTries;

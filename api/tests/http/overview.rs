@@ -1,7 +1,7 @@
 //! Lists over the whole cluster: past events, waiting approvals, and all nodes.
 
 use bytes::Bytes;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use http::{
     Request, StatusCode,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE},

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::{
-    command::Command,
     ids::RequestId,
-    time::Timestamp,
-    workflow::{
+    machine::command::Command,
+    requests::{
         command::{FinishTry, TryEnd, TryReport},
         json::JsonMap,
         output::Output,
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use http::{Request, StatusCode};

@@ -22,15 +22,13 @@ use std::{collections::BTreeMap, error::Error, fmt::Write, path::Path, sync::ato
 use bytes::Bytes;
 use capstan_api::{Access, Credentials, ports::OutputStream};
 use capstan_model::{
-    command::Command as Proposal,
-    rejection::Rejection,
-    time::Timestamp,
-    versions,
-    workflow::{
+    machine::{command::Command as Proposal, rejection::Rejection, versions},
+    requests::{
         command::{FinishTry, StartRetry, TryEnd, TryReport},
         json::JsonMap,
         output::{Output, Tail},
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use goldenscript::{Command, Context};

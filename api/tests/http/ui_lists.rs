@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    command::Command,
     ids::JobId,
-    time::Timestamp,
-    workflow::{
+    machine::command::Command,
+    requests::{
         command::{FinishTry, TryEnd, TryReport},
         json::JsonMap,
         output::{Output, Tail},
     },
+    time::Timestamp,
 };
 use capstan_raft_store::handle::ProposeOptions;
 use http::{

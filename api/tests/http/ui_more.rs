@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    command::Command,
-    triggers::{Declared, TriggerCommand, When},
-    versions,
+    machine::{command::Command, versions},
+    requests::triggers::{Declared, TriggerCommand, When},
 };
 use capstan_raft_store::handle::ProposeOptions;
 use http::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use capstan_api::ports::OutputStream;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use http::{Request, StatusCode};
 
 use crate::{

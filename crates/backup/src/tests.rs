@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use capstan_model::{
-    apply::apply,
-    command::{Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId},
-    rows::{Key, RowChange, RowSink, Table, row_hash},
-    state::State,
+    machine::{
+        apply::apply,
+        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
+        rows::{Key, RowChange, RowSink, Table, row_hash},
+        state::State,
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use proptest::{collection, prelude::*};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

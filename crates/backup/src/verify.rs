@@ -1,6 +1,6 @@
 use std::io::Read;
 
-use capstan_model::{
+use capstan_model::machine::{
     invariant,
     rows::{ARCHIVE_FROM, Table, written_at},
     state::State,

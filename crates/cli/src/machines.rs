@@ -7,7 +7,7 @@ use capstan_client::{
     cluster::{MachineKind, MachineState},
     words,
 };
-use capstan_model::lrp::cell::parse_cell_id;
+use capstan_model::processes::lrp::cell::parse_cell_id;
 use clap::builder::PossibleValuesParser;
 
 use crate::{

@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use capstan_model::{
-    spec::JobSignature,
+    requests::{
+        build::graph::{CreateCall, Created},
+        spec::JobSignature,
+    },
     text_file::Malformed,
-    workflow::graph::{CreateCall, Created},
 };
 use futures::future::BoxFuture;
 

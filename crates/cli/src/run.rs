@@ -14,9 +14,11 @@ use capstan_client::{
     input,
 };
 use capstan_model::{
-    labels::Selector,
-    spec::{self, Sequence, lint_ad_hoc},
-    steps::{Action, Step},
+    cluster::labels::Selector,
+    requests::{
+        spec::{self, Sequence, lint_ad_hoc},
+        steps::{Action, Step},
+    },
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -271,7 +273,7 @@ async fn is_usable(address: &str) -> bool {
         && client
             .cluster_status()
             .await
-            .is_ok_and(|status| status.version >= Some(capstan_model::versions::BUDGETS))
+            .is_ok_and(|status| status.version >= Some(capstan_model::machine::versions::BUDGETS))
 }
 
 fn no_node(reason: String) -> Failure {

@@ -10,9 +10,11 @@ use std::{
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_model::{
-    spec::JobSignature,
+    requests::{
+        build::graph::{CreateCall, CreateError, CreateOutput, Created},
+        spec::JobSignature,
+    },
     text_file,
-    workflow::graph::{CreateCall, CreateError, CreateOutput, Created},
 };
 use clap::Parser;
 use futures::future::{BoxFuture, ready};

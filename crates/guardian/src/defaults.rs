@@ -92,7 +92,8 @@ impl ProcessDefaults {
         variables.extend(user.map(|user| ("USER".into(), user.into())));
         // A step in a child request brings the id of its root.
         if let ProcessKey::Try(key) = &spec.key {
-            variables.push((capstan_model::steps::REQUEST_ID.into(), key.request.to_string().into()));
+            variables
+                .push((capstan_model::requests::steps::REQUEST_ID.into(), key.request.to_string().into()));
         }
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));

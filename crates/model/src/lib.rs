@@ -1,21 +1,21 @@
 //! The pure core of Capstan: commands in; replies, events and changed rows out.
 //!
 //! Nothing here waits, reads a clock or a file, or draws a random number. So every node that applies the same
-//! log has the same [`state::State`], and a test needs no runtime.
+//! log has the same [`machine::state::State`], and a test needs no runtime.
 //!
 //! # One command
 //!
-//! 1. A proposer draws the ids it needs and seals a [`command::Command`] under its [`ids::CommandId`]. The
-//!    bytes made there are the bytes in the log ([`command::Sealed`]). The leader gathers a batch into a
-//!    [`command::Entry`] and stamps it with [`log_time`].
-//! 2. [`apply::apply`] takes the committed entry. A command that was executed before gets its old reply, from
+//! 1. A proposer draws the ids it needs and seals a [`machine::command::Command`] under its [`ids::CommandId`]. The
+//!    bytes made there are the bytes in the log ([`machine::command::Sealed`]). The leader gathers a batch into a
+//!    [`machine::command::Entry`] and stamps it with [`log_time`].
+//! 2. [`machine::apply::apply`] takes the committed entry. A command that was executed before gets its old reply, from
 //!    [`session`] or [`idempotency`]. Otherwise the command's handler reads State and decides: a
-//!    [`rejection::Rejection`], or an answer and [`event`]s.
+//!    [`machine::rejection::Rejection`], or an answer and [`event`]s.
 //! 3. `State::evolve` applies the events. It is the only code that changes State. It passes the old and the
-//!    new form of each changed value to the [`rows::RowSink`], which encodes the row and updates the
+//!    new form of each changed value to the [`machine::rows::RowSink`], which encodes the row and updates the
 //!    checksum. The rows of live requests follow once, at the end of the entry.
-//! 4. The caller writes the [`rows::RowChange`]s and publishes a clone of State. That costs a few reference
-//!    counts, since the maps are persistent. [`state::State::load`] of all rows ever written gives an equal
+//! 4. The caller writes the [`machine::rows::RowChange`]s and publishes a clone of State. That costs a few reference
+//!    counts, since the maps are persistent. [`machine::state::State::load`] of all rows ever written gives an equal
 //!    State.
 //!
 //! # Modules
@@ -113,46 +113,19 @@ macro_rules! failpoint {
     };
 }
 
-pub mod apply;
-pub mod archive;
-pub mod assignment;
-pub mod auction;
 pub mod auth;
-pub mod budget;
 pub mod cluster;
-pub mod command;
-pub mod encoding;
-pub mod event;
 pub mod history;
-pub mod idempotency;
 pub mod ids;
-pub mod invariant;
-pub mod labels;
-pub mod log_time;
-pub mod lrp;
-pub mod members;
+pub mod machine;
 #[cfg(feature = "simulation")]
 pub mod mutants;
-pub mod new_cluster;
-pub mod nodes;
+pub mod placement;
 #[cfg(feature = "simulation")]
 pub mod probes;
-pub mod rejection;
-pub mod reply;
-pub mod rows;
+pub mod processes;
+pub mod requests;
 pub mod secrets;
-pub mod session;
-pub mod settings;
-pub mod spec;
-pub mod spec_store;
-pub mod state;
-pub mod steps;
-pub mod task;
 pub mod text_file;
 pub mod time;
-pub mod triggers;
 pub mod variables;
-pub mod versions;
-pub mod volumes;
-pub mod workers;
-pub mod workflow;

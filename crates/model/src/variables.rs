@@ -7,13 +7,15 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Condition,
-    event::Event,
     ids::VariableName,
-    rejection::Rejection,
-    reply::CommandOutput,
-    rows::{self, Key, KeyReader, LoadError, RowSink, Table},
-    state::State,
+    machine::{
+        command::Condition,
+        event::Event,
+        rejection::Rejection,
+        reply::CommandOutput,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+        state::State,
+    },
 };
 
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;

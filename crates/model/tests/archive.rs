@@ -4,14 +4,19 @@ use std::{cell::Cell, collections::BTreeSet};
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self, ArchiveCursor, Filter, Page, TRIMMED_ROWS_MAX, TrimRequests},
-    command::Command,
-    event::Event,
     ids::RequestId,
-    rejection::Rejection,
-    rows::{RowReader, Table},
+    machine::{
+        command::Command,
+        event::Event,
+        rejection::Rejection,
+        rows::{RowReader, Table},
+    },
+    requests::{
+        ARG_TEXT_BYTES_MAX,
+        archive::{self, ArchiveCursor, Filter, Page, TRIMMED_ROWS_MAX, TrimRequests},
+        request::RequestState,
+    },
     time::Timestamp,
-    workflow::{ARG_TEXT_BYTES_MAX, request::RequestState},
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 

@@ -6,45 +6,55 @@ use std::{
 };
 
 use capstan_model::{
-    assignment::{Address, Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks},
-    auction::{self, Auction, parts, work::work},
     auth::token::SecretHash,
-    command::{Act, Command, Entry},
-    encoding,
+    cluster::{
+        labels::SetLabels,
+        members::{InvitationId, KeyHash, Raise},
+        settings::PlainHttp,
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::{ClusterId, Incarnation, NodeId},
-    labels::SetLabels,
-    lrp::{
-        action::EnvVar,
-        actual::{ActualKey, Door, NetInfo},
-        addresses::Attach,
-        cell::{Capacity, RootfsProviders},
-        command::{Apply, LrpCommand},
-        definition::{Definition, Update},
-        guid::Guid,
-        network::PEERS_MAX,
-        rollout::Rules,
-        sandbox::{Network, Sandbox},
+    machine::{
+        command::{Act, Command, Entry},
+        encoding,
+        rejection::Rejection,
+        reply::Reply,
+        state::State,
+        versions,
     },
-    members::{InvitationId, KeyHash, Raise},
-    rejection::Rejection,
-    reply::Reply,
-    settings::PlainHttp,
-    state::State,
-    steps,
-    task::{
-        Outcome,
-        command::{DesireTask, TaskCommand},
-        definition::TaskDefinition,
+    placement::{
+        assignment::{
+            Address, Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks,
+        },
+        auction::{self, Auction, parts, work::work},
     },
-    time::Timestamp,
-    versions,
-    volumes::VolumeCommand,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
-    workflow::{
+    processes::{
+        lrp::{
+            action::EnvVar,
+            actual::{ActualKey, Door, NetInfo},
+            addresses::Attach,
+            cell::{Capacity, RootfsProviders},
+            command::{Apply, LrpCommand},
+            definition::{Definition, Update},
+            guid::Guid,
+            network::PEERS_MAX,
+            rollout::Rules,
+            sandbox::{Network, Sandbox},
+        },
+        task::{
+            Outcome,
+            command::{DesireTask, TaskCommand},
+            definition::TaskDefinition,
+        },
+        volumes::VolumeCommand,
+    },
+    requests::{
         command::{StopRequest, TryEnd, TryId, TryReport},
         json::JsonText,
         output::{Output, STREAM_BYTES_MAX},
+        steps,
     },
+    time::Timestamp,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -104,7 +114,7 @@ impl World {
                 Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
             let entry = Entry::V2 { time: steps.now(), act: Act::Raise(Box::new(raise)) };
             let index = steps.state().index() + 1;
-            let applied = capstan_model::apply::apply(&mut steps.replica.state, index, &entry);
+            let applied = capstan_model::machine::apply::apply(&mut steps.replica.state, index, &entry);
             steps.replica.write(&applied.rows);
         }
         steps.push(&[("pipeline.yaml".to_owned(), PIPELINE.to_owned())].into()).unwrap();

@@ -6,9 +6,11 @@ use std::{
 };
 
 use capstan_model::{
-    auction::{Auction, Bidder, Constraints, Item, Outcome, Reason, Standing, Work, explain, plan},
     ids::{Incarnation, NodeId},
-    lrp::{
+    placement::auction::{
+        Auction, Bidder, Constraints, Item, Outcome, Reason, Standing, Work, explain, plan,
+    },
+    processes::lrp::{
         actual::{ActualKey, Needs},
         cell::{Capacity, RootfsProviders, Used},
         guid::Guid,

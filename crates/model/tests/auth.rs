@@ -3,7 +3,6 @@
 use std::{ops::Range, sync::Arc};
 
 use capstan_model::{
-    apply::apply,
     auth::{
         Acl, AclEntry, AuthCommand, Author, CreateToken, Credential, DeniedBecause, NotAuthenticated,
         Operation, PolicyChange,
@@ -11,11 +10,16 @@ use capstan_model::{
         sign_in::{CreateCode, OpenSession},
         token::{SecretHash, TokenId},
     },
-    command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled, Stored},
     ids::{NodeId, RequestId},
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
-    workflow::command::StopRequest,
+    machine::{
+        apply::apply,
+        command::{
+            Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled, Stored,
+        },
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+    },
+    requests::command::StopRequest,
 };
 
 use crate::{

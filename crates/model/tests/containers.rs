@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    lrp::{
-        action::Download,
-        actual::Door,
-        command::{Apply, Desire, LrpCommand},
-        rollout::{self, Order},
-        validate::{self, MANIFEST_BYTES_MAX},
+    machine::{command::Command, state::State, versions},
+    processes::{
+        lrp::{
+            action::Download,
+            actual::Door,
+            command::{Apply, Desire, LrpCommand},
+            rollout::{self, Order},
+            validate::{self, MANIFEST_BYTES_MAX},
+        },
+        task::{
+            self,
+            command::{DesireTask, TaskCommand},
+        },
     },
-    state::State,
-    task::{
-        self,
-        command::{DesireTask, TaskCommand},
-    },
-    versions,
 };
 use capstan_types::{Extended, LrpManifest};
 use serde_json::{Value, json};

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    encoding,
     ids::NodeId,
-    lrp::{command::LrpCommand, rollout},
-    state::State,
-    task::{
-        command::{DesireTask, TaskCommand},
-        validate::extended_task,
+    machine::{command::Command, encoding, state::State, versions},
+    processes::{
+        lrp::{command::LrpCommand, rollout},
+        task::{
+            command::{DesireTask, TaskCommand},
+            validate::extended_task,
+        },
+        volumes::{Volume, instance},
     },
-    versions,
-    volumes::{Volume, instance},
 };
 use capstan_types::{Extended, TaskCreate};
 use serde_json::{Value, json};

@@ -6,20 +6,27 @@
 use std::{fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
-    archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
     auth::{AuthCommand, Denied, DeniedBecause, NotAuthenticated, Operation, PolicyChange, token::TokenId},
-    budget::{Budget, Overrun, Part},
-    command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Settled, Stored},
-    encoding,
+    cluster::{
+        members::InvitationId,
+        settings::{PlainHttp, ReadConsistency, Setting},
+    },
     ids::{ClusterId, DiskId, Epoch, JobId, NodeId, RequestId, TryNo},
-    lrp::tag::ModificationTag,
-    members::InvitationId,
-    rejection::Rejection,
-    reply::CommandOutput,
-    settings::{PlainHttp, ReadConsistency, Setting},
-    spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
+    machine::{
+        budget::{Budget, Overrun, Part},
+        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Settled, Stored},
+        encoding,
+        rejection::Rejection,
+        reply::CommandOutput,
+    },
+    processes::lrp::tag::ModificationTag,
+    requests::{
+        ArgTerm, Indexed,
+        archive::{Beside, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs},
+        request::RequestState,
+        spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
+    },
     time::Timestamp,
-    workflow::{ArgTerm, Indexed, request::RequestState},
 };
 use serde::{Serialize, de::DeserializeOwned};
 

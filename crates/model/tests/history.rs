@@ -3,24 +3,28 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    apply::Applied,
-    command::{Command, Condition},
-    event::Event,
+    cluster::settings::Setting,
     history::{
         EventId, EventPlace, FoundEvents, NodeNews, NodeStep, PublicEvent, TRIMMED_MAX, TaskHead, TaskNews,
         TaskState, VariableNews, events_from, find_events, first_after, trim_below,
     },
     ids::{NodeId, VariableName},
-    lrp::{
-        command::{Desire, LrpCommand, UpdateDesired},
-        definition::{Changeable, Definition, Update},
-        event::LrpEvent,
+    machine::{
+        apply::Applied,
+        command::{Command, Condition},
+        event::Event,
+        rows::Table,
     },
-    rows::Table,
-    settings::Setting,
-    task::{
-        command::{DesireTask, TaskCommand},
-        definition::TaskDefinition,
+    processes::{
+        lrp::{
+            command::{Desire, LrpCommand, UpdateDesired},
+            definition::{Changeable, Definition, Update},
+            event::LrpEvent,
+        },
+        task::{
+            command::{DesireTask, TaskCommand},
+            definition::TaskDefinition,
+        },
     },
     time::Timestamp,
 };

@@ -6,35 +6,40 @@
 use std::{collections::BTreeMap, fmt::Debug, iter::successors, sync::Arc};
 
 use capstan_model::{
-    command::{Command, Stored},
-    encoding,
+    cluster::members::{MembersCommand, Role},
     ids::NodeId,
-    lrp::{
-        action::{
-            Action, Download, EmitProgress, EnvVar, Kind, List, ResourceLimits, Run, Timeout, Try, Upload,
-        },
-        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{
-            Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure, UpdateDesired,
-        },
-        definition::{Changeable, Definition, Update},
-        egress::{EgressRule, IcmpInfo, PortRange},
-        guid::Guid,
-        isolation::{Isolation, Limit, Unlimited},
-        rollout::{Failure, OnFailure, Order, Rollout, Rules, Stage, UpdateNews, UpdateStep},
-        tag::ModificationTag,
-        version::{Health, LrpVersion},
+    machine::{
+        command::{Command, Stored},
+        encoding,
+        rows::Table,
     },
-    members::{MembersCommand, Role},
-    rows::Table,
-    task::{
-        Outcome,
-        command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement, TaskPlacementFailure},
-        definition::TaskDefinition,
+    processes::{
+        lrp::{
+            action::{
+                Action, Download, EmitProgress, EnvVar, Kind, List, ResourceLimits, Run, Timeout, Try, Upload,
+            },
+            actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{
+                Apply, AuctionResults, Desire, LrpCommand, OfVersion, Placement, PlacementFailure,
+                UpdateDesired,
+            },
+            definition::{Changeable, Definition, Update},
+            egress::{EgressRule, IcmpInfo, PortRange},
+            guid::Guid,
+            isolation::{Isolation, Limit, Unlimited},
+            rollout::{Failure, OnFailure, Order, Rollout, Rules, Stage, UpdateNews, UpdateStep},
+            tag::ModificationTag,
+            version::{Health, LrpVersion},
+        },
+        task::{
+            Outcome,
+            command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement, TaskPlacementFailure},
+            definition::TaskDefinition,
+        },
+        volumes::VolumeCommand,
     },
     time::Timestamp,
-    volumes::VolumeCommand,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -68,7 +73,7 @@ fn stored_bytes_of_lrps_are_as_shipped() {
 
 #[test]
 fn secrets_of_lrps_and_tasks_need_version_4() {
-    assert_eq!(with_secrets().map(|command| command.since()), [capstan_model::versions::BUDGETS; 2]);
+    assert_eq!(with_secrets().map(|command| command.since()), [capstan_model::machine::versions::BUDGETS; 2]);
 }
 
 fn first_lrp() -> LrpCommand {
@@ -543,7 +548,7 @@ fn with_containers() -> Vec<String> {
         Command::Lrp(LrpCommand::Apply(apply.clone())),
     ];
     let commands: Vec<Command> = volumes.map(Command::Volume).chain(others).collect();
-    assert!(commands.iter().all(|command| command.since() == capstan_model::versions::BUDGETS));
+    assert!(commands.iter().all(|command| command.since() == capstan_model::machine::versions::BUDGETS));
 
     let mut replica = Replica::default();
     let cell = Box::new(Announcement { incarnation: incarnation(2, 1), ..announcement() });

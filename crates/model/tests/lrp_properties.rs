@@ -4,27 +4,31 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
-    apply::Applied,
-    auction::{self, Auction, plan, work::work},
-    command::{Act, Command, Entry, NewCluster},
-    event::Event,
+    cluster::members::KeyHash,
     ids::{ClusterId, Incarnation, NodeId},
-    lrp::{
-        actual::{ActualKey, InstanceKey, NetInfo, Phase},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{Desire, LrpCommand, UpdateDesired},
-        convergence,
-        definition::{Changeable, Definition, Update},
-        event::LrpEvent,
-        guid::Guid,
-        isolation::Isolation,
+    machine::{
+        apply::Applied,
+        command::{Act, Command, Entry, NewCluster},
+        event::Event,
+        state::State,
     },
-    members::KeyHash,
-    state::State,
-    task::{
-        self, Outcome,
-        command::{DesireTask, TaskCommand},
-        definition::TaskDefinition,
+    placement::auction::{self, Auction, plan, work::work},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey, NetInfo, Phase},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{Desire, LrpCommand, UpdateDesired},
+            convergence,
+            definition::{Changeable, Definition, Update},
+            event::LrpEvent,
+            guid::Guid,
+            isolation::Isolation,
+        },
+        task::{
+            self, Outcome,
+            command::{DesireTask, TaskCommand},
+            definition::TaskDefinition,
+        },
     },
     time::Timestamp,
 };

@@ -3,25 +3,31 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auction::{self, Auction, work::work},
-    command::{Act, Command, Entry},
+    cluster::{
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
+    },
     ids::{ClusterId, NodeId},
-    lrp::{
-        actual::{ActualKey, InstanceKey},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{Desire, LrpCommand},
-        crash, validate,
+    machine::{
+        command::{Act, Command, Entry},
+        rejection::Rejection,
+        versions,
     },
-    members::{KeyHash, Raise},
-    rejection::Rejection,
+    placement::auction::{self, Auction, work::work},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{Desire, LrpCommand},
+            crash, validate,
+        },
+        task::{
+            self,
+            command::{DesireTask, TaskCommand},
+        },
+    },
     secrets::{KeyId, SecretsCommand},
-    settings::PlainHttp,
-    task::{
-        self,
-        command::{DesireTask, TaskCommand},
-    },
     time::Timestamp,
-    versions,
 };
 
 use crate::common::{Replica, command_id, entry, incarnation, joined, sealed};

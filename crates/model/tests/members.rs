@@ -15,22 +15,26 @@ mod workers;
 use std::sync::Arc;
 
 use capstan_model::{
-    apply::Applied,
     auth::{Author, token::SecretHash},
-    command::{Act, Command, Entry, Opened, Sealed},
-    ids::{ClusterId, JobId, NodeId, RequestId},
-    members::{Admit, Authority, InvitationId, Invite, KeyHash, MembersCommand, Raise, Role},
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
-    settings::PlainHttp,
-    spec::Specs,
-    time::Timestamp,
-    versions,
-    workflow::{
-        command::CreateRequest,
-        graph::{self, Builder, CreateOutput, Created},
-        json::JsonMap,
+    cluster::{
+        members::{Admit, Authority, InvitationId, Invite, KeyHash, MembersCommand, Raise, Role},
+        settings::PlainHttp,
     },
+    ids::{ClusterId, JobId, NodeId, RequestId},
+    machine::{
+        apply::Applied,
+        command::{Act, Command, Entry, Opened, Sealed},
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+        versions,
+    },
+    requests::{
+        build::graph::{self, Builder, CreateOutput, Created},
+        command::CreateRequest,
+        json::JsonMap,
+        spec::Specs,
+    },
+    time::Timestamp,
 };
 
 use crate::common::{Replica, command_id, entry, joined, sealed};

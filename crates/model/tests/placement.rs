@@ -4,11 +4,20 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    auction::{self, Auction, Move, work::work},
-    command::{Act, Command, Entry},
+    cluster::{
+        labels::SetLabels,
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
+        workers::WorkersCommand,
+    },
     ids::{ClusterId, NodeId},
-    labels::SetLabels,
-    lrp::{
+    machine::{
+        command::{Act, Command, Entry},
+        state::State,
+        versions,
+    },
+    placement::auction::{self, Auction, Move, work::work},
+    processes::lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, Phase},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{Apply, LrpCommand, OfVersion, Placement},
@@ -16,12 +25,7 @@ use capstan_model::{
         guid::Guid,
         rollout, validate,
     },
-    members::{KeyHash, Raise},
-    settings::PlainHttp,
-    state::State,
     time::Timestamp,
-    versions,
-    workers::WorkersCommand,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};

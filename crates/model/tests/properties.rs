@@ -4,19 +4,21 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    apply::apply,
     auth::{
         AuthCommand, Author, CreateToken, Credential, PolicyChange,
         sign_in::{CreateCode, OpenSession},
         token::{SecretHash, TokenId},
     },
-    command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled},
+    cluster::settings::{ReadConsistency, Setting},
     ids::{ClusterId, Incarnation},
-    rejection::Rejection,
-    reply::Reply,
-    rows::{RowChange, Table},
-    settings::{ReadConsistency, Setting},
-    state::State,
+    machine::{
+        apply::apply,
+        command::{Command, Condition, Entry, Idempotency, IdempotencyScope, Opened, Sealed, Settled},
+        rejection::Rejection,
+        reply::Reply,
+        rows::{RowChange, Table},
+        state::State,
+    },
 };
 use proptest::prelude::*;
 

@@ -7,30 +7,36 @@ use std::{
 };
 
 use capstan_model::{
-    apply::Applied,
-    auction::{self, Auction, plan, work::work},
-    command::{Act, Command, Entry, NewCluster},
-    ids::{ClusterId, Incarnation, NodeId},
-    lrp::{
-        actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{Desire, LrpCommand, UpdateDesired},
-        definition::{Changeable, Definition, Update},
-        guid::Guid,
-        isolation::Isolation,
-        restart::Restart,
+    cluster::{
+        members::{KeyHash, MembersCommand, Raise, Role},
+        settings::PlainHttp,
     },
-    members::{KeyHash, MembersCommand, Raise, Role},
-    rejection::Rejection,
-    settings::PlainHttp,
-    state::State,
-    task::{
-        self, Task,
-        command::{DesireTask, TaskCommand},
-        definition::TaskDefinition,
+    ids::{ClusterId, Incarnation, NodeId},
+    machine::{
+        apply::Applied,
+        command::{Act, Command, Entry, NewCluster},
+        rejection::Rejection,
+        state::State,
+        versions,
+    },
+    placement::auction::{self, Auction, plan, work::work},
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{Desire, LrpCommand, UpdateDesired},
+            definition::{Changeable, Definition, Update},
+            guid::Guid,
+            isolation::Isolation,
+            restart::Restart,
+        },
+        task::{
+            self, Task,
+            command::{DesireTask, TaskCommand},
+            definition::TaskDefinition,
+        },
     },
     time::Timestamp,
-    versions,
 };
 use proptest::prelude::*;
 

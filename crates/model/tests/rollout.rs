@@ -7,9 +7,8 @@ use std::{
 };
 
 use capstan_model::{
-    apply::Applied,
-    command::Command,
-    lrp::{
+    machine::{apply::Applied, command::Command, versions},
+    processes::lrp::{
         actual::{ActualKey, Phase, Presence, StopCause},
         command::{Apply, LrpCommand, UpdateDesired},
         convergence,
@@ -18,7 +17,6 @@ use capstan_model::{
         rollout::{self, OnFailure, Order, Plan, Rollout, Rules, Stage},
         validate,
     },
-    versions,
 };
 use proptest::prelude::*;
 

@@ -4,7 +4,7 @@ mod mutations;
 mod rules;
 
 use capstan_model::{
-    spec::{Finding, JobTypes, Level, Rule, Specs, Work, lint},
+    requests::spec::{Finding, JobTypes, Level, Rule, Specs, Work, lint},
     text_file::Malformed,
 };
 

@@ -3,23 +3,25 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    apply::{self, Applied},
-    command::Command,
-    event::Event,
     ids::{JobId, RequestId},
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
-    rows::Table,
-    spec::Specs,
-    spec_store::{
-        FILE_BYTES_MAX, FILES_MAX, PushSpecs, RevertSpecs, SpecFile, SpecsId, TEXT_BYTES_KEPT,
-        VERSION_BYTES_MAX, VERSIONS_KEPT, VERSIONS_MAX, VersionNumber,
+    machine::{
+        apply::{self, Applied},
+        command::Command,
+        event::Event,
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+        rows::Table,
+        state::State,
     },
-    state::State,
-    workflow::{
+    requests::{
+        build::graph::{BuildProgress, Builder, CreateOutput, Created},
         command::{CreateRequest, StopRequest},
-        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::JsonMap,
+        spec::Specs,
+        spec_store::{
+            FILE_BYTES_MAX, FILES_MAX, PushSpecs, RevertSpecs, SpecFile, SpecsId, TEXT_BYTES_KEPT,
+            VERSION_BYTES_MAX, VERSIONS_KEPT, VERSIONS_MAX, VersionNumber,
+        },
     },
 };
 use proptest::prelude::*;

@@ -9,12 +9,14 @@ use std::{error::Error, fmt::Write, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{self, Condition, Entry, Idempotency, IdempotencyScope, Sealed, Settled},
-    event::Event,
+    cluster::settings::Setting,
     ids::{ClusterId, CommandId, DiskId, VariableName},
-    reply::Reply,
-    session::SessionReply,
-    settings::Setting,
+    machine::{
+        command::{self, Condition, Entry, Idempotency, IdempotencyScope, Sealed, Settled},
+        event::Event,
+        reply::Reply,
+        session::SessionReply,
+    },
 };
 use goldenscript::{Block, Context};
 
@@ -255,7 +257,7 @@ impl Runner {
             ));
         }
         lines.push(format!("idempotency keys: {}", state.idempotency.len()));
-        let defaults = capstan_model::settings::Settings::default().all();
+        let defaults = capstan_model::cluster::settings::Settings::default().all();
         let changed = state.settings.all().into_iter().filter(|setting| !defaults.contains(setting));
         lines.extend(changed.map(|setting| format!("setting {} = {}", setting.name(), setting.value())));
         lines.join("\n") + "\n"

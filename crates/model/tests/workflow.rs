@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::{spec::Specs, workflow::json::JsonMap};
+use capstan_model::requests::{json::JsonMap, spec::Specs};
 
 use crate::{script_common::run_all, workflow_common::build, workflow_runner::Runner};
 

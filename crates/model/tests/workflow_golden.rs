@@ -7,24 +7,25 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Command, Stored},
-    encoding,
     ids::{Epoch, Incarnation, RequestId, TryNo},
-    rows::Table,
-    spec::Specs,
-    time::Timestamp,
-    workflow::{
-        chain::JobPlace,
+    machine::{
+        command::{Command, Stored},
+        encoding,
+        rows::Table,
+    },
+    requests::{
+        build::{chain::JobPlace, graph::Builder},
         command::{
             CreateRequest, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest, StartRetry,
             StopRequest, TryEnd, TryId, TryReport,
         },
-        graph::Builder,
         json::{JsonMap, JsonText},
         output::{Output, Tail},
+        spec::Specs,
         terms::{JobData, RetryOf},
         trace::TraceParent,
     },
+    time::Timestamp,
 };
 
 use crate::{

@@ -5,12 +5,14 @@ mod building;
 mod size;
 
 use capstan_model::{
-    archive::{self, JobLog},
-    command::Command,
     ids::{JobId, RequestId, TryNo},
-    rows::Table,
-    state::State,
-    workflow::{chain::JobPlace, job::JobState, request::RequestState},
+    machine::{command::Command, rows::Table, state::State},
+    requests::{
+        archive::{self, JobLog},
+        build::chain::JobPlace,
+        job::JobState,
+        request::RequestState,
+    },
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 

@@ -10,15 +10,14 @@ use std::time::Duration;
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
 use capstan_api::metrics::Metric;
 use capstan_model::{
-    auction::{
+    failpoint,
+    machine::{command::Command, state::State},
+    placement::auction::{
         self, Auction, Item, Outcome,
         work::{AGAIN_AFTER, Work, next_again, work},
     },
-    command::Command,
-    failpoint,
-    lrp::tag::as_uuid_v4,
+    processes::lrp::tag::as_uuid_v4,
     sometimes,
-    state::State,
     time::Timestamp,
 };
 
@@ -244,16 +243,20 @@ mod tests {
     use std::sync::Arc;
 
     use capstan_model::{
-        apply::apply,
-        command::{Entry, NodeJoined, Sealed},
         ids::{CommandId, DiskId, Incarnation, NodeId},
-        lrp::{
-            actual::ActualKey,
-            cell::{Announcement, Capacity, RootfsProviders},
-            command::{Desire, LrpCommand},
-            definition::{Changeable, Definition},
+        machine::{
+            apply::apply,
+            command::{Entry, NodeJoined, Sealed},
         },
-        task::command::{DesireTask, TaskCommand},
+        processes::{
+            lrp::{
+                actual::ActualKey,
+                cell::{Announcement, Capacity, RootfsProviders},
+                command::{Desire, LrpCommand},
+                definition::{Changeable, Definition},
+            },
+            task::command::{DesireTask, TaskCommand},
+        },
     };
 
     use super::*;

@@ -1,6 +1,6 @@
-//! Tells the cluster how much state this node can hold. See [`capstan_model::budget`].
+//! Tells the cluster how much state this node can hold. See [`capstan_model::machine::budget`].
 
-use capstan_model::{command::Command, versions};
+use capstan_model::machine::{command::Command, versions};
 use capstan_raft_store::handle::ClusterHandle;
 
 use super::proposals;

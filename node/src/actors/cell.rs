@@ -9,19 +9,20 @@ use std::{
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_model::{
-    assignment::{Assignment, GivenInstance, Report, Wish},
-    failpoint,
-    lrp::{
-        actual::{ActualKey, InstanceKey},
-        bindings::Bindings,
-        guid::Guid,
+    failpoint, mutant,
+    placement::assignment::{Assignment, GivenInstance, Report, Wish},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey},
+            bindings::Bindings,
+            guid::Guid,
+        },
+        task::Outcome,
+        volumes::{VolumeName, instance as own_volume},
     },
-    mutant,
     secrets::SecretRefs,
     sometimes,
-    task::Outcome,
     time::Timestamp,
-    volumes::{VolumeName, instance as own_volume},
 };
 use capstan_raft_store::runtime;
 use futures::FutureExt;

@@ -7,18 +7,17 @@ use std::time::Duration;
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
 use capstan_api::metrics::Metric;
 use capstan_model::{
-    archive,
     auth::AuthCommand,
-    buggify,
-    command::Command,
-    failpoint, history,
-    lrp::{
-        command::LrpCommand,
-        convergence::{self, ConvergenceStep, STEPS_MAX},
+    buggify, failpoint, history,
+    machine::{command::Command, rows::LoadError, state::State},
+    processes::{
+        lrp::{
+            command::LrpCommand,
+            convergence::{self, ConvergenceStep, STEPS_MAX},
+        },
+        task::{self, command::TaskCommand},
     },
-    rows::LoadError,
-    state::State,
-    task::{self, command::TaskCommand},
+    requests::archive,
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
@@ -268,10 +267,12 @@ mod tests {
     use std::sync::Arc;
 
     use capstan_model::{
-        apply::apply,
-        command::{Entry, NodeJoined, Sealed},
         ids::{CommandId, DiskId, Incarnation, NodeId},
-        lrp::{
+        machine::{
+            apply::apply,
+            command::{Entry, NodeJoined, Sealed},
+        },
+        processes::lrp::{
             actual::InstanceKey,
             cell::{Announcement, Capacity},
             command::{AuctionResults, Desire, Placement},
@@ -316,7 +317,7 @@ mod tests {
             isolation: Default::default(),
         };
         commit(&mut state, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement))));
-        let guid: capstan_model::lrp::guid::Guid = "lrp".parse().unwrap();
+        let guid: capstan_model::processes::lrp::guid::Guid = "lrp".parse().unwrap();
         let desire = Desire {
             guid: guid.clone(),
             definition: Default::default(),

@@ -1,6 +1,6 @@
 //! Tells the cluster whether a disk of this server is nearly full, so that jobs avoid it.
 
-use capstan_model::{command::Command, versions};
+use capstan_model::machine::{command::Command, versions};
 use tokio::time::sleep;
 
 use super::{Tools, proposals};

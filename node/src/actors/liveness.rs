@@ -13,7 +13,7 @@ mod workers;
 use std::{collections::BTreeSet, time::Duration};
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
-use capstan_model::{buggify, failpoint, state::State};
+use capstan_model::{buggify, failpoint, machine::state::State};
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 
 pub(super) use self::plan::misses_server;

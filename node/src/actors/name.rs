@@ -1,8 +1,11 @@
-//! Proposes the first name of this server. See [`capstan_model::labels`].
+//! Proposes the first name of this server. See [`capstan_model::cluster::labels`].
 
 use std::sync::Arc;
 
-use capstan_model::{command::Command, versions, workers::WorkersCommand};
+use capstan_model::{
+    cluster::workers::WorkersCommand,
+    machine::{command::Command, versions},
+};
 use capstan_raft_store::handle::ClusterHandle;
 
 use super::proposals;

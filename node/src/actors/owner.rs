@@ -8,7 +8,7 @@ use std::{
 };
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
-use capstan_model::{failpoint, ids::RequestId, workflow::request::LiveRequest};
+use capstan_model::{failpoint, ids::RequestId, requests::request::LiveRequest};
 use capstan_raft_store::{changed_requests::ChangedRequests, handle::ClusterHandle};
 
 use super::{

@@ -4,8 +4,8 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use actix::{Actor, Addr};
 use capstan_model::{
-    assignment::Assignment,
     ids::{JobId, RequestId},
+    placement::assignment::Assignment,
     sometimes,
 };
 use tracing::error_span;

@@ -1,18 +1,17 @@
 //! The leader's placer. It proposes hosts for the waiting parts of requests, and fails the parts that no machine
-//! has matched for too long. [`capstan_model::auction::parts`] plans both.
+//! has matched for too long. [`capstan_model::placement::auction::parts`] plans both.
 
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
 use capstan_model::{
-    auction::parts,
-    command::Command,
     ids::Incarnation,
-    state::State,
-    time::Timestamp,
-    workflow::{
+    machine::{command::Command, state::State},
+    placement::auction::parts,
+    requests::{
         UNMATCHED_WAIT_MAX,
         command::{FailUnmatched, PartPlacement, WaitingTry},
     },
+    time::Timestamp,
 };
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

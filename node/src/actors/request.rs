@@ -6,8 +6,8 @@ use actix::{Actor, ActorContext, Addr, Context, Handler, Message};
 use capstan_model::{
     failpoint,
     ids::{JobId, RequestId},
-    workflow::{
-        chain::{JobPlace, SequencePlace},
+    requests::{
+        build::chain::{JobPlace, SequencePlace},
         request::LiveRequest,
     },
 };

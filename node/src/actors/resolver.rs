@@ -4,9 +4,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{
-    command::Command,
-    lrp::guid::Guid,
-    task::{Task, command::TaskCommand},
+    machine::command::Command,
+    processes::{
+        lrp::guid::Guid,
+        task::{Task, command::TaskCommand},
+    },
 };
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
 
@@ -133,7 +135,7 @@ mod tests {
     use std::sync::Mutex;
 
     use capstan_model::{
-        task::{Completed, Outcome, Phase, definition::TaskDefinition},
+        processes::task::{Completed, Outcome, Phase, definition::TaskDefinition},
         time::Timestamp,
     };
     use futures::future::{BoxFuture, FutureExt};

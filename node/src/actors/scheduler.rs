@@ -8,21 +8,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_api::{build_request, draw_request_id};
 use capstan_model::{
-    command::Command,
     failpoint,
-    rejection::Rejection,
-    spec::Specs,
-    spec_store::SpecsId,
-    state::State,
-    steps::{Scope, url_of_request},
-    time::Timestamp,
-    triggers::{self, Cause, Declared, Fire, Overlap, Pending, Schedule, TriggerCommand, When},
-    versions,
-    workflow::{
+    machine::{command::Command, rejection::Rejection, state::State, versions},
+    requests::{
+        build::graph::{BuildError, Built},
         command::CreateWithTerms,
-        graph::{BuildError, Built},
         json::JsonText,
+        spec::Specs,
+        spec_store::SpecsId,
+        steps::{Scope, url_of_request},
+        triggers::{self, Cause, Declared, Fire, Overlap, Pending, Schedule, TriggerCommand, When},
     },
+    time::Timestamp,
 };
 use capstan_raft_store::{
     handle::{ProposeError, ProposeOptions, View},

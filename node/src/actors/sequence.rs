@@ -21,12 +21,12 @@ use std::{
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{
-    assignment::JobInput,
     buggify, failpoint,
     ids::{Epoch, JobId, RequestId, TryNo},
+    placement::assignment::JobInput,
+    requests::{command::TryEnd, trace::TraceParent},
     sometimes,
     time::Timestamp,
-    workflow::{command::TryEnd, trace::TraceParent},
 };
 use tokio::time::Instant;
 use tracing::{Instrument, Span, error_span};

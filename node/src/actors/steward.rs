@@ -9,16 +9,16 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{
     auth::{AuthCommand, token::TokenId},
-    command::Command,
-    ids::NodeId,
-    members::{
-        MembersCommand, Raise, Role,
-        plan::{Blocked, MembershipChange, RaftMembers, plan},
+    cluster::{
+        members::{
+            MembersCommand, Raise, Role,
+            plan::{Blocked, MembershipChange, RaftMembers, plan},
+        },
+        workers::{self, WorkersCommand},
     },
-    state::State,
+    ids::NodeId,
+    machine::{command::Command, state::State, versions},
     time::Timestamp,
-    versions,
-    workers::{self, WorkersCommand},
 };
 use capstan_raft_store::handle::ProposeOptions;
 
@@ -261,12 +261,13 @@ impl Handler<StewardMessage> for Steward {
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        apply::apply,
         auth::{CreateToken, token::SecretHash},
-        command::{Act, Entry, NodeJoined, Sealed},
+        cluster::{members::KeyHash, settings::PlainHttp},
         ids::{ClusterId, CommandId, DiskId, Incarnation},
-        members::KeyHash,
-        settings::PlainHttp,
+        machine::{
+            apply::apply,
+            command::{Act, Entry, NodeJoined, Sealed},
+        },
     };
 
     use super::*;

@@ -6,7 +6,7 @@ use capstan_api::{
     SpecsInUse,
     ports::{Authorities, SecretKeys},
 };
-use capstan_model::settings::PlainHttp;
+use capstan_model::cluster::settings::PlainHttp;
 use capstan_raft_store::{
     handle::ClusterHandle,
     ports::{Clock, Entropy},
@@ -49,7 +49,7 @@ pub struct Tools {
     pub plain_http: PlainHttp,
     /// `None` if this node makes no scheduled backups.
     pub backup_first: Option<Arc<dyn BackupFirst>>,
-    /// The most state that this node can hold; see [`capstan_model::budget`].
+    /// The most state that this node can hold; see [`capstan_model::machine::budget`].
     pub state_bytes_max: u64,
     /// The name that this server proposes for itself.
     pub name: Arc<str>,

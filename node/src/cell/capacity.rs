@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use capstan_model::lrp::cell::Capacity;
+use capstan_model::processes::lrp::cell::Capacity;
 use nix::sys::{
     resource::{Resource, getrlimit},
     statvfs::statvfs,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use capstan_container::request::{FileContent, Port};
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::Action,
     publish::Publish,
     sandbox::{File, Sandbox},

@@ -16,7 +16,7 @@ use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceId, KeptInstance, Resources},
 };
-use capstan_model::{
+use capstan_model::processes::{
     lrp::{
         action::EnvVar,
         actual::{self, ActualKey, Door, InstanceKey, NetInfo},

@@ -20,7 +20,7 @@ pub(crate) mod volumes;
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use capstan_api::ports::ResolveError;
-use capstan_model::{
+use capstan_model::processes::{
     lrp::{
         actual::{ActualKey, InstanceKey, NetInfo},
         cell::{Capacity, RootfsProviders},

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    assignment::{Assignment, Standing, Wish},
     ids::Incarnation,
-    lrp::{
+    mutant,
+    placement::assignment::{Assignment, Standing, Wish},
+    processes::lrp::{
         actual::{ActualKey, InstanceKey},
         guid::Guid,
     },
-    mutant,
     time::Timestamp,
 };
 use tracing::{Span, error_span};
@@ -137,20 +137,23 @@ mod tests {
     use std::sync::Arc;
 
     use capstan_model::{
-        apply::apply,
-        command::{Act, Command, Entry, NodeJoined, Sealed},
+        cluster::{members::Raise, settings::PlainHttp},
         ids::{ClusterId, CommandId, DiskId, NodeId},
-        lrp::{
-            actual::NetInfo,
-            cell::{Announcement, Capacity},
-            command::{AuctionResults, Desire, LrpCommand, Placement},
-            definition::Changeable,
+        machine::{
+            apply::apply,
+            command::{Act, Command, Entry, NodeJoined, Sealed},
+            state::State,
+            versions,
         },
-        members::Raise,
-        settings::PlainHttp,
-        state::State,
-        task::command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
-        versions,
+        processes::{
+            lrp::{
+                actual::NetInfo,
+                cell::{Announcement, Capacity},
+                command::{AuctionResults, Desire, LrpCommand, Placement},
+                definition::Changeable,
+            },
+            task::command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
+        },
     };
 
     use super::*;

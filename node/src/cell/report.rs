@@ -3,15 +3,17 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Address, Report},
-    failpoint,
-    lrp::{
-        actual::{ActualKey, InstanceKey, NetInfo},
-        addresses::Attach,
-        guid::Guid,
+    failpoint, mutant,
+    placement::assignment::{Address, Report},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey, NetInfo},
+            addresses::Attach,
+            guid::Guid,
+        },
+        task::Outcome,
     },
-    mutant, sometimes,
-    task::Outcome,
+    sometimes,
     time::Timestamp,
 };
 use tokio::{sync::mpsc, time::sleep};

@@ -6,10 +6,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, Report},
-    lrp::{bindings::Bindings, cell::cell_id},
-    mutant, sometimes,
-    volumes::{Volume, VolumeName},
+    mutant,
+    placement::assignment::{Assignment, Report},
+    processes::{
+        lrp::{bindings::Bindings, cell::cell_id},
+        volumes::{Volume, VolumeName},
+    },
+    sometimes,
 };
 use tokio::time::sleep;
 
@@ -106,7 +109,7 @@ pub(crate) async fn delete(name: VolumeName, revision: u64, drivers: &dyn Driver
 mod tests {
     use capstan_model::{
         ids::{Incarnation, NodeId},
-        lrp::actual::{ActualKey, InstanceKey},
+        processes::lrp::actual::{ActualKey, InstanceKey},
     };
 
     use super::*;

@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use capstan_model::{ids::NodeId, members::JoinToken};
+use capstan_model::{cluster::members::JoinToken, ids::NodeId};
 use capstan_raft_store::{
     data_files::{IDENTITY, LOG, STATE, STATE_POINTER},
     engine::RocksDisk,
@@ -181,8 +181,8 @@ fn write_with_mode(data: &Path, name: &str, text: &str, mode: u32) -> io::Result
 #[cfg(test)]
 mod tests {
     use capstan_model::{
+        cluster::members::InvitationId,
         ids::{ClusterId, DiskId},
-        members::InvitationId,
     };
     use capstan_raft_store::{identity::adopt, peer::Joined};
 

@@ -34,7 +34,7 @@ pub(crate) mod unreadable;
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use capstan_api::{Access, HostNames};
-use capstan_model::{ids::NodeId, members::JoinToken};
+use capstan_model::{cluster::members::JoinToken, ids::NodeId};
 use capstan_raft_store::timing::Timing;
 
 use self::start::Wishes;
@@ -54,7 +54,7 @@ pub const EXIT_CONFIG: u8 = 78;
 pub const UNITS_CONFIG: &str = "/etc/capstan/capstan.toml";
 
 /// The most voters of one cluster.
-pub const VOTERS_MAX: usize = capstan_model::settings::VOTERS_MAX as usize;
+pub const VOTERS_MAX: usize = capstan_model::cluster::settings::VOTERS_MAX as usize;
 
 /// A checked configuration.
 ///

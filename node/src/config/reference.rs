@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use capstan_cli::help_and_default;
-use capstan_model::settings::{Bounds, DEFINITIONS};
+use capstan_model::cluster::settings::{Bounds, DEFINITIONS};
 use clap::{Arg, Command, builder::PossibleValue};
 
 use super::settings::{self, Settings};

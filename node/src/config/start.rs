@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use capstan_model::{ids::NodeId, members::JoinToken, time::Timestamp};
+use capstan_model::{cluster::members::JoinToken, ids::NodeId, time::Timestamp};
 
 use super::{Voter, directory::Directory};
 
@@ -198,7 +198,7 @@ fn vote(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, String> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::members::InvitationId;
+    use capstan_model::cluster::members::InvitationId;
 
     use super::*;
 

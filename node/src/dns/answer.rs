@@ -1,6 +1,6 @@
 //! Makes the answer to a query.
 
-use capstan_model::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::Table;
 use hickory_proto::{
     ProtoError,
     op::{Edns, Header, Message, OpCode, ResponseCode, emit_message_parts},

@@ -18,7 +18,7 @@ use std::{
 };
 
 use capstan_api::Tables;
-use capstan_model::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::Table;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},

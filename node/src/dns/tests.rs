@@ -1,15 +1,17 @@
 use capstan_model::{
-    apply::apply,
-    command::{Command, Entry, NodeJoined, Sealed},
     ids::{CommandId, DiskId, Incarnation, NodeId},
-    lrp::{
+    machine::{
+        apply::apply,
+        command::{Command, Entry, NodeJoined, Sealed},
+        state::State,
+    },
+    processes::lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity},
         command::{AuctionResults, Desire, LrpCommand, Placement},
         definition::Changeable,
         endpoints::Endpoints,
     },
-    state::State,
     time::Timestamp,
 };
 use hickory_proto::{

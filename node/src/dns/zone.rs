@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use capstan_model::lrp::endpoints::{Endpoint, List, Table};
+use capstan_model::processes::lrp::endpoints::{Endpoint, List, Table};
 use hickory_proto::{
     op::{Message, Query, ResponseCode},
     rr::{

@@ -131,11 +131,13 @@ mod tests {
 
     use capstan_model::{
         auth::Credential,
-        lrp::{
-            actual::{ActualKey, InstanceKey},
-            definition::Definition,
+        processes::{
+            lrp::{
+                actual::{ActualKey, InstanceKey},
+                definition::Definition,
+            },
+            task::Task,
         },
-        task::Task,
     };
     use tokio::time::sleep;
 

@@ -29,7 +29,7 @@ use capstan_guardian::{
 };
 use capstan_model::{
     ids::{Incarnation, NodeId, RequestId},
-    workflow::command::TryEnd,
+    requests::command::TryEnd,
 };
 use capstan_raft_store::engine::Space;
 use futures::future::{BoxFuture, FutureExt};

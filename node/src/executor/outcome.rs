@@ -9,14 +9,14 @@ use capstan_guardian::{
 };
 use capstan_model::{
     ids::NodeId,
-    time::Timestamp,
-    workflow::{
+    requests::{
+        build::graph::CreateOutput,
         command::{TryEnd, TryReport},
-        graph::CreateOutput,
         job::ERROR_BYTES_MAX,
         json::JsonMap,
         output::{Output, Tail},
     },
+    time::Timestamp,
 };
 use nix::sys::signal::Signal;
 
@@ -221,7 +221,7 @@ pub(crate) fn signal_text(number: i32) -> String {
 #[cfg(test)]
 mod tests {
     use capstan_guardian::protocol::{StartFailure, StartStep};
-    use capstan_model::workflow::json::JsonText;
+    use capstan_model::requests::json::JsonText;
     use nix::errno::Errno;
 
     use super::*;

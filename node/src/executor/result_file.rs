@@ -15,11 +15,11 @@ use base64::{
 };
 use bytes::Bytes;
 use capstan_model::{
-    text_file::{self, Malformed, json_error},
-    workflow::{
+    requests::{
         command::TryEnd,
         json::{JsonMap, JsonText},
     },
+    text_file::{self, Malformed, json_error},
 };
 use nix::fcntl::OFlag;
 use serde::{Deserialize, Deserializer, de::Error};

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use capstan_model::{assignment, buggify, members::Present, state::State};
+use capstan_model::{buggify, cluster::members::Present, machine::state::State, placement::assignment};
 use capstan_raft_store::peer::KnownPeer;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -24,7 +24,7 @@ pub mod wire;
 use std::sync::{Arc, OnceLock};
 
 use capstan_api::{Tables, ports::SecretKeys};
-use capstan_model::{ids::NodeId, members::KeyHash};
+use capstan_model::{cluster::members::KeyHash, ids::NodeId};
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency},
     peer::Transport,

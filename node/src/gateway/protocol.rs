@@ -4,7 +4,7 @@
 //! acknowledged. From then on it gets its assignment, and each side may send requests to the other.
 //! Heartbeats, acknowledgements and [`ToWorker::Closed`] overtake other messages, which keep their order.
 //!
-//! Messages use [`capstan_model::encoding`]. Released bytes never change: new variants go at the end, and a
+//! Messages use [`capstan_model::machine::encoding`]. Released bytes never change: new variants go at the end, and a
 //! gateway sends only those that [`Hello::newest`] allows.
 
 use std::{sync::Arc, time::Duration};
@@ -12,9 +12,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{Assignment, Difference, Report},
     ids::{DiskId, Incarnation},
-    lrp::endpoints::Table,
+    placement::assignment::{Assignment, Difference, Report},
+    processes::lrp::endpoints::Table,
     secrets::SecretName,
     time::Timestamp,
 };

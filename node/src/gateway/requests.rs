@@ -6,13 +6,13 @@
 use std::{future::pending, mem, sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, REPORT_BYTES_MAX, Report},
     failpoint,
     ids::Incarnation,
+    machine::rejection::Rejection,
     mutant,
-    rejection::Rejection,
+    placement::assignment::{Assignment, REPORT_BYTES_MAX, Report},
+    requests::command::TryId,
     secrets::SecretName,
-    workflow::command::TryId,
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};

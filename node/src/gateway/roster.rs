@@ -11,10 +11,9 @@ use std::{
 };
 
 use capstan_model::{
-    command::NodeJoined,
     ids::{Incarnation, NodeId},
+    machine::{command::NodeJoined, state::State},
     sometimes,
-    state::State,
 };
 use capstan_raft_store::{
     handle::ClusterHandle,

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, mem, pin::pin, sync::Arc};
 
-use capstan_model::{assignment::Assignment, ids::NodeId, new_cluster, sometimes};
+use capstan_model::{cluster::new_cluster, ids::NodeId, placement::assignment::Assignment, sometimes};
 use capstan_raft_store::peer::KnownPeer;
 use tokio::{
     sync::oneshot,

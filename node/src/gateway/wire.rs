@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, mem, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use capstan_model::{buggify, encoding};
+use capstan_model::{buggify, machine::encoding};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},

@@ -18,8 +18,8 @@ use std::{
 
 use capstan_container::request::{Door, Instance, NetworkFile};
 use capstan_model::{
-    assignment::{Address, Networks, Wish},
-    lrp::network::{self, Host, Members, Peer},
+    placement::assignment::{Address, Networks, Wish},
+    processes::lrp::network::{self, Host, Members, Peer},
 };
 use capstan_raft_store::ports::Entropy;
 use tokio::{task::spawn_blocking, time::sleep};
@@ -159,9 +159,9 @@ fn file_of(members: &Members) -> NetworkFile {
 mod tests {
     use capstan_api::ports::SecretError;
     use capstan_model::{
-        assignment::{Assignment, GivenInstance, Report, Standing},
         ids::Incarnation,
-        lrp::actual::ActualKey,
+        placement::assignment::{Assignment, GivenInstance, Report, Standing},
+        processes::lrp::actual::ActualKey,
         secrets::SecretName,
     };
     use futures::future::BoxFuture;

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 pub use capstan_guardian::{output::Stream, protocol::instance::StepId};
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{Download, EnvVar, Upload},
     version::Health,
 };

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use capstan_model::lrp::action::EnvVar;
+use capstan_model::processes::lrp::action::EnvVar;
 use serde_json::json;
 
 use super::ports::PortMapping;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{self, Action, Download, Kind, Upload},
     version::Health,
 };

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::lrp::{action::Action, version::Health};
+use capstan_model::processes::lrp::{action::Action, version::Health};
 use capstan_types::words::UNHEALTHY_LINE;
 use tokio::{
     sync::Semaphore,

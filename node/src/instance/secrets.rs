@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    lrp::crash,
+    processes::lrp::crash,
     secrets::{SecretName, SecretRefs},
 };
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use capstan_model::assignment::GivenInstance;
+use capstan_model::placement::assignment::GivenInstance;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::task::{Outcome, RESULT_BYTES_MAX, definition::TaskDefinition};
+use capstan_model::processes::task::{Outcome, RESULT_BYTES_MAX, definition::TaskDefinition};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -94,7 +94,7 @@ impl TaskRun {
 mod tests {
     use std::time::Duration;
 
-    use capstan_model::lrp::action::{Action, Kind, Try};
+    use capstan_model::processes::lrp::action::{Action, Kind, Try};
 
     use super::*;
     use crate::instance::fake::{Fake, Program, action, boxed, cleared, list, machine, runs};

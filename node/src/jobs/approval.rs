@@ -3,13 +3,11 @@
 
 use std::borrow::Cow;
 
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    json::JsonMap,
+    run::approval::MESSAGE_BYTES_MAX,
     spec::JobSignature,
-    workflow::{
-        approval::MESSAGE_BYTES_MAX,
-        graph::{CreateError, CreateOutput},
-        json::JsonMap,
-    },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 

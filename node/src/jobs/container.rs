@@ -5,14 +5,12 @@
 use std::borrow::Cow;
 
 use capstan_container::request::Launch;
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    job::CONTAINER_JOB,
+    json::{JsonMap, JsonText},
     spec::JobSignature,
     steps::{JobImage, Process},
-    workflow::{
-        graph::{CreateError, CreateOutput},
-        job::CONTAINER_JOB,
-        json::{JsonMap, JsonText},
-    },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde_json::Value;

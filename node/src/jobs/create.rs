@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_api::ports;
-use capstan_model::workflow::graph::{CreateCall, CreateError, CreateOutput, Created};
+use capstan_model::requests::build::graph::{CreateCall, CreateError, CreateOutput, Created};
 use futures::{
     future::{BoxFuture, FutureExt},
     stream::{self, StreamExt},
@@ -48,7 +48,10 @@ mod tests {
         sync::atomic::{AtomicUsize, Ordering},
     };
 
-    use capstan_model::{ids::JobId, spec::JobSignature, workflow::json::JsonMap};
+    use capstan_model::{
+        ids::JobId,
+        requests::{json::JsonMap, spec::JobSignature},
+    };
     use futures::future::ready;
     use ports::JobTypes as _;
 

@@ -20,12 +20,12 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    spec::JobSignature,
-    state::State,
-    steps,
-    workflow::{
-        graph::{CreateError, CreateOutput},
+    machine::state::State,
+    requests::{
+        build::graph::{CreateError, CreateOutput},
         json::JsonMap,
+        spec::JobSignature,
+        steps,
     },
 };
 use futures::future::{BoxFuture, FutureExt, join_all};
@@ -208,7 +208,7 @@ fn quoted(text: &str) -> Value {
 mod tests {
     use capstan_model::{
         ids::{Epoch, JobId, RequestId, TryNo},
-        workflow::json::JsonText,
+        requests::json::JsonText,
     };
 
     use super::*;

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use capstan_model::{
-    spec::JobSignature,
-    time::Timestamp,
-    workflow::{
+    requests::{
+        build::graph::{CreateError, CreateOutput},
         command::TryEnd,
-        graph::{CreateError, CreateOutput},
         json::JsonMap,
+        spec::JobSignature,
     },
+    time::Timestamp,
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 

@@ -2,12 +2,10 @@
 
 use std::{borrow::Cow, time::Duration};
 
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    json::JsonMap,
     spec::JobSignature,
-    workflow::{
-        graph::{CreateError, CreateOutput},
-        json::JsonMap,
-    },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};

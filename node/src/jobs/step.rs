@@ -2,13 +2,11 @@
 
 use std::borrow::Cow;
 
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    json::JsonMap,
     spec::JobSignature,
     steps,
-    workflow::{
-        graph::{CreateError, CreateOutput},
-        json::JsonMap,
-    },
 };
 use futures::{
     FutureExt,

@@ -15,12 +15,12 @@ use std::{
 use capstan_container::PROGRAM;
 use capstan_guardian::{client::start_failure, memory_file, protocol::End};
 use capstan_model::{
-    text_file,
-    workflow::{
+    requests::{
         command::TryEnd,
         job::JOB_DATA_BYTES_MAX,
         json::{self, JsonMap, JsonText},
     },
+    text_file,
 };
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Replaces secrets in output by `***`, also where one is split across two reads.
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
-use capstan_model::{steps::WITHHELD, workflow::json::JsonText};
+use capstan_model::requests::{json::JsonText, steps::WITHHELD};
 
 use super::quoting;
 

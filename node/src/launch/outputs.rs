@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use capstan_model::workflow::{
+use capstan_model::requests::{
     job::JOB_DATA_BYTES_MAX,
     json::{self, JsonMap, JsonText},
 };
@@ -123,7 +123,7 @@ mod tests {
         let masks = Masks::new([&b"postgres"[..], b"12345678"].into_iter());
         let outputs = parse("a=postgres-1.sql\nb:=[12345678]").unwrap();
         let data = step.job_data(outputs, br#"{"id": 7, "user": "\u0070ostgres"}"#, &masks).unwrap();
-        let data = json::object(&data).replace(capstan_model::steps::WITHHELD, "?");
+        let data = json::object(&data).replace(capstan_model::requests::steps::WITHHELD, "?");
         assert_eq!(data, r#"{"s.a":"?-1.sql","s.b":"?","s.json":{"id":7,"user":"?"}}"#);
     }
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{Assignment, ForeignReport, Networks, Report},
     ids::Incarnation,
-    rejection::Rejection,
+    machine::rejection::Rejection,
+    placement::assignment::{Assignment, ForeignReport, Networks, Report},
     secrets::SecretName,
 };
 use futures::future::BoxFuture;

@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use capstan_api::ports::{SecretError, SecretKeys};
 use capstan_model::{
-    assignment::{Assignment, Networks, Report},
     ids::Incarnation,
-    lrp::{Lrps, network},
+    machine::state::State,
+    placement::assignment::{Assignment, Networks, Report},
+    processes::{
+        lrp::{Lrps, network},
+        task::Tasks,
+    },
     secrets::SecretName,
-    state::State,
-    task::Tasks,
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, ProposeOptions},

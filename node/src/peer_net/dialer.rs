@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use bytes::BytesMut;
 use capstan_api::metrics::Metric;
-use capstan_model::members::JoinToken;
+use capstan_model::cluster::members::JoinToken;
 use capstan_raft_store::peer::{Channel, KnownPeer, PeerReply, PeerRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::{info, warn};

@@ -7,7 +7,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_raft_store::peer::{Channel, Introduction, PeerService};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},

@@ -23,9 +23,9 @@ use std::{
 
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, JoinToken, KeyHash},
     ids::NodeId,
-    members::{InvitationId, JoinToken, KeyHash},
-    versions,
+    machine::versions,
 };
 use capstan_raft_store::peer::{Channel, JoinRefusal, JoinRequest, Joined};
 use futures::future::select_ok;

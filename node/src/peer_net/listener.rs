@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use capstan_model::members::SERVERS_MAX;
+use capstan_model::cluster::members::SERVERS_MAX;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::{TcpListener, TcpStream},

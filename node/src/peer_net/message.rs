@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc};
 
-use capstan_model::{ids::NodeId, members::InvitationId};
+use capstan_model::{cluster::members::InvitationId, ids::NodeId};
 use capstan_raft_store::peer::{Channel, Joined, PeerIdentity, PeerReply, PeerRequest};
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub struct Hello {
     pub identity: PeerIdentity,
 }
 
-/// The hello of programs that know [`capstan_model::versions::MEMBERS`].
+/// The hello of programs that know [`capstan_model::machine::versions::MEMBERS`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello2 {
     /// [`PROTOCOL`] of the sender.
@@ -131,9 +131,9 @@ mod tests {
         OutputStream, ReadJobOutput, ReadOutput, TryStatus,
     };
     use capstan_model::{
+        cluster::members::KeyHash,
         ids::{ClusterId, DiskId, Incarnation, JobId, RequestId, TryNo},
-        lrp::actual::ActualKey,
-        members::KeyHash,
+        processes::lrp::actual::ActualKey,
         time::Timestamp,
     };
     use capstan_raft_store::peer::KnownPeer;

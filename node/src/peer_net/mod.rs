@@ -44,7 +44,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use capstan_model::{ids::NodeId, members::JoinToken};
+use capstan_model::{cluster::members::JoinToken, ids::NodeId};
 use capstan_raft_store::peer::{
     Channel, KnownPeer, PeerError, PeerReply, PeerRequest, PeerService, Transport,
 };

@@ -3,7 +3,7 @@
 //! A proof names its connection and its end, so it is worthless on another connection, or when the other end
 //! sends it back.
 
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 use ring::hmac::{self, HMAC_SHA256};
 
 /// An end of a connection.

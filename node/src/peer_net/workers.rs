@@ -7,9 +7,9 @@
 use std::{io, net::IpAddr, time::Duration};
 
 use capstan_model::{
+    cluster::members::{JoinToken, KeyHash},
     ids::NodeId,
-    members::{JoinToken, KeyHash},
-    versions,
+    machine::versions,
 };
 use capstan_raft_store::{handle::ClusterHandle, peer::Joined};
 use futures::future::{BoxFuture, FutureExt};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use capstan_api::DrawnToken;
-use capstan_model::{auth::CreateToken, rejection::Rejection};
+use capstan_model::{auth::CreateToken, machine::rejection::Rejection};
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
 
 use super::own_token;

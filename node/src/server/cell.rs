@@ -8,7 +8,7 @@ use std::{
 
 use capstan_container::AddressRange;
 use capstan_guardian::protocol::instance::KeptInstance;
-use capstan_model::lrp::{cell::Capacity, isolation::Unlimited};
+use capstan_model::processes::lrp::{cell::Capacity, isolation::Unlimited};
 use nix::unistd::geteuid;
 use tracing::{info, warn};
 

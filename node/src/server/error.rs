@@ -5,9 +5,9 @@ use std::{io, net::SocketAddr, path::PathBuf};
 use capstan_client::spin_cycle::UtcTime;
 use capstan_guardian::{ServiceError, protocol::NotIsolated};
 use capstan_model::{
+    cluster::members::Removed,
     ids::{ClusterId, NodeId},
-    members::Removed,
-    rejection::Rejection,
+    machine::rejection::Rejection,
 };
 use capstan_raft_store::{
     cluster::{OpenError, StartError},
@@ -171,7 +171,7 @@ impl From<GuardianGone> for ServerError {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::{members::KeyHash, time::Timestamp};
+    use capstan_model::{cluster::members::KeyHash, time::Timestamp};
 
     use super::*;
 

@@ -13,11 +13,9 @@ use std::{
 use capstan_client::input::search::quoted;
 use capstan_model::{
     auth::{AuthCommand, PolicyChange},
-    command::Command,
+    cluster::members::{InvitationId, Invite, JoinToken, KeyHash, MembersCommand},
     ids::ClusterId,
-    members::{InvitationId, Invite, JoinToken, KeyHash, MembersCommand},
-    rejection::Rejection,
-    versions,
+    machine::{command::Command, rejection::Rejection, versions},
 };
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
 

@@ -13,7 +13,7 @@ use capstan_client::{
     cluster::{AlarmStatus, Diagnosis},
     doctor::Problem,
 };
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
 
 use super::{backups::Backups, machine::Machine, open_node::OpenNode, specs::OwnSpecs};

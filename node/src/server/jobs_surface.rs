@@ -14,7 +14,7 @@ use std::{
 use capstan_api::DrawnToken;
 use capstan_model::{
     auth::{CreateToken, token::Token},
-    state::State,
+    machine::state::State,
     time::Timestamp,
 };
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};

@@ -7,9 +7,9 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::members::JoinToken,
     ids::{DiskId, NodeId},
-    members::JoinToken,
-    versions,
+    machine::versions,
 };
 use capstan_raft_store::{
     engine::Disk,

@@ -13,7 +13,7 @@ use capstan_client::{
     cluster::{Diagnosis, DiskSpace, DrainedNode},
     spin_cycle::UtcTime,
 };
-use capstan_model::{ids::NodeId, state::State, time::Timestamp};
+use capstan_model::{ids::NodeId, machine::state::State, time::Timestamp};
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
 use tokio::time::interval;
 
@@ -114,9 +114,11 @@ fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        apply::apply,
-        command::{Command, Entry, NodeJoined, Sealed},
         ids::{ClusterId, CommandId, DiskId, Incarnation},
+        machine::{
+            apply::apply,
+            command::{Command, Entry, NodeJoined, Sealed},
+        },
     };
 
     use super::*;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    members::{self, Removed},
-    versions::{self, Wish},
+    cluster::members::{self, Removed},
+    machine::versions::{self, Wish},
 };
 use capstan_raft_store::handle::ClusterHandle;
 use tracing::info;

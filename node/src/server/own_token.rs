@@ -11,10 +11,7 @@ use std::{
 use capstan_api::DrawnToken;
 use capstan_model::{
     auth::{AuthCommand, CreateToken},
-    command::Command,
-    rejection::Rejection,
-    reply::Reply,
-    state::State,
+    machine::{command::Command, rejection::Rejection, reply::Reply, state::State},
 };
 use capstan_raft_store::handle::{ClusterHandle, Consistency, ProposeOptions};
 use tokio::{task::spawn_blocking, time::sleep};

@@ -12,8 +12,8 @@ use capstan_api::{
     ports::MetricsPage,
 };
 use capstan_model::{
-    lrp::cell::{Cell, Used},
-    state::State,
+    machine::state::State,
+    processes::lrp::cell::{Cell, Used},
 };
 use capstan_raft_store::{
     engine::{EngineKind, FsyncMetrics},

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use capstan_guardian::Guardian;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_raft_store::{cluster::Started, peer::PeerService};
 use tokio::{
     net::TcpListener,

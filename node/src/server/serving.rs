@@ -9,7 +9,7 @@ use capstan_api::{
     Api,
     server::{Options as HttpOptions, TlsConfigs},
 };
-use capstan_model::settings::PlainHttp;
+use capstan_model::cluster::settings::PlainHttp;
 use capstan_raft_store::{
     handle::ClusterHandle,
     peer::{PeerService, Transport},
@@ -235,7 +235,7 @@ fn tools(
         backup_first: backups.map(|backups| Arc::new(backups) as Arc<dyn BackupFirst>),
         name: config.name(),
         workers: gateway.roster(),
-        state_bytes_max: capstan_model::budget::of_memory(crate::cell::capacity::own_memory_bytes()),
+        state_bytes_max: capstan_model::machine::budget::of_memory(crate::cell::capacity::own_memory_bytes()),
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use capstan_api::ports::Workflows;
-use capstan_model::{spec::Specs, spec_store::SpecFile};
+use capstan_model::requests::{spec::Specs, spec_store::SpecFile};
 use capstan_raft_store::handle::ClusterHandle;
 use tokio::signal::unix::Signal;
 

@@ -2,7 +2,7 @@
 
 use std::{process, sync::Arc};
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_raft_store::{
     cluster::{self, Options, Parts, StartError, Started},
     engine::RocksDisk,

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_guardian::Guardian;
-use capstan_model::{ids::Incarnation, versions};
+use capstan_model::{ids::Incarnation, machine::versions};
 use capstan_raft_store::{
     engine::Space,
     peer::{NodeFacts, Opaque, PeerReply},

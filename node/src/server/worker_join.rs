@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
 };
 
-use capstan_model::{ids::DiskId, members::JoinToken};
+use capstan_model::{cluster::members::JoinToken, ids::DiskId};
 use capstan_raft_store::{peer::KnownPeer, ports::Entropy};
 use futures::future::{FutureExt, select_ok};
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};

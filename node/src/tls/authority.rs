@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_api::ports::Authorities;
-use capstan_model::{members::Authority, time::Timestamp};
+use capstan_model::{cluster::members::Authority, time::Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,

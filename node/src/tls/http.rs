@@ -12,7 +12,7 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use capstan_api::metrics::Metric;
 use capstan_model::{
-    members::{Authority, KeyHash},
+    cluster::members::{Authority, KeyHash},
     time::Timestamp,
 };
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};

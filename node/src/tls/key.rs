@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 use ring::{
     digest::{SHA256, digest},
     rand::SystemRandom,

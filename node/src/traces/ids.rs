@@ -6,7 +6,7 @@
 use capstan_guardian::TryKey;
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    workflow::trace::TraceParent,
+    requests::trace::TraceParent,
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

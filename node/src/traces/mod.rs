@@ -17,12 +17,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_api::metrics::Metric;
 use capstan_model::{
-    archive,
     history::{PublicEvent, Recorded, RequestNews, events_from},
     ids::{NodeId, RequestId},
-    rows::LoadError,
-    state::State,
-    workflow::request::{LiveRequest, RequestState},
+    machine::{rows::LoadError, state::State},
+    requests::{
+        archive,
+        request::{LiveRequest, RequestState},
+    },
 };
 use capstan_raft_store::handle::{ClusterHandle, View};
 use metrics::Counter;

@@ -1,10 +1,11 @@
 //! The spans of a request, in the JSON form of OTLP 1.
 
 use capstan_model::{
-    archive::JobLog,
     ids::NodeId,
+    requests::{
+        archive::JobLog, job::JobState, request::RequestState, trace::TraceParent, view::RequestSummary,
+    },
     time::Timestamp,
-    workflow::{job::JobState, request::RequestState, trace::TraceParent, view::RequestSummary},
 };
 use serde_json::{Value, json};
 
@@ -103,7 +104,7 @@ fn nanos(at: Timestamp) -> String {
 mod tests {
     use capstan_model::{
         ids::{JobId, RequestId, TryNo},
-        workflow::output::Output,
+        requests::output::Output,
     };
 
     use super::*;

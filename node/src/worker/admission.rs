@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::token::SecretHash,
-    command::Command,
+    cluster::{
+        members::{InvitationId, KeyHash},
+        workers::{AdmitWorker, WorkersCommand},
+    },
     ids::NodeId,
-    members::{InvitationId, KeyHash},
-    reply::CommandOutput,
-    workers::{AdmitWorker, WorkersCommand},
+    machine::{command::Command, reply::CommandOutput},
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, Consistency, ProposeOptions},

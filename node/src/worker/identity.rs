@@ -55,7 +55,7 @@ impl WorkerIdentity {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::members::KeyHash;
+    use capstan_model::cluster::members::KeyHash;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_model::command::Entry;
+use capstan_model::machine::command::Entry;
 use capstan_raft_store::entry_log::EntryReader;
 
 use crate::harness::{Cluster, Node, cli::User, until};

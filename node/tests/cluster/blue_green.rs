@@ -1,7 +1,7 @@
 //! A request updates a long-running process to a new version. If that fails, the process returns to the old
 //! one.
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use serde_json::{Value, json};
 
 use crate::harness::{

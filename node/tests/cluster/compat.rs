@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{rows::Table, versions};
+use capstan_model::machine::{rows::Table, versions};
 use capstan_raft_store::{
     data_files::{STATE, STATE_POINTER},
     engine::{Direction, Disk, EngineKind, RocksDisk},

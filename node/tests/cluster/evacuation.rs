@@ -4,7 +4,7 @@
 use std::fs;
 
 use capstan_client::receptor::ActualLrpState;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use nix::{sys::signal::kill, unistd::Pid};
 use serde_json::json;
 

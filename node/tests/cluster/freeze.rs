@@ -20,7 +20,7 @@ use std::{
 };
 
 use capstan_client::cluster::InvitationCreate;
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use serde_json::Value;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_node::instance::host::Folders;
 
 use crate::harness::{

@@ -333,7 +333,7 @@ impl World {
         let world = Self { user: User::of(&cluster.addresses(&[1, 2, 3])), cluster, specs, gates, server };
         world.write("web.yaml", include_str!("pipelines/web.yaml"));
         let is_newest = |status: &capstan_client::cluster::ClusterStatus| {
-            status.version == Some(capstan_model::versions::NEWEST)
+            status.version == Some(capstan_model::machine::versions::NEWEST)
         };
         until("the newest version", async || {
             world.cluster.statuses().await.iter().all(is_newest).then_some(())

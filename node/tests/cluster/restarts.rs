@@ -5,7 +5,7 @@ use capstan_client::{
     cluster::{PastEvent, Verdict},
     receptor::ActualLrp,
 };
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

@@ -15,7 +15,7 @@ use capstan_client::{
     cluster::{AuthChange, Decide, InvitationCreate, RequestDetail},
     spin_cycle::CreateRequest,
 };
-use capstan_model::new_cluster::RAISED_BY;
+use capstan_model::cluster::new_cluster::RAISED_BY;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 

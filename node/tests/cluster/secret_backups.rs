@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 
 use crate::{
     cluster::{backups::restored, lost_majority::recover},

@@ -16,7 +16,7 @@ use capstan_client::{
     cluster::{CellState, UpdateRules},
     receptor::{ActualLrp, ActualLrpState},
 };
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_testing::{Registry, allow_containers};
 use nix::sched::{CloneFlags, unshare};
 use tokio::time::sleep;

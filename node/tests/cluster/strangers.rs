@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, net::SocketAddr, path::Path, sync::Arc, time::D
 
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::InvitationId,
     ids::{ClusterId, Incarnation, NodeId},
-    members::InvitationId,
-    versions,
+    machine::versions,
 };
 use capstan_node::{
     peer_net::{PeerNet, PeerNetOptions},

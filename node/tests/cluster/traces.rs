@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_client::{ReadOptions, spin_cycle::CreateRequest};
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

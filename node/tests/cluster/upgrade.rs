@@ -8,7 +8,7 @@ use std::{
     process::ExitStatus,
 };
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 
 use crate::{
     cluster::{

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, fs};
 
 use capstan_client::cluster::{AuthChange, ClusterStatus, InvitationCreate};
-use capstan_model::versions;
+use capstan_model::machine::versions;
 
 use super::{Cluster, Node, node::LOG_LEVEL, until};
 

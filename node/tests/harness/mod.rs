@@ -22,7 +22,7 @@ use std::{
 };
 
 use capstan_client::cluster::{ClusterStatus, Role};
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 

@@ -10,7 +10,7 @@ use capstan_guardian::{
         instance::{InstanceId, InstanceProcess, InstanceSpec, Output, ProcessPlacement, Resources},
     },
 };
-use capstan_model::{ids::Incarnation, workflow::command::TryEnd};
+use capstan_model::{ids::Incarnation, requests::command::TryEnd};
 use capstan_node::executor::Executor;
 use tokio::time::timeout;
 

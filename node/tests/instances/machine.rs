@@ -10,7 +10,7 @@ use capstan_guardian::{
     output::{Cursor, read_from},
     protocol::instance::{InstanceId, Resources},
 };
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{Action, Kind, Run},
     definition::Definition,
     version::Health,

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use capstan_model::lrp::{definition::Definition, version::Health};
+use capstan_model::processes::lrp::{definition::Definition, version::Health};
 use capstan_node::instance::{
     network::{GATEWAY, Networks},
     observation::Observation,

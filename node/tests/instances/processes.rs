@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, time::Duration};
 
 use capstan_guardian::protocol::instance::InstanceId;
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{EnvVar, Kind, ResourceLimits, Run},
     definition::Definition,
     isolation::Limit,

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use capstan_model::lrp::action::{Download, Kind, List, Upload};
+use capstan_model::processes::lrp::action::{Download, Kind, List, Upload};
 use capstan_node::instance::observation::Observation;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -73,7 +73,7 @@ pub(crate) fn archive(folder: &Path) -> Vec<u8> {
     fs::read(folder.join("a.tgz")).unwrap()
 }
 
-fn download(from: String, cache_key: &str) -> capstan_model::lrp::action::Action {
+fn download(from: String, cache_key: &str) -> capstan_model::processes::lrp::action::Action {
     action(Kind::Download(Download {
         artifact: "app".into(),
         from: from.into(),
@@ -84,7 +84,7 @@ fn download(from: String, cache_key: &str) -> capstan_model::lrp::action::Action
     }))
 }
 
-fn serial(actions: impl IntoIterator<Item = capstan_model::lrp::action::Action>) -> Kind {
+fn serial(actions: impl IntoIterator<Item = capstan_model::processes::lrp::action::Action>) -> Kind {
     Kind::Serial(List { actions: actions.into_iter().map(Some).collect(), ..List::default() })
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_node::{
     peer_net::{PeerNet, PeerNetOptions},
     tls::NodeKey,

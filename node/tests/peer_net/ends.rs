@@ -13,9 +13,9 @@ use std::{
 use bytes::Bytes;
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, JoinToken, KeyHash},
     ids::{ClusterId, DiskId, Incarnation, NodeId},
-    members::{InvitationId, JoinToken, KeyHash},
-    versions,
+    machine::versions,
 };
 use capstan_node::{
     peer_net::{PeerNet, PeerNetOptions},

@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Instant};
 
 use bytes::Bytes;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_raft_store::peer::{Introduction, PeerReply, PeerRequest};
 use tokio::net::TcpListener;
 

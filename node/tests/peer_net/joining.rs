@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use capstan_model::{
+    cluster::members::{InvitationId, JoinToken, SERVERS_MAX},
     ids::{ClusterId, NodeId},
-    members::{InvitationId, JoinToken, SERVERS_MAX},
-    versions,
+    machine::versions,
 };
 use capstan_node::{
     peer_net::join::{JoinError, join},

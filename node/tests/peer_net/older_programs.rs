@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::atomic::Ordering};
 
 use bytes::BytesMut;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_node::peer_net::{
     frame::{self, Frames},
     message::{Hello, Message, PROTOCOL, PeerMessage},

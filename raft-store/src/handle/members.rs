@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use capstan_model::{
-    ids::{CommandId, NodeId},
-    members::{
+    cluster::members::{
         KeyHash, Member, Raise,
         plan::{MemberReport, MembershipChange, RaftMembers},
     },
-    versions::{Ready, Upgrade, Wish},
+    ids::{CommandId, NodeId},
+    machine::versions::{Ready, Upgrade, Wish},
 };
 use tokio::time::Instant;
 
@@ -74,7 +74,7 @@ impl ClusterHandle {
         self.shared.raft_members()
     }
 
-    /// Executes one step of [`capstan_model::members::plan::plan`] on the leader, if the membership is still
+    /// Executes one step of [`capstan_model::cluster::members::plan::plan`] on the leader, if the membership is still
     /// the one that the step was planned for. Returns once the change is committed. If the future is dropped,
     /// a change of voters may stay half done, until [`MembershipChange::Finish`] completes it.
     pub async fn change_members(

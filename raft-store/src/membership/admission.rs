@@ -4,13 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
     buggify,
-    command::Command,
+    cluster::members::{self, Admit, InvitationId, KeyHash, Member, MembersCommand, Removed, Role},
     ids::{DiskId, Incarnation, NodeId},
-    members::{self, Admit, InvitationId, KeyHash, Member, MembersCommand, Removed, Role},
-    reply::CommandOutput,
+    machine::{command::Command, reply::CommandOutput, state::State, versions},
     sometimes,
-    state::State,
-    versions,
 };
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
 use tokio::time::Instant;

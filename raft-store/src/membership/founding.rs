@@ -7,8 +7,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::Command,
     ids::{ClusterId, NodeId},
+    machine::command::Command,
 };
 use openraft::EmptyNode;
 

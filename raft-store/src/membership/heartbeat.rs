@@ -16,9 +16,9 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::members::plan::MemberReport,
     ids::{DiskId, Incarnation, NodeId},
-    log_time,
-    members::plan::MemberReport,
+    machine::log_time,
     sometimes,
     time::Timestamp,
 };

@@ -15,10 +15,9 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::members::{KeyHash, Member},
     ids::{ClusterId, NodeId},
-    members::{KeyHash, Member},
-    state::State,
-    versions,
+    machine::{state::State, versions},
 };
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{buggify, failpoint, ids::NodeId, log_time, sometimes};
+use capstan_model::{buggify, failpoint, ids::NodeId, machine::log_time, sometimes};
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use tokio::sync::watch;
 

@@ -18,8 +18,8 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::members::plan::{MemberReport, MembershipChange, RaftMembers},
     ids::NodeId,
-    members::plan::{MemberReport, MembershipChange, RaftMembers},
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{

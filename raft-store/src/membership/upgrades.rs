@@ -16,8 +16,8 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
+    machine::versions::{self, Ready, Upgrade, Wish},
     time::Timestamp,
-    versions::{self, Ready, Upgrade, Wish},
 };
 use openraft::async_runtime::WatchReceiver as _;
 use serde::{Deserialize, Serialize};

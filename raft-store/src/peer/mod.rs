@@ -15,11 +15,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_model::{
     auth::token::SecretHash,
-    command::{Sealed, Settled},
+    cluster::members::{InvitationId, KeyHash},
     ids::{ClusterId, DiskId, Incarnation, NodeId},
-    members::{InvitationId, KeyHash},
+    machine::{
+        command::{Sealed, Settled},
+        versions::{Ready, Upgrade},
+    },
     time::Timestamp,
-    versions::{Ready, Upgrade},
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -247,7 +249,7 @@ pub enum HeartbeatReply {
         /// The cause and the remedy.
         reason: String,
     },
-    /// As `Acknowledged`, from [`capstan_model::versions::MEMBERS`] on.
+    /// As `Acknowledged`, from [`capstan_model::machine::versions::MEMBERS`] on.
     AcknowledgedAt {
         median: Option<Timestamp>,
         checksum: Option<(u64, u128)>,
@@ -286,7 +288,7 @@ impl PeerIdentity {
 pub struct Introduction {
     pub identity: PeerIdentity,
     /// The key with which the node has encrypted the connection. `None` on a plain connection, which nodes of
-    /// [`capstan_model::versions::FIRST`] use.
+    /// [`capstan_model::machine::versions::FIRST`] use.
     pub key: Option<KeyHash>,
     /// The newest cluster version that its program knows.
     pub newest: u32,
@@ -395,7 +397,7 @@ pub trait PeerService: Send + Sync + 'static {
     fn address_of(&self, node: NodeId) -> Option<String>;
 
     /// Whether connections without encryption are still in use: before
-    /// [`capstan_model::versions::MEMBERS`], and for a minute after.
+    /// [`capstan_model::machine::versions::MEMBERS`], and for a minute after.
     fn allows_plain(&self) -> bool;
 
     /// Whether the cluster knows the keys of its members, so that they need no common secret.

@@ -4,9 +4,10 @@ use std::{pin::pin, sync::Arc, task::Poll};
 
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, KeyHash},
     ids::NodeId,
-    members::{InvitationId, KeyHash},
-    sometimes, versions,
+    machine::versions,
+    sometimes,
 };
 use futures::{future::BoxFuture, poll};
 use openraft::{

@@ -209,8 +209,8 @@ impl<'de> Deserialize<'de> for Rest {
 mod tests {
     use capstan_model::{
         ids::NodeId,
+        machine::versions::{Ready, Wish},
         time::Timestamp,
-        versions::{Ready, Wish},
     };
 
     use super::*;

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{ids::NodeId, sometimes, versions};
+use capstan_model::{ids::NodeId, machine::versions, sometimes};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::raft::ReadPolicy;
 use tokio::sync::watch;

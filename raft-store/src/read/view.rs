@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_model::{
+use capstan_model::machine::{
     rows::{ARCHIVE_FROM, RowReader, written_at},
     state::State,
 };
@@ -121,7 +121,7 @@ impl std::fmt::Debug for View {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::{
+    use capstan_model::machine::{
         apply::apply_blank,
         rows::{Key, RowChange, RowSink, Table},
     };

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use capstan_backup::{Header, Writer};
 use capstan_model::{
     ids::{ClusterId, NodeId},
-    rows::{Key, Table},
+    machine::{
+        rows::{Key, Table},
+        state::State,
+    },
     secrets,
-    state::State,
 };
 use openraft::metrics::{RaftMetrics, WaitError};
 use tokio::sync::mpsc;

@@ -13,7 +13,7 @@
 use std::io::{self, BufRead, ErrorKind, Read};
 
 use bytes::Bytes;
-use capstan_model::{command::Entry, ids::ClusterId};
+use capstan_model::{ids::ClusterId, machine::command::Entry};
 use openraft::{RaftLogReader, entry::RaftEntry as _};
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ enum Stored {
 pub struct LoggedEntry {
     pub index: u64,
     pub term: u64,
-    /// `None` for an entry of Raft itself: see [`capstan_model::apply::apply_blank`].
+    /// `None` for an entry of Raft itself: see [`capstan_model::machine::apply::apply_blank`].
     pub entry: Option<Entry>,
 }
 

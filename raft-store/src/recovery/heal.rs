@@ -15,11 +15,10 @@ use std::{
 
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, KeyHash},
     ids::{DiskId, Incarnation, NodeId},
-    members::{InvitationId, KeyHash},
+    machine::{state::State, versions},
     sometimes,
-    state::State,
-    versions,
 };
 use futures::future::{self, BoxFuture};
 use tokio::time::Instant;

@@ -4,16 +4,18 @@ use std::{collections::BTreeSet, io};
 
 use bytes::Bytes;
 use capstan_model::{
-    apply::{apply, apply_blank},
-    command::{Act, Entry, NewCluster},
-    event::Event,
+    cluster::new_cluster::RAISED_BY,
     ids::ClusterId,
+    machine::{
+        apply::{apply, apply_blank},
+        command::{Act, Entry, NewCluster},
+        event::Event,
+        rows::{Key, RowChange, Table},
+        state::State,
+        versions,
+    },
     mutant,
-    new_cluster::RAISED_BY,
-    rows::{Key, RowChange, Table},
-    state::State,
     time::Timestamp,
-    versions,
 };
 use openraft::{EntryPayload, Membership};
 

@@ -1,7 +1,7 @@
 //! Makes a new cluster of one node, when the majority of its old cluster is lost.
 //!
 //! [`plan`] shows which data a recovery keeps and loses, and changes nothing. [`recover`] copies the state,
-//! applies the whole log of the node to the copy, and then [`capstan_model::command::Act::NewCluster`]. A
+//! applies the whole log of the node to the copy, and then [`capstan_model::machine::command::Act::NewCluster`]. A
 //! pointer makes the copy the live state. So after a crash, the node belongs either to the old cluster or to
 //! the new one.
 //!
@@ -11,12 +11,14 @@
 use std::{collections::BTreeSet, io, sync::Arc};
 
 use capstan_model::{
-    command::{Entry, NewCluster},
+    cluster::members::{KeyHash, Member},
     ids::{ClusterId, NodeId},
-    members::{KeyHash, Member},
-    state::State,
+    machine::{
+        command::{Entry, NewCluster},
+        state::State,
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use openraft::{EmptyNode, EntryPayload, Membership, storage::RaftLogStorage};
 

@@ -4,7 +4,7 @@
 //!
 //! 1. a vote, into the log. It has the term of the last entry, because the first leader needs a higher one.
 //! 2. the rows, into a new database, and the effects of the entries after the backup
-//! 3. the new cluster: see [`capstan_model::command::Act::NewCluster`]
+//! 3. the new cluster: see [`capstan_model::machine::command::Act::NewCluster`]
 //! 4. the identity
 //! 5. the pointer to the database
 //!
@@ -19,11 +19,13 @@ use std::{
 
 use capstan_backup::{BackupError, Reader, verify};
 use capstan_model::{
-    command::{Entry, NewCluster},
+    cluster::members::{KeyHash, free_id},
     ids::{ClusterId, DiskId, NodeId},
-    members::{KeyHash, free_id},
+    machine::{
+        command::{Entry, NewCluster},
+        rejection::Rejection,
+    },
     mutant,
-    rejection::Rejection,
     secrets::Secrets,
     time::Timestamp,
 };
@@ -53,7 +55,7 @@ pub struct Restore {
     pub key: KeyHash,
     /// `host:port` for its peers.
     pub address: Arc<str>,
-    /// Whether the cluster runs nothing before [`capstan_model::command::Command::Release`].
+    /// Whether the cluster runs nothing before [`capstan_model::machine::command::Command::Release`].
     pub is_held: bool,
     /// The wall clock.
     pub now: Timestamp,

@@ -26,7 +26,7 @@ pub struct LastLeader {
     pub node: NodeId,
     /// The wall clock of this node when it sent the heartbeat.
     pub at: Timestamp,
-    /// The last entry that the leader had committed. `None` before [`capstan_model::versions::MEMBERS`].
+    /// The last entry that the leader had committed. `None` before [`capstan_model::machine::versions::MEMBERS`].
     pub committed: Option<u64>,
 }
 

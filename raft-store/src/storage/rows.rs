@@ -1,4 +1,4 @@
-//! The keys and values of the store, with their versions. The model's rows are in `capstan_model::rows`.
+//! The keys and values of the store, with their versions. The model's rows are in `capstan_model::machine::rows`.
 //!
 //! The log engine holds `e` + index (big-endian) for each entry, and `vote`, `purged` and `committed`. The
 //! state engine holds the model's rows and, in the table that the model leaves to the store, `applied`,
@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use capstan_model::rows::Table;
+use capstan_model::machine::rows::Table;
 use openraft::{EntryPayload, Membership, vote::RaftLeaderId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

@@ -144,9 +144,11 @@ mod tests {
     use std::{collections::VecDeque, sync::Mutex};
 
     use capstan_model::{
-        command::{Command, Condition},
         ids::{ClusterId, Incarnation},
-        reply::{CommandOutput, Reply},
+        machine::{
+            command::{Command, Condition},
+            reply::{CommandOutput, Reply},
+        },
     };
     use futures::future::BoxFuture;
 

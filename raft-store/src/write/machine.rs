@@ -11,13 +11,14 @@ pub(crate) mod version;
 use std::{io, sync::Arc, time::Duration};
 
 use capstan_model::{
-    apply::{apply, apply_blank},
-    budget::Part,
-    buggify,
-    command::{Act, Entry},
-    failpoint,
-    rows::{Key, RowChange, Table},
-    state::State,
+    buggify, failpoint,
+    machine::{
+        apply::{apply, apply_blank},
+        budget::Part,
+        command::{Act, Entry},
+        rows::{Key, RowChange, Table},
+        state::State,
+    },
 };
 use futures::{FutureExt, Stream, StreamExt};
 use metrics::Histogram;

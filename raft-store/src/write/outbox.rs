@@ -12,12 +12,16 @@ use std::{
 
 use capstan_model::{
     buggify,
-    command::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Command, LONE_COMMAND_BYTES, Opened, Sealed, Settled},
     ids::{CommandId, Incarnation},
-    reply::Reply,
-    session::{SessionReply, UNSETTLED_MAX},
+    machine::{
+        command::{
+            BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Command, LONE_COMMAND_BYTES, Opened, Sealed, Settled,
+        },
+        reply::Reply,
+        session::{SessionReply, UNSETTLED_MAX},
+        state::State,
+    },
     sometimes,
-    state::State,
 };
 use metrics::Histogram;
 use tokio::{

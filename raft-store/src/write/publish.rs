@@ -10,12 +10,9 @@ use std::{
 };
 
 use capstan_model::{
-    buggify,
-    event::Event,
-    failpoint,
+    buggify, failpoint,
     ids::{CommandId, RequestId},
-    rejection::Rejection,
-    reply::Reply,
+    machine::{event::Event, rejection::Rejection, reply::Reply},
     sometimes,
 };
 use tokio::sync::watch;
@@ -172,9 +169,9 @@ impl Publisher {
 mod tests {
     use capstan_model::{
         ids::{Incarnation, NodeId},
-        state::State,
+        machine::state::State,
+        requests::event::WorkflowEvent,
         time::Timestamp,
-        workflow::event::WorkflowEvent,
     };
 
     use super::*;

@@ -10,10 +10,12 @@ use std::{
 
 use capstan_model::{
     buggify,
-    command::{Act, BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Entry, LONE_COMMAND_BYTES, Sealed, Settled},
+    cluster::members::Raise,
     failpoint,
     ids::NodeId,
-    members::Raise,
+    machine::command::{
+        Act, BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Entry, LONE_COMMAND_BYTES, Sealed, Settled,
+    },
     sometimes,
 };
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -322,8 +324,8 @@ fn settle(outcome: Outcome) -> Result<u64, ForwardError> {
 mod tests {
     use bytes::Bytes;
     use capstan_model::{
+        cluster::settings::PlainHttp,
         ids::{CommandId, Incarnation},
-        settings::PlainHttp,
     };
 
     use super::*;

@@ -1,9 +1,9 @@
-//! Stamps entries with log time. `capstan_model::log_time` has the rule, and this module its clock.
+//! Stamps entries with log time. `capstan_model::machine::log_time` has the rule, and this module its clock.
 
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    log_time::{self, LogClock},
+    machine::log_time::{self, LogClock},
     time::Timestamp,
 };
 

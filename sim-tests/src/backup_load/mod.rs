@@ -13,7 +13,7 @@ mod saving;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use capstan_model::{ids::ClusterId, versions};
+use capstan_model::{ids::ClusterId, machine::versions};
 use capstan_raft_store::{peer::Introduction, witness};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};

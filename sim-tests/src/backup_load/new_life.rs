@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Act, Entry, NewCluster},
+    cluster::new_cluster::RAISED_BY,
     history::EventId,
-    new_cluster::RAISED_BY,
+    machine::command::{Act, Entry, NewCluster},
     sometimes,
     time::Timestamp,
 };

@@ -3,9 +3,9 @@
 use std::{future::poll_fn, sync::Arc};
 
 use capstan_model::{
-    command::NewCluster,
+    cluster::members::KeyHash,
     ids::{ClusterId, NodeId},
-    members::KeyHash,
+    machine::command::NewCluster,
     sometimes,
     time::Timestamp,
 };

@@ -7,8 +7,8 @@ use std::{
 };
 
 use capstan_model::{
-    command::NewCluster,
     ids::{ClusterId, NodeId},
+    machine::command::NewCluster,
     sometimes,
     time::Timestamp,
 };

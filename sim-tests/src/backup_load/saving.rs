@@ -9,8 +9,11 @@ use std::{
 
 use capstan_backup::{BackupError, Header, Reader, verify};
 use capstan_model::{
-    rows::{RowChange, Table},
-    sometimes, versions,
+    machine::{
+        rows::{RowChange, Table},
+        versions,
+    },
+    sometimes,
 };
 use capstan_raft_store::entry_log::{Beginning, EncodedEntries};
 use http::Method;

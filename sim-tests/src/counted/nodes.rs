@@ -7,9 +7,9 @@ use bytes::Bytes;
 use capstan_api::{Api, Parts};
 use capstan_client::spin_cycle;
 use capstan_model::{
-    settings::PlainHttp,
-    spec::Specs,
-    versions::{self, Wish},
+    cluster::settings::PlainHttp,
+    machine::versions::{self, Wish},
+    requests::spec::Specs,
 };
 use capstan_node::{
     actors::{self, Alarm, Tools, liveness},

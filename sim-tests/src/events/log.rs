@@ -7,15 +7,15 @@ use std::{
 
 use capstan_client::spin_cycle::UtcTime;
 use capstan_model::{
-    event::Event,
     history::EventId,
     ids::{Incarnation, NodeId, RequestId, TryNo},
-    lrp::event::LrpEvent,
+    machine::event::Event,
+    processes::{lrp::event::LrpEvent, task::TaskEvent},
+    requests::{
+        build::chain::JobPlace, command::CreateRequest, event::WorkflowEvent, triggers::TriggerEvent,
+    },
     secrets::SecretsEvent,
     sometimes,
-    task::TaskEvent,
-    triggers::TriggerEvent,
-    workflow::{chain::JobPlace, command::CreateRequest, event::WorkflowEvent},
 };
 use serde_json::{Value, json};
 

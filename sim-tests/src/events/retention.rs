@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::{command::Command, history::TRIMMED_MAX, settings::Setting};
+use capstan_model::{cluster::settings::Setting, history::TRIMMED_MAX, machine::command::Command};
 use capstan_raft_store::handle::ProposeOptions;
 
 use crate::{net::Job, world::World};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use capstan_model::members::{Member, Role};
+use capstan_model::cluster::members::{Member, Role};
 use http::{Request, header::CONTENT_TYPE};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::versions::{self, Wish};
+use capstan_model::machine::versions::{self, Wish};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;

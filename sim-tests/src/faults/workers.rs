@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use capstan_model::{assignment::Assignment, ids::NodeId, sometimes};
+use capstan_model::{ids::NodeId, placement::assignment::Assignment, sometimes};
 use capstan_node::worker::connection::WorkerLink;
 use capstan_raft_store::{peer::Channel, timing::WorkerTiming};
 use rand::RngExt;

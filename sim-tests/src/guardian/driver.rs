@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{
+use capstan_model::processes::{
     lrp::{
         action::{Download, Upload},
         actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},

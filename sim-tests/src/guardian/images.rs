@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use capstan_container::request::{Launch, Store};
-use capstan_model::{sometimes, steps::JobImage};
+use capstan_model::{requests::steps::JobImage, sometimes};
 use capstan_node::jobs::container::Containers;
 use xxhash_rust::xxh3::xxh3_64;
 

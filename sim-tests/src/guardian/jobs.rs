@@ -6,7 +6,7 @@ use capstan_guardian::{
     captured::Captured,
     protocol::{Cut, End, EndReport, StartAnswer},
 };
-use capstan_model::{ids::NodeId, sometimes, time::Timestamp, workflow::json::JsonMap};
+use capstan_model::{ids::NodeId, requests::json::JsonMap, sometimes, time::Timestamp};
 use capstan_node::executor::{Outcome, ProcessKey, StartSpec, outcome::Context, result_file::ResultFile};
 use capstan_raft_store::ports::Clock;
 use rand::RngExt;

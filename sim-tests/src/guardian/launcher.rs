@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::workflow::json::JsonText;
+use capstan_model::requests::json::JsonText;
 use capstan_node::{
     executor::{StartSpec, TryKey},
     launch::{ARGUMENT, JobLaunch, LaunchRequest},

@@ -6,7 +6,7 @@ use capstan_guardian::{
     captured::STREAM_BYTES_MAX,
     protocol::{End, StartFailure, StartStep},
 };
-use capstan_model::workflow::json::{JsonMap, JsonText};
+use capstan_model::requests::json::{JsonMap, JsonText};
 use capstan_node::{
     executor::{ProcessKey, StartSpec},
     instance::driver::{Keep, Process, ProcessEnd},

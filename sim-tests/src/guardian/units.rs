@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{lrp::bindings::Bindings, sometimes};
+use capstan_model::{processes::lrp::bindings::Bindings, sometimes};
 use capstan_node::instance::driver::{Process, ProcessEnd, ProcessNo, Signal};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::{sync::oneshot, time::Instant};

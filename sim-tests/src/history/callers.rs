@@ -9,18 +9,17 @@ use capstan_model::{
         sign_in::{CHILDREN_MAX, CODE_MAX, CreateCode, OpenSession, SESSION_MAX},
         token::TokenId,
     },
-    command::Command,
-    lrp::command::LrpCommand,
-    members::MembersCommand,
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
-    spec_store::SpecStore,
-    task::command::TaskCommand,
+    cluster::{members::MembersCommand, workers::WorkersCommand},
+    machine::{
+        command::Command,
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+    },
+    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    requests::{
+        command::CreateRequest, event::WorkflowEvent, spec_store::SpecStore, triggers::TriggerCommand,
+    },
     time::Timestamp,
-    triggers::TriggerCommand,
-    volumes::VolumeCommand,
-    workers::WorkersCommand,
-    workflow::{command::CreateRequest, event::WorkflowEvent},
 };
 
 use crate::{ledger::Committed, specs_load::marked};
@@ -350,7 +349,7 @@ fn right(command: &Command) -> Option<&'static str> {
 mod tests {
     use capstan_model::{
         auth::{AclEntry, CreateToken, token::SecretHash},
-        command::Condition,
+        machine::command::Condition,
     };
 
     use super::*;
@@ -424,7 +423,7 @@ mod tests {
     fn an_acl_says_who_stops() {
         let mut callers = Callers::default();
         assert!(callers.execute(&token(1, &["deploy"], None), AT).is_ok());
-        let stop = Command::StopRequest(capstan_model::workflow::command::StopRequest {
+        let stop = Command::StopRequest(capstan_model::requests::command::StopRequest {
             request: "9m4e2mr0ui3e8a215n4g".parse().expect("an xid"),
             force: false,
         });

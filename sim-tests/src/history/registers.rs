@@ -1,17 +1,19 @@
 //! A model of the correct answers in the committed log: registers and idempotency keys.
 //!
 //! It reads only the commands, and compares its answers with those of apply. It shares no code with
-//! `capstan_model::apply`, because a shared mistake would go unnoticed.
+//! `capstan_model::machine::apply`, because a shared mistake would go unnoticed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
     auth::Credential,
-    command::{Command, Condition, IdempotencyScope},
     ids::{CommandId, VariableName},
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
+    machine::{
+        command::{Command, Condition, IdempotencyScope},
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+    },
     time::Timestamp,
 };
 
@@ -293,10 +295,12 @@ fn is_not_executed(reply: &Reply) -> bool {
 #[cfg(test)]
 mod tests {
     use capstan_model::{
-        apply::apply,
-        command::{Entry, Idempotency, NodeJoined, Sealed},
         ids::{DiskId, Incarnation, NodeId},
-        state::State,
+        machine::{
+            apply::apply,
+            command::{Entry, Idempotency, NodeJoined, Sealed},
+            state::State,
+        },
     };
 
     use super::*;

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    event::Event,
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
-    spec_store::{PushSpecs, RevertSpecs, SpecsId, VERSIONS_KEPT},
-    state::State,
+    machine::{
+        event::Event,
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+        state::State,
+    },
+    requests::spec_store::{PushSpecs, RevertSpecs, SpecsId, VERSIONS_KEPT},
 };
 use sha2::{Digest, Sha256};
 
@@ -129,7 +131,7 @@ fn content<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> SpecsId {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::spec_store::SpecFile;
+    use capstan_model::requests::spec_store::SpecFile;
 
     use super::*;
 

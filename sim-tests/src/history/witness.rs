@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{ids::VariableName, state::State, variables::Variable};
+use capstan_model::{ids::VariableName, machine::state::State, variables::Variable};
 
 use super::{
     Call, Listed, Operation, Outcome,

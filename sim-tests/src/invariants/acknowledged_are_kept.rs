@@ -64,7 +64,7 @@ impl Invariant for AcknowledgedAreKept {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::state::State;
+    use capstan_model::machine::state::State;
     use capstan_raft_store::witness::{Content, Position};
 
     use super::*;

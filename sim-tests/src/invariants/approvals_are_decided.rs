@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    invariant::log::claims::Claims,
-    workflow::{
-        chain::JobPlace,
+    machine::invariant::log::claims::Claims,
+    requests::{
+        build::chain::JobPlace,
         event::{AfterTry, EndedTry, WorkflowEvent},
     },
 };

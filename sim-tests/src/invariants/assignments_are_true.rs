@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    assignment::{self, Assignment},
     ids::Incarnation,
+    placement::assignment::{self, Assignment},
 };
 
 use super::Invariant;

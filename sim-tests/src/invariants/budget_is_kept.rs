@@ -1,7 +1,10 @@
 //! The values of all variables exceed the smallest budget by one value at most, and a full state refuses no
 //! deletion. This counts the values themselves, so it does not rely on the estimate of apply.
 
-use capstan_model::{command::Command, rejection::Rejection, variables::VALUE_BYTES_MAX};
+use capstan_model::{
+    machine::{command::Command, rejection::Rejection},
+    variables::VALUE_BYTES_MAX,
+};
 
 use super::Invariant;
 use crate::oracle::Observation;

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{command::Command, lrp::command::LrpCommand, task::command::TaskCommand};
+use capstan_model::{
+    machine::command::Command,
+    processes::{lrp::command::LrpCommand, task::command::TaskCommand},
+};
 
 use super::Invariant;
 use crate::{

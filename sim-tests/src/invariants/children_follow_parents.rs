@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::{RequestId, TryNo},
-    workflow::{chain::JobPlace, command::TryEnd, event::WorkflowEvent, request::RequestState},
+    requests::{build::chain::JobPlace, command::TryEnd, event::WorkflowEvent, request::RequestState},
 };
 
 use super::Invariant;

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    command::Command,
     ids::NodeId,
-    lrp::{Record, actual::ActualKey, command::LrpCommand, restart::Restart},
-    state::State,
+    machine::{command::Command, state::State},
+    processes::lrp::{Record, actual::ActualKey, command::LrpCommand, restart::Restart},
     time::Timestamp,
 };
 

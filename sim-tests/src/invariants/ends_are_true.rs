@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_guardian::protocol::End;
-use capstan_model::{command::Command, workflow::command::TryEnd};
+use capstan_model::{machine::command::Command, requests::command::TryEnd};
 use capstan_node::executor::TryKey;
 
 use super::Invariant;

@@ -7,11 +7,15 @@ use std::{
 };
 
 use capstan_model::{
-    event::Event,
     ids::{Incarnation, RequestId},
+    machine::event::Event,
+    requests::{
+        command::CreateRequest,
+        event::WorkflowEvent,
+        terms::Terms,
+        triggers::{Trigger, TriggerEvent, When},
+    },
     sometimes,
-    triggers::{Trigger, TriggerEvent, When},
-    workflow::{command::CreateRequest, event::WorkflowEvent, terms::Terms},
 };
 
 use super::Invariant;

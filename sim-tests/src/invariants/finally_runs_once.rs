@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    command::Command,
     ids::RequestId,
+    machine::command::Command,
+    requests::{build::chain::JobPlace, event::WorkflowEvent, request::RequestState, steps::Shape},
     sometimes,
-    steps::Shape,
-    workflow::{chain::JobPlace, event::WorkflowEvent, request::RequestState},
 };
 
 use super::Invariant;

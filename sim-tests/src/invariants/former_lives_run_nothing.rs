@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    event::Event,
     ids::{Incarnation, NodeId},
-    versions::UPDATES,
+    machine::{event::Event, versions::UPDATES},
 };
 
 use super::Invariant;

@@ -36,10 +36,9 @@ mod tests {
     use std::sync::Arc;
 
     use capstan_model::{
+        cluster::{new_cluster::Unreleased, nodes::NodeRecord},
         ids::{DiskId, Incarnation, NodeId},
-        new_cluster::Unreleased,
-        nodes::NodeRecord,
-        state::State,
+        machine::state::State,
         time::Timestamp,
     };
 

@@ -1,9 +1,11 @@
 //! Only the auction gives a new part to an impaired machine, since only it knows whether another one matches.
 
 use capstan_model::{
-    command::Command,
-    event::Event,
-    workflow::{event::WorkflowEvent, hosts::HostOf, offers::Offer, parts::Sharing},
+    machine::{command::Command, event::Event},
+    requests::{
+        event::WorkflowEvent,
+        placement::{hosts::HostOf, offers::Offer, parts::Sharing},
+    },
 };
 
 use super::Invariant;

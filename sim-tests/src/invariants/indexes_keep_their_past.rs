@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    event::Event,
-    lrp::{crash::Restarts, event::LrpEvent},
-    state::State,
-    volumes::{VolumeEvent, VolumeName, instance},
+    machine::{event::Event, state::State},
+    processes::{
+        lrp::{crash::Restarts, event::LrpEvent},
+        volumes::{VolumeEvent, VolumeName, instance},
+    },
 };
 
 use super::Invariant;

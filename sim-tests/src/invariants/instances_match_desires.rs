@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    invariant::log::{is_allowed, used},
-    lrp::actual::{Actual, ActualKey, InstanceKey, Phase},
-    state::State,
-    task,
+    machine::{
+        invariant::log::{is_allowed, used},
+        state::State,
+    },
+    processes::{
+        lrp::actual::{Actual, ActualKey, InstanceKey, Phase},
+        task,
+    },
 };
 
 use super::Invariant;
@@ -61,7 +65,7 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
             _ if !state.lrps.is_desired(key) => false,
             (Some(actual), None, [one]) => actual.is_running() && actual.instance() == Some(*one),
             (Some(actual), None, []) if actual.phase == Phase::Crashed => {
-                capstan_model::lrp::crash::Restarts::of(actual).are_used_up(actual.crash_count)
+                capstan_model::processes::lrp::crash::Restarts::of(actual).are_used_up(actual.crash_count)
             }
             (Some(actual), None, []) => actual.is_idle() || finds_no_room(actual),
             // The drain is over, and no cell ever had room for another copy.

@@ -1,7 +1,9 @@
 //! A job in an image starts only on a machine that runs images.
 
 use capstan_model::{
-    invariant::log::claims::Claims, sometimes, steps::CONTAINER, workflow::event::WorkflowEvent,
+    machine::invariant::log::claims::Claims,
+    requests::{event::WorkflowEvent, steps::CONTAINER},
+    sometimes,
 };
 
 use super::Invariant;

@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    event::Event,
     ids::{Incarnation, NodeId},
-    lrp::event::LrpEvent,
-    state::State,
-    task::Phase,
+    machine::{event::Event, state::State},
+    processes::{lrp::event::LrpEvent, task::Phase},
 };
 
 use super::Invariant;

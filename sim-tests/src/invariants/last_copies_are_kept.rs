@@ -4,14 +4,12 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    command::Command,
-    event::Event,
-    lrp::{
+    machine::{command::Command, event::Event, state::State},
+    processes::lrp::{
         actual::{Actual, ActualKey, InstanceKey, Phase},
         command::LrpCommand,
         event::LrpEvent,
     },
-    state::State,
 };
 
 use super::Invariant;

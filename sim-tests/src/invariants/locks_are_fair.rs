@@ -10,19 +10,17 @@ use std::{
 };
 
 use capstan_model::{
-    command::Command,
     ids::{Incarnation, JobId, RequestId, TryNo},
-    sometimes,
-    state::State,
-    time::Timestamp,
-    versions,
-    workflow::{
-        chain::JobPlace,
+    machine::{command::Command, state::State, versions},
+    requests::{
+        build::chain::JobPlace,
         event::WorkflowEvent,
         job::{Phase, takes_slot},
-        locks::Lock,
+        placement::locks::Lock,
         request::LiveRequest,
     },
+    sometimes,
+    time::Timestamp,
 };
 
 use super::Invariant;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{invariant::log::claims::Claims, workflow::locks::Lock};
+use capstan_model::{machine::invariant::log::claims::Claims, requests::placement::locks::Lock};
 use capstan_node::executor::TryKey;
 
 use super::Invariant;

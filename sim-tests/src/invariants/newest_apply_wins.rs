@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    command::{Command, IdempotencyScope},
-    event::Event,
     ids::CommandId,
-    lrp::{command::LrpCommand, event::LrpEvent, guid::ProcessGuid, rollout::UpdateStep},
+    machine::{
+        command::{Command, IdempotencyScope},
+        event::Event,
+    },
+    processes::lrp::{command::LrpCommand, event::LrpEvent, guid::ProcessGuid, rollout::UpdateStep},
 };
 
 use super::Invariant;

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     auth::AuthCommand,
-    command::Command,
-    event::Event,
-    lrp::command::LrpCommand,
-    rows::{RowChange, Table},
-    settings::Setting,
-    versions::{BUDGETS, FIRST, MEMBERS, UPDATES, V5},
+    cluster::settings::Setting,
+    machine::{
+        command::Command,
+        event::Event,
+        rows::{RowChange, Table},
+        versions::{BUDGETS, FIRST, MEMBERS, UPDATES, V5},
+    },
+    processes::lrp::command::LrpCommand,
 };
 
 use super::Invariant;
@@ -160,11 +162,12 @@ mod tests {
             sign_in::CreateCode,
             token::{SecretHash, TokenId},
         },
-        cluster::Cluster,
+        cluster::{
+            Cluster,
+            members::{InvitationId, MembersCommand},
+        },
         ids::{ClusterId, Incarnation, NodeId},
-        members::{InvitationId, MembersCommand},
-        reply::CommandOutput,
-        state::State,
+        machine::{reply::CommandOutput, state::State},
         time::Timestamp,
     };
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::versions::FIRST;
+use capstan_model::machine::versions::FIRST;
 use capstan_raft_store::witness::StorageChange;
 
 use super::{Invariant, memberships::Memberships};

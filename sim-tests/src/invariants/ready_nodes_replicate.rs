@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock, timing::Timing};
 
 use crate::oracle::Oracle;

@@ -5,10 +5,13 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    event::Event,
+    machine::event::Event,
+    requests::{
+        command::CreateRequest,
+        event::WorkflowEvent,
+        spec_store::{SpecStore, SpecsId},
+    },
     sometimes,
-    spec_store::{SpecStore, SpecsId},
-    workflow::{command::CreateRequest, event::WorkflowEvent},
 };
 
 use super::Invariant;

@@ -8,13 +8,14 @@ use std::{
 };
 
 use capstan_model::{
-    command::Command,
-    event::Event,
     ids::RequestId,
+    machine::{command::Command, event::Event},
+    requests::{
+        event::WorkflowEvent,
+        triggers::{Cause, Fire, Overlap, TriggerCommand, TriggerEvent, When},
+    },
     sometimes,
     time::Timestamp,
-    triggers::{Cause, Fire, Overlap, TriggerCommand, TriggerEvent, When},
-    workflow::event::WorkflowEvent,
 };
 
 use super::Invariant;

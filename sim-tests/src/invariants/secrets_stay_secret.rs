@@ -5,13 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    encoding,
-    event::Event,
-    invariant::log::claims::Claims,
-    rows::RowChange,
+    machine::{encoding, event::Event, invariant::log::claims::Claims, rows::RowChange},
+    requests::event::WorkflowEvent,
     secrets::{Key, KeyId, SecretsEvent},
     sometimes,
-    workflow::event::WorkflowEvent,
 };
 
 use super::Invariant;

@@ -1,7 +1,7 @@
 //! The model's own invariants. They count everything again, so they run only now and then, whenever a node is
 //! undrained, and at the end. Property tests of `model` check them after every entry.
 
-use capstan_model::{command::Command, invariant};
+use capstan_model::machine::{command::Command, invariant};
 
 use super::Invariant;
 use crate::oracle::Observation;

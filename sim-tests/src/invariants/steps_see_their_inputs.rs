@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::{RequestId, TryNo},
-    invariant::log::claims::Claims,
-    sometimes,
-    steps::Shape,
-    workflow::{
-        chain::JobPlace,
+    machine::invariant::log::claims::Claims,
+    requests::{
+        build::chain::JobPlace,
         command::TryEnd,
         event::{AfterTry, WorkflowEvent},
+        steps::Shape,
     },
+    sometimes,
 };
 
 use super::Invariant;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{ids::RequestId, workflow::event::WorkflowEvent};
+use capstan_model::{ids::RequestId, requests::event::WorkflowEvent};
 
 use super::Invariant;
 use crate::oracle::Observation;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use capstan_model::{command::Command, workflow::command::TryEnd};
+use capstan_model::{machine::command::Command, requests::command::TryEnd};
 use capstan_node::executor::TryKey;
 
 use super::Invariant;

@@ -8,8 +8,8 @@ use std::{
 use capstan_guardian::protocol::End;
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    invariant::log::claims::Claims,
-    workflow::event::WorkflowEvent,
+    machine::invariant::log::claims::Claims,
+    requests::event::WorkflowEvent,
 };
 use capstan_node::executor::TryKey;
 

@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    command::Command,
     ids::Incarnation,
-    invariant::log::claims::{Claims, Try},
-    state::State,
-    steps,
-    time::Timestamp,
-    workflow::{
+    machine::{
+        command::Command,
+        invariant::log::claims::{Claims, Try},
+        state::State,
+    },
+    requests::{
         command::{TryEnd, TryReport},
         event::WorkflowEvent,
+        steps,
     },
+    time::Timestamp,
 };
 use capstan_node::executor::TryKey;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::invariant::log::claims::Claims;
+use capstan_model::machine::invariant::log::claims::Claims;
 use capstan_node::executor::TryKey;
 
 use super::Invariant;

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
-    command::Command,
-    event::Event,
     ids::Incarnation,
-    lrp::{command::LrpCommand, event::LrpEvent},
-    task::{self, TaskEvent},
+    machine::{command::Command, event::Event},
+    processes::{
+        lrp::{command::LrpCommand, event::LrpEvent},
+        task::{self, TaskEvent},
+    },
 };
 
 use super::Invariant;
@@ -150,7 +151,7 @@ mod tests {
 
     use capstan_model::{
         ids::NodeId,
-        lrp::actual::{ActualKey, InstanceKey},
+        processes::lrp::actual::{ActualKey, InstanceKey},
     };
 
     use super::*;

@@ -2,12 +2,12 @@
 //! read.
 
 use capstan_model::{
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         actual::Phase,
         desired::Desired,
         rollout::{Rollout, Stage},
     },
-    state::State,
 };
 
 use super::Invariant;

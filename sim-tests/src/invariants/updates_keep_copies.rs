@@ -2,17 +2,15 @@
 //! new one has been healthy for long enough. So a revert touches no instance of the good version.
 
 use capstan_model::{
-    command::Command,
-    event::Event,
     ids::Incarnation,
-    lrp::{
+    machine::{command::Command, event::Event, state::State},
+    processes::lrp::{
         actual::{Actual, ActualKey, Group, Presence, StopCause},
         command::LrpCommand,
         event::LrpEvent,
         guid::ProcessGuid,
         rollout::{Order, Rollout, Stage},
     },
-    state::State,
 };
 
 use super::Invariant;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::volumes::Volumes;
+use capstan_model::processes::volumes::Volumes;
 
 use super::Invariant;
 use crate::{

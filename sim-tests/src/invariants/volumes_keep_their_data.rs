@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
+    machine::state::State,
+    processes::volumes::{VolumeName, Volumes},
     sometimes,
-    state::State,
-    volumes::{VolumeName, Volumes},
 };
 
 use super::Invariant;

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    command::Command,
+    cluster::members::{Member, Role},
     ids::NodeId,
-    members::{Member, Role},
+    machine::{command::Command, state::State},
     sometimes,
-    state::State,
 };
 use capstan_raft_store::witness::Voters;
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use capstan_model::{
-    archive::TrimRequests, event::Event, ids::RequestId, time::Timestamp, workflow::event::WorkflowEvent,
+    ids::RequestId,
+    machine::event::Event,
+    requests::{archive::TrimRequests, event::WorkflowEvent},
+    time::Timestamp,
 };
 
 use super::Invariant;

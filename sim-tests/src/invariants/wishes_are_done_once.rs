@@ -6,11 +6,15 @@ use std::{
 };
 
 use capstan_model::{
-    command::{Command, IdempotencyScope},
-    event::Event,
     ids::CommandId,
-    lrp::{command::LrpCommand, desired::Desired, event::LrpEvent},
-    task::{TaskEvent, command::TaskCommand},
+    machine::{
+        command::{Command, IdempotencyScope},
+        event::Event,
+    },
+    processes::{
+        lrp::{command::LrpCommand, desired::Desired, event::LrpEvent},
+        task::{TaskEvent, command::TaskCommand},
+    },
     time::Timestamp,
 };
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use capstan_model::{event::Event, ids::Incarnation, lrp::event::LrpEvent, sometimes};
+use capstan_model::{ids::Incarnation, machine::event::Event, processes::lrp::event::LrpEvent, sometimes};
 use tokio::time::Instant;
 
 use super::Invariant;

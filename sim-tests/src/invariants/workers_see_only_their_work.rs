@@ -6,8 +6,11 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    event::Event, ids::Incarnation, invariant::log::claims::Claims, lrp::event::LrpEvent, sometimes,
-    state::State, task::TaskEvent, workflow::event::WorkflowEvent,
+    ids::Incarnation,
+    machine::{event::Event, invariant::log::claims::Claims, state::State},
+    processes::{lrp::event::LrpEvent, task::TaskEvent},
+    requests::event::WorkflowEvent,
+    sometimes,
 };
 
 use super::Invariant;

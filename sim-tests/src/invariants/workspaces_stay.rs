@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{ids::RequestId, steps::Workspace, workflow::event::WorkflowEvent};
+use capstan_model::{
+    ids::RequestId,
+    requests::{event::WorkflowEvent, steps::Workspace},
+};
 
 use super::Invariant;
 use crate::oracle::Observation;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::{
-    lrp::{actual::Phase, desired::Desired},
-    state::State,
+    machine::state::State,
+    processes::lrp::{actual::Phase, desired::Desired},
 };
 use http::{Method, Request};
 

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::Command,
+    cluster::members::{Member, MembersCommand, Role},
     ids::NodeId,
-    members::{Member, MembersCommand, Role},
+    machine::command::Command,
     sometimes,
 };
 use tokio::time::Instant;

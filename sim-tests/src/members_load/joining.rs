@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::{ids::DiskId, members::JoinToken, sometimes};
+use capstan_model::{cluster::members::JoinToken, ids::DiskId, sometimes};
 use capstan_raft_store::{identity, peer::Joined};
 use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 

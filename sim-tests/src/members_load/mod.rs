@@ -15,14 +15,13 @@ mod settling;
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use capstan_model::{
-    command::Command,
+    cluster::{
+        members::{InvitationId, Invite, JoinToken, MembersCommand, Role},
+        settings::Setting,
+    },
     ids::NodeId,
-    members::{InvitationId, Invite, JoinToken, MembersCommand, Role},
-    reply::Reply,
-    settings::Setting,
+    machine::{command::Command, reply::Reply, state::State, versions},
     sometimes,
-    state::State,
-    versions,
 };
 use futures::future::join;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};

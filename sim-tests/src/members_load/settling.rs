@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
+    cluster::members::{Member, Role, plan::RaftMembers},
     ids::NodeId,
-    members::{Member, Role, plan::RaftMembers},
-    state::State,
+    machine::state::State,
 };
 use tokio::{task::JoinSet, time::Instant};
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use capstan_client::INDEX_HEADER;
-use capstan_model::{ids::NodeId, versions};
+use capstan_model::{ids::NodeId, machine::versions};
 use capstan_raft_store::peer::{Channel, PeerError, PeerReply, PeerRequest, SnapshotStep};
 use http::Request;
 use tokio::sync::mpsc;

@@ -7,10 +7,9 @@
 use std::sync::Arc;
 
 use capstan_model::{
+    cluster::members::{KeyHash, Member},
     ids::NodeId,
-    members::{KeyHash, Member},
-    state::State,
-    versions,
+    machine::{state::State, versions},
 };
 use capstan_raft_store::peer::{Introduction, PeerService};
 

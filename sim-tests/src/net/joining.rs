@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{auth::token::SecretHash, members::JoinToken, sometimes};
+use capstan_model::{auth::token::SecretHash, cluster::members::JoinToken, sometimes};
 use capstan_node::worker::admission::{self, Application};
 use capstan_raft_store::peer::{JoinRefusal, JoinRequest, Joined};
 use futures::FutureExt;

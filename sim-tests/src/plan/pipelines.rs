@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use capstan_model::versions::BUDGETS;
+use capstan_model::machine::versions::BUDGETS;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{Heal, Plan, WORKER_SEEDS, narrow, swarm};

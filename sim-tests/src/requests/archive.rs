@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    archive::{self, Filter, JobLog, Page},
     ids::RequestId,
-    rows::LoadError,
-    workflow::{
+    machine::rows::LoadError,
+    requests::{
+        archive::{self, Filter, JobLog, Page},
         job::{JobState, is_noop},
         request::RequestState,
         view::RequestSummary,

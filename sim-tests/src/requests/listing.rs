@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    event::Event,
     ids::RequestId,
-    workflow::{command::RequestArg, event::WorkflowEvent, request::RequestState},
+    machine::event::Event,
+    requests::{command::RequestArg, event::WorkflowEvent, request::RequestState},
 };
 
 use crate::ledger::Committed;

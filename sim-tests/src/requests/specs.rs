@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, sync::Arc};
 
-use capstan_model::spec::Specs;
+use capstan_model::requests::spec::Specs;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// The random request with the features of Spin Cycle.

@@ -1,8 +1,8 @@
 //! Compares the answers to clients of requests with the rows at the end.
 
 use capstan_model::{
-    archive::{self, Filter, Page},
     ids::RequestId,
+    requests::archive::{self, Filter, Page},
 };
 use capstan_raft_store::handle::View;
 

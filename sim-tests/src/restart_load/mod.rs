@@ -8,7 +8,7 @@ mod restarting;
 
 use std::time::Duration;
 
-use capstan_model::versions::NEWEST;
+use capstan_model::machine::versions::NEWEST;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 

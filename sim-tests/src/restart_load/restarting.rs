@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::{ids::Incarnation, sometimes, versions::UPDATES};
+use capstan_model::{ids::Incarnation, machine::versions::UPDATES, sometimes};
 use capstan_node::{leave, link::Link, worker::connection::WorkerLink};
 use capstan_raft_store::handle::ClusterHandle;
 use rand::{RngExt, rngs::SmallRng};

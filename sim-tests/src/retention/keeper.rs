@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::{archive::trim_requests_to, command::Command};
+use capstan_model::{machine::command::Command, requests::archive::trim_requests_to};
 use capstan_raft_store::handle::ProposeOptions;
 
 use super::RetentionLoad;

@@ -17,8 +17,8 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_client::cluster::LrpApplied;
 use capstan_model::{
-    lrp::{desired::Desired, rollout},
-    state::State,
+    machine::state::State,
+    processes::lrp::{desired::Desired, rollout},
 };
 use http::{Method, Response, StatusCode, header::IF_MATCH};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};

@@ -7,15 +7,14 @@ use std::{
 
 use capstan_client::cluster::{LrpApplied, LrpPlan};
 use capstan_model::{
-    auction::work::work_that_fits,
-    lrp::{
+    machine::{state::State, versions::UPDATES},
+    placement::auction::work::work_that_fits,
+    processes::lrp::{
         actual::{Actual, InstanceKey, Phase},
         guid::ProcessGuid,
         rollout::{Order, Stage},
     },
     sometimes,
-    state::State,
-    versions::UPDATES,
 };
 use http::{Method, StatusCode};
 use serde_json::Value;

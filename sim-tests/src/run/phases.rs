@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{ids::NodeId, nodes::NodeRecord};
+use capstan_model::{cluster::nodes::NodeRecord, ids::NodeId};
 use capstan_raft_store::handle::View;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{task::JoinSet, time::Instant};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use capstan_model::{spec::Specs, spec_store::SpecFile};
+use capstan_model::requests::{spec::Specs, spec_store::SpecFile};
 
 use super::{SpecLoad, marked};
 use crate::{net::Place, requests::specs, worker_load::WorkerLoad};

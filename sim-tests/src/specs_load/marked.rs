@@ -4,8 +4,7 @@ use std::fmt::Write;
 
 use capstan_model::{
     auth::{Acl, AclEntry},
-    spec_store::SpecFile,
-    workflow::chain::ValidChain,
+    requests::{build::chain::ValidChain, spec_store::SpecFile},
 };
 
 use crate::requests::specs;
@@ -93,7 +92,7 @@ pub(crate) fn built(chain: &ValidChain) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::spec::Specs;
+    use capstan_model::requests::spec::Specs;
 
     use super::*;
 

@@ -113,7 +113,7 @@ impl Generator<'_> {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::spec::Specs;
+    use capstan_model::requests::spec::Specs;
 
     use crate::{requests::specs, steps_load};
 

@@ -8,9 +8,9 @@ mod file;
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
     ids::RequestId,
-    workflow::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
+    machine::command::Command,
+    requests::command::{CreateRequest, CreateWithTerms, StartChild, TryId},
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use serde_json::json;

@@ -9,12 +9,16 @@ use std::time::Duration;
 
 use capstan_model::{
     auth::token::SecretHash,
-    command::Command,
-    lrp::command::{LrpCommand, OfVersion},
-    members::{InvitationId, Invite, MembersCommand},
-    settings::Setting,
+    cluster::{
+        members::{InvitationId, Invite, MembersCommand},
+        settings::Setting,
+    },
+    machine::{
+        command::Command,
+        versions::{FIRST, NEWEST, RAISED_AFTER_SECS, Wish},
+    },
+    processes::lrp::command::{LrpCommand, OfVersion},
     sometimes,
-    versions::{FIRST, NEWEST, RAISED_AFTER_SECS, Wish},
 };
 use capstan_raft_store::handle::ProposeError;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};

@@ -10,7 +10,12 @@ mod manifests;
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{ids::NodeId, lrp::cell::cell_id, sometimes, state::State, versions, volumes};
+use capstan_model::{
+    ids::NodeId,
+    machine::{state::State, versions},
+    processes::{lrp::cell::cell_id, volumes},
+    sometimes,
+};
 use http::{Method, StatusCode};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};

@@ -3,11 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::Command,
+    cluster::{
+        members::{Admit, InvitationId, JoinToken, MembersCommand},
+        workers::{InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::{DiskId, NodeId},
-    members::{Admit, InvitationId, JoinToken, MembersCommand},
-    sometimes, versions,
-    workers::{InviteWorkers, WorkerTerms, WorkersCommand},
+    machine::{command::Command, versions},
+    sometimes,
 };
 use capstan_node::worker::{admission::Application, identity::WorkerIdentity};
 use capstan_raft_store::peer::Joined;

@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, Report},
+    machine::state::State,
+    placement::assignment::{Assignment, Report},
+    processes::task::Outcome,
+    requests::command::{TryEnd, TryId, TryReport},
     sometimes,
-    state::State,
-    task::Outcome,
     time::Timestamp,
-    workflow::command::{TryEnd, TryId, TryReport},
 };
 use capstan_node::{
     link::{Link, Reported},

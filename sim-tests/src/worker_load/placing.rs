@@ -3,7 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use capstan_model::{ids::NodeId, sometimes, state::State, versions};
+use capstan_model::{
+    ids::NodeId,
+    machine::{state::State, versions},
+    sometimes,
+};
 use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest};
 use http::{Method, StatusCode};
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};

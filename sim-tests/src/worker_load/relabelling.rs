@@ -6,13 +6,11 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    auction::{self, Auction, work::work},
-    command::Command,
+    cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::NodeId,
-    labels::SetLabels,
+    machine::{command::Command, state::State},
+    placement::auction::{self, Auction, work::work},
     sometimes,
-    state::State,
-    workers::WorkersCommand,
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, ProposeOptions},

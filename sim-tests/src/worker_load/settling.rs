@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use capstan_model::{command::Command, ids::NodeId, sometimes, state::State, workers::WorkersCommand};
+use capstan_model::{
+    cluster::workers::WorkersCommand,
+    ids::NodeId,
+    machine::{command::Command, state::State},
+    sometimes,
+};
 use capstan_node::link::Link;
 use capstan_raft_store::peer::KnownPeer;
 use http::Method;

@@ -1,7 +1,7 @@
 //! Generates work that chooses its machines. Each job, LRP and task has a mark of its own, which a search finds in
 //! the bytes to a worker.
 
-use capstan_model::workflow::request::LiveRequest;
+use capstan_model::requests::request::LiveRequest;
 use rand::{RngExt, rngs::SmallRng};
 use serde_json::{Value, json};
 

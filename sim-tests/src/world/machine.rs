@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 use capstan_model::secrets::Key;
 use capstan_node::worker::identity::WorkerIdentity;
 use rand::{RngExt, rngs::SmallRng};

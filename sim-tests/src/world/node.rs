@@ -10,14 +10,16 @@ use capstan_api::{
 };
 use capstan_client::cluster::Diagnosis;
 use capstan_model::{
+    cluster::{
+        members::{Authority, KeyHash},
+        settings::PlainHttp,
+    },
     ids::NodeId,
-    lrp::isolation::Isolation,
-    members::{Authority, KeyHash},
-    settings::PlainHttp,
+    machine::versions::{self, Wish},
+    processes::lrp::isolation::Isolation,
+    requests::spec_store::SpecFile,
     sometimes,
-    spec_store::SpecFile,
     time::Timestamp,
-    versions::{self, Wish},
 };
 use capstan_node::keyring::Keyring;
 use capstan_node::{

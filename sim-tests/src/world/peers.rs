@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, KeyHash},
     ids::NodeId,
-    members::{InvitationId, KeyHash},
 };
 use capstan_node::{
     gateway::Gateway,

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{Assignment, Report},
     ids::{Incarnation, NodeId},
+    placement::assignment::{Assignment, Report},
     secrets::SecretName,
     sometimes,
 };

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
-use capstan_model::{command::Command, settings::Setting};
+use capstan_model::{cluster::settings::Setting, machine::command::Command};
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 use capstan_sim_tests::{
     disk::{DiskSpeed, Usage},

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, time::Duration};
 
-use capstan_model::versions::FIRST;
+use capstan_model::machine::versions::FIRST;
 use capstan_sim_tests::{
     faults::{Fault, MembersFault, Planned, Target},
     members_load::MembersLoad,

@@ -3,14 +3,13 @@
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::Command,
     ids::{Incarnation, VariableName},
-    lrp::{
+    machine::{command::Command, state::State},
+    processes::lrp::{
         action::{Action, Kind, Run},
         command::{Desire, LrpCommand},
         definition::{Changeable, Definition},
     },
-    state::State,
 };
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 use capstan_sim_tests::{

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use capstan_model::{ids::Incarnation, versions::UPDATES};
+use capstan_model::{ids::Incarnation, machine::versions::UPDATES};
 use capstan_raft_store::handle::ProposeOptions;
 use capstan_sim_tests::{
     faults::{Fault, OperatorFault, Planned, Target},

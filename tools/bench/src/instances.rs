@@ -14,10 +14,10 @@ use anyhow::Context;
 use bytes::Bytes;
 use capstan_api::Api;
 use capstan_model::{
-    auction::{Auction, Item, commands, plan, work::work},
-    command::{Command, NodeJoined},
     ids::{DiskId, Incarnation, NodeId},
-    lrp::{
+    machine::command::{Command, NodeJoined},
+    placement::auction::{Auction, Item, commands, plan, work::work},
+    processes::lrp::{
         actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
         cell::{Announcement, Capacity, RootfsProviders},
         command::LrpCommand,

@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Instant};
 
 use capstan_model::{
-    auction::{Auction, Bidder, Constraints, Item, Standing, Work, plan},
     ids::{Incarnation, NodeId},
-    lrp::{
+    placement::auction::{Auction, Bidder, Constraints, Item, Standing, Work, plan},
+    processes::lrp::{
         actual::{ActualKey, Needs},
         cell::{Capacity, RootfsProviders, Used},
         guid::Guid,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use capstan_api::ports::MetricsPage;
 use capstan_model::{
-    command::{Command, Condition},
     ids::VariableName,
+    machine::command::{Command, Condition},
 };
 use capstan_node::telemetry::Metrics;
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};

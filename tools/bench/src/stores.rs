@@ -4,9 +4,11 @@ use std::{collections::BTreeMap, path::Path, process, sync::Arc, time::Duration}
 
 use anyhow::Context;
 use capstan_model::{
-    command::{Command, NodeJoined},
     ids::NodeId,
-    versions,
+    machine::{
+        command::{Command, NodeJoined},
+        versions,
+    },
 };
 use capstan_node::{
     clock::SystemClock,

@@ -9,11 +9,13 @@ use std::{
 };
 
 use capstan_model::{
-    command::{Command, NodeJoined},
+    cluster::members::KeyHash,
     ids::NodeId,
-    members::KeyHash,
+    machine::{
+        command::{Command, NodeJoined},
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use capstan_raft_store::{
     cluster::{self, Options, Parts, Started},

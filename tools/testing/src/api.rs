@@ -21,12 +21,14 @@ use capstan_api::{
 };
 use capstan_model::{
     auth::Author,
+    cluster::members::{Authority, KeyHash},
     ids::{NodeId, RequestId},
-    members::{Authority, KeyHash},
+    requests::{
+        build::graph::{CreateCall, CreateOutput, Created},
+        spec::Specs,
+    },
     secrets::{Key, KeyId},
-    spec::Specs,
     time::Timestamp,
-    workflow::graph::{CreateCall, CreateOutput, Created},
 };
 use capstan_raft_store::{
     handle::ClusterHandle,

@@ -1,9 +1,11 @@
 //! Raises the version of a cluster.
 
 use capstan_model::{
-    members::{Authority, Raise},
-    settings::PlainHttp,
-    versions,
+    cluster::{
+        members::{Authority, Raise},
+        settings::PlainHttp,
+    },
+    machine::versions,
 };
 use capstan_raft_store::handle::ClusterHandle;
 

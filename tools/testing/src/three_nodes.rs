@@ -15,12 +15,14 @@ use std::{
 use bytes::Bytes;
 use capstan_model::{
     auth::token::SecretHash,
-    command::{Command, Condition, NodeJoined},
+    cluster::members::{InvitationId, KeyHash},
     ids::{DiskId, Incarnation, NodeId},
-    members::{InvitationId, KeyHash},
-    reply::CommandOutput,
+    machine::{
+        command::{Command, Condition, NodeJoined},
+        reply::CommandOutput,
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use capstan_raft_store::{
     cluster::{self, Options, Parts, StartError, Started},

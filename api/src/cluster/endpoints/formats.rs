@@ -1,6 +1,6 @@
 //! Lists of endpoints in the forms of other programs.
 
-use capstan_model::lrp::endpoints::{List, Table};
+use capstan_model::processes::lrp::endpoints::{List, Table};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 

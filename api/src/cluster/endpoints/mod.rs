@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::Operation,
-    lrp::endpoints::{Endpoint, List, Table},
+    processes::lrp::endpoints::{Endpoint, List, Table},
 };
 use capstan_types::cluster::{self, EndpointList, EndpointLists};
 use http::StatusCode;

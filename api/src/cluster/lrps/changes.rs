@@ -5,13 +5,15 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    lrp::{
+    machine::{
+        command::Command,
+        reply::{CommandOutput, Reply},
+    },
+    processes::lrp::{
         command::{LrpCommand, OfVersion},
         guid::ProcessGuid,
         version,
     },
-    reply::{CommandOutput, Reply},
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::{LrpApplied, LrpRevert};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::spec::did_you_mean;
+use capstan_model::requests::spec::did_you_mean;
 use capstan_types::{
     Extended, Extras,
     cluster::{Health, LrpManifest, OwnMembers, StopRules, UpdateRules, member_names},

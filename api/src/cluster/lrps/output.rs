@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use capstan_model::{auth::Operation, lrp::guid::ProcessGuid, state::State};
+use capstan_model::{auth::Operation, machine::state::State, processes::lrp::guid::ProcessGuid};
 use capstan_raft_store::ports::Clock;
 use capstan_types::cluster::LrpOutputRecord;
 use futures::FutureExt;

@@ -1,10 +1,8 @@
 //! `PUT /cluster/v1/lrps/{process_guid}?plan`: the effect that a manifest would have now.
 
 use capstan_model::{
-    lrp::{command::Apply, rollout},
-    rejection::Rejection,
-    state::State,
-    versions,
+    machine::{rejection::Rejection, state::State, versions},
+    processes::lrp::{command::Apply, rollout},
 };
 use capstan_raft_store::handle::ProposeError;
 use capstan_types::cluster::{ImageDefaults, LrpPlan};

@@ -1,9 +1,9 @@
 //! `POST /cluster/v1/rebalance`: begins the moves that spread instances over the cells again.
 
 use capstan_model::{
-    auction::{self, Move},
-    command::Command,
-    lrp::{
+    machine::command::Command,
+    placement::auction::{self, Move},
+    processes::lrp::{
         actual::InstanceKey,
         command::{LrpCommand, Placement},
         tag::as_uuid_v4,

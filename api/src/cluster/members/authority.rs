@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use capstan_model::{
-    command::Command,
-    members::{Authority, KeyHash, MembersCommand},
+    cluster::members::{Authority, KeyHash, MembersCommand},
+    machine::command::Command,
     time::Timestamp,
 };
 use capstan_raft_store::handle::{Committed, Consistency, View};

@@ -1,13 +1,12 @@
 //! `/cluster/v1/invitations`: tokens with which machines join. Only the response to a creation has the token.
 
 use capstan_model::{
-    command::Command,
+    cluster::{
+        members::{self, InvitationId, Invite, JoinToken, MembersCommand},
+        workers::{InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::NodeId,
-    members::{self, InvitationId, Invite, JoinToken, MembersCommand},
-    rejection::Rejection,
-    reply::CommandOutput,
-    state::State,
-    workers::{InviteWorkers, WorkerTerms, WorkersCommand},
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, state::State},
 };
 use capstan_raft_store::{
     handle::{Committed, Consistency},

@@ -1,6 +1,9 @@
 //! `PATCH /cluster/v1/nodes/{id}/labels`: changes the name and the labels of a server or a worker.
 
-use capstan_model::{command::Command, labels::SetLabels, workers::WorkersCommand};
+use capstan_model::{
+    cluster::{labels::SetLabels, workers::WorkersCommand},
+    machine::command::Command,
+};
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::LabelsChange;
 use http::StatusCode;

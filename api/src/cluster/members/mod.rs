@@ -1,7 +1,7 @@
 //! The members of the cluster, invitations for servers and workers, their labels, the certificate authority
 //! and the cluster version.
 //!
-//! Members and the authority exist from [`capstan_model::versions::MEMBERS`] on. Handlers store what an
+//! Members and the authority exist from [`capstan_model::machine::versions::MEMBERS`] on. Handlers store what an
 //! operator wants. The leader's steward then moves votes, removes nodes and raises the version.
 
 pub(crate) mod authority;
@@ -10,7 +10,7 @@ pub(crate) mod labels;
 pub(crate) mod removal;
 pub(crate) mod version;
 
-use capstan_model::{state::State, versions};
+use capstan_model::machine::{state::State, versions};
 use capstan_raft_store::handle::ProposeError;
 
 /// Refuses an HTTP request about members while the cluster has none.

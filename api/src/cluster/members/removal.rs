@@ -5,13 +5,12 @@
 //! is gone.
 
 use capstan_model::{
-    command::Command,
+    cluster::{
+        members::{Member, MembersCommand, Role},
+        workers::WorkersCommand,
+    },
     ids::NodeId,
-    members::{Member, MembersCommand, Role},
-    rejection::Rejection,
-    state::State,
-    versions::BUDGETS,
-    workers::WorkersCommand,
+    machine::{command::Command, rejection::Rejection, state::State, versions::BUDGETS},
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::NodeRemoval;

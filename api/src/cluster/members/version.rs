@@ -2,8 +2,10 @@
 
 use capstan_model::{
     ids::NodeId,
-    state::State,
-    versions::{self, Upgrade, Wish},
+    machine::{
+        state::State,
+        versions::{self, Upgrade, Wish},
+    },
 };
 use capstan_raft_store::runtime;
 use capstan_types::cluster::{VersionChange, VersionChanged};

@@ -2,10 +2,9 @@
 
 use capstan_model::{
     auth::Operation,
-    command::Command,
     ids::{JobId, RequestId, TryNo},
-    state::State,
-    workflow::{command::DecideApproval, request::LiveRequest},
+    machine::{command::Command, state::State},
+    requests::{command::DecideApproval, request::LiveRequest},
 };
 use capstan_raft_store::handle::Consistency;
 use capstan_types::cluster::Decide;

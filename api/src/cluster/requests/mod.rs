@@ -12,7 +12,9 @@ pub(crate) mod scheduled;
 mod plan;
 
 use capstan_model::{
-    archive, command::Command, ids::RequestId, rejection::Rejection, reply::CommandOutput, rows::LoadError,
+    ids::RequestId,
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, rows::LoadError},
+    requests::archive,
 };
 use capstan_raft_store::handle::{Committed, Consistency, ProposeOptions, View};
 use http::{HeaderValue, StatusCode, header::LOCATION};

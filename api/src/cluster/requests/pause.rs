@@ -2,8 +2,8 @@
 
 use capstan_model::{
     auth::Operation,
-    command::Command,
-    workflow::command::{PauseRequest, ResumeRequest, StopRequest},
+    machine::command::Command,
+    requests::command::{PauseRequest, ResumeRequest, StopRequest},
 };
 
 use super::change;

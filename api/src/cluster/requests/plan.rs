@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    rows::{LoadError, RowReader},
-    spec::Specs,
-    workflow::{
+    machine::rows::{LoadError, RowReader},
+    requests::{
+        build::{
+            graph::Built,
+            preview,
+            request_retry::{Finished, RequestRetry},
+        },
         command::RequestArg,
-        graph::Built,
-        preview,
-        request_retry::{Finished, RequestRetry},
+        spec::Specs,
         terms::Terms,
     },
 };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use capstan_model::{
-    archive,
     auth::{Acl, Operation},
     ids::RequestId,
-    rejection::Rejection,
-    workflow::{
+    machine::rejection::Rejection,
+    requests::{
+        archive,
+        build::request_retry::{Finished, Refused, RequestRetry},
         json::JsonMap,
-        request_retry::{Finished, Refused, RequestRetry},
     },
 };
 use capstan_raft_store::handle::{CLIENT_DEADLINE, Consistency, ProposeError, ProposeOptions, View};

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use capstan_model::{
     auth::Acl,
-    spec::{Finding, JobTypes, Specs, lint_ad_hoc},
-    spec_store::{self, SpecFile},
-    steps::{Action, Step},
-    workflow::graph::{BuildError, Built},
+    requests::{
+        build::graph::{BuildError, Built},
+        spec::{Finding, JobTypes, Specs, lint_ad_hoc},
+        spec_store::{self, SpecFile},
+        steps::{Action, Step},
+    },
 };
 use capstan_raft_store::runtime;
 use capstan_types::cluster::RunFile;

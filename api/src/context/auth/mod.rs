@@ -10,8 +10,7 @@ pub(crate) mod secret;
 
 use capstan_model::{
     auth::{Acl, Author, Credential, NotAuthenticated},
-    command::Idempotency,
-    state::State,
+    machine::{command::Idempotency, state::State},
 };
 use capstan_raft_store::handle::ProposeOptions;
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use capstan_model::{
     auth::{Author, Caller, Denied, DeniedBecause, Operation, authorise},
-    state::State,
+    machine::state::State,
 };
 
 use crate::http::error::InputError;

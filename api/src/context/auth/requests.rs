@@ -5,9 +5,11 @@ use std::sync::Arc;
 use capstan_model::{
     auth::{Acl, AuthPolicy, Operation, authorise},
     ids::RequestId,
-    spec::Specs,
-    steps::{Action, Frame},
-    workflow::terms::Terms,
+    requests::{
+        spec::Specs,
+        steps::{Action, Frame},
+        terms::Terms,
+    },
 };
 use capstan_raft_store::handle::{Consistency, View};
 
@@ -119,8 +121,8 @@ async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Opt
         return Ok(Some(of(&root.created.request_type, &root.terms)));
     }
     let find = move |view: &View| {
-        let terms = capstan_model::archive::terms(view.state(), view, request)?;
-        Ok(capstan_model::archive::finished_request(view, request)?
+        let terms = capstan_model::requests::archive::terms(view.state(), view, request)?;
+        Ok(capstan_model::requests::archive::finished_request(view, request)?
             .map(|detail| of(&detail.summary.request_type, &terms)))
     };
     Ok(archive::read(view, find).await?)

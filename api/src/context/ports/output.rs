@@ -2,7 +2,7 @@
 //! and variants never change.
 
 use capstan_model::{
-    lrp::{actual::ActualKey, guid::Guid},
+    processes::lrp::{actual::ActualKey, guid::Guid},
     time::Timestamp,
 };
 use capstan_types::receptor as wire;

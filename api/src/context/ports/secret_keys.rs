@@ -1,8 +1,8 @@
 //! The keys of secrets, which each member keeps beside its data.
 
 use capstan_model::{
+    machine::state::State,
     secrets::{Key, KeyId, SecretName},
-    state::State,
 };
 use capstan_raft_store::handle::ClusterHandle;
 use futures::future::{BoxFuture, join_all};

@@ -6,8 +6,8 @@ use capstan_model::{
     auth::{Denied, NotAuthenticated, token::TokenId},
     history::EventId,
     ids::InvalidId,
-    volumes::InvalidVolumeName,
-    workflow::graph::BuildError,
+    processes::volumes::InvalidVolumeName,
+    requests::build::graph::BuildError,
 };
 use http::HeaderValue;
 

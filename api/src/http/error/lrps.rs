@@ -1,6 +1,6 @@
 //! Errors about LRPs and tasks, in Diego's words.
 
-use capstan_model::lrp::validate::Faults;
+use capstan_model::processes::lrp::validate::Faults;
 
 use super::{ApiError, InputError};
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_model::{ids::NodeId, members::InvitationId};
+use capstan_model::{cluster::members::InvitationId, ids::NodeId};
 
 use crate::http::error::{ApiError, InputError};
 

@@ -10,7 +10,10 @@ mod table;
 use std::time::Duration;
 
 use capstan_model::{
-    auth::NotAuthenticated, ids::NodeId, rejection::Rejection, rows::LoadError, secrets::SecretName,
+    auth::NotAuthenticated,
+    ids::NodeId,
+    machine::{rejection::Rejection, rows::LoadError},
+    secrets::SecretName,
 };
 use capstan_raft_store::{
     backup::BackupFailure,

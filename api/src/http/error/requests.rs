@@ -2,7 +2,7 @@
 
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    workflow::{request::RequestState, request_retry},
+    requests::{build::request_retry, request::RequestState},
 };
 
 #[derive(Debug, thiserror::Error)]

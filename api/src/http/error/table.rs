@@ -5,8 +5,8 @@
 //! (429, 503, 507, with `Retry-After`), or check the outcome, which is unknown (504).
 
 use capstan_model::{
-    rejection::Rejection,
-    workflow::{
+    machine::rejection::Rejection,
+    requests::build::{
         graph::{self, BuildError},
         request_retry::Refused,
     },

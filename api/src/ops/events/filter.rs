@@ -3,7 +3,7 @@
 use capstan_model::{
     history::{JobNews, PublicEvent, RequestNews, TaskNews, TriggerNews},
     ids::{NodeId, RequestId},
-    lrp::{actual::Actual, event::LrpEvent},
+    processes::lrp::{actual::Actual, event::LrpEvent},
     time::Timestamp,
 };
 use capstan_types::cluster::ALL_EVENT_KINDS;
@@ -187,7 +187,7 @@ mod tests {
     use capstan_model::{
         history::{JobTry, NodeNews, NodeStep, TaskHead, TaskState, VariableNews},
         ids::{Incarnation, JobId, TryNo},
-        lrp::{
+        processes::lrp::{
             actual::{ActualKey, InstanceKey, Needs, Phase, Presence},
             rollout::{UpdateNews, UpdateStep},
             tag::ModificationTag,

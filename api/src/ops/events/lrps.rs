@@ -1,6 +1,6 @@
 //! The events of LRPs, as Diego writes them.
 
-use capstan_model::lrp::event::LrpEvent;
+use capstan_model::processes::lrp::event::LrpEvent;
 use capstan_types::{
     receptor::{self as wire, ActualLrpChange, ActualLrpEvent, DesiredLrpChange, DesiredLrpEvent},
     spin_cycle::UtcTime,

@@ -2,7 +2,7 @@
 
 use capstan_model::{
     history::{self, Causes, EventId, EventPlace, PublicEvent, Recorded},
-    rows::LoadError,
+    machine::rows::LoadError,
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::{EventPage, PastEvent};

@@ -6,11 +6,11 @@ use capstan_model::{
         TaskNews, TaskState, TriggerNews, VariableNews,
     },
     ids::RequestId,
-    lrp::{
+    processes::lrp::{
         event::LrpEvent,
         rollout::{UpdateNews, UpdateStep},
     },
-    workflow::{job::JobState, request::RequestState},
+    requests::{job::JobState, request::RequestState},
 };
 use capstan_types::{
     cluster::{

@@ -19,7 +19,7 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::ActualKey, guid::ProcessGuid},
+    processes::lrp::{actual::ActualKey, guid::ProcessGuid},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;

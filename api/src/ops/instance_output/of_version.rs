@@ -9,9 +9,8 @@ use std::time::Duration;
 use capstan_model::{
     history::{self, EventPlace, PublicEvent},
     ids::NodeId,
-    lrp::{actual::ActualKey, event::LrpEvent, version},
-    rows::LoadError,
-    state::State,
+    machine::{rows::LoadError, state::State},
+    processes::lrp::{actual::ActualKey, event::LrpEvent, version},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
@@ -160,7 +159,7 @@ mod tests {
 
     use capstan_model::{
         ids::Incarnation,
-        lrp::{
+        processes::lrp::{
             actual::{Actual, InstanceKey, Needs, Phase, Presence},
             tag::ModificationTag,
         },

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use capstan_model::workflow::output::{Kept, Output, cut_character_bytes, cut_mark};
+use capstan_model::requests::output::{Kept, Output, cut_character_bytes, cut_mark};
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream as Stream, spin_cycle::UtcTime};
 
 use crate::{
@@ -169,7 +169,7 @@ fn rest_of(kept: &Kept, place: u64) -> (u64, &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::{time::Timestamp, workflow::output::Tail};
+    use capstan_model::{requests::output::Tail, time::Timestamp};
 
     use super::*;
 

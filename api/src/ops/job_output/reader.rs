@@ -3,9 +3,9 @@
 use std::{mem, sync::Arc};
 
 use capstan_model::{
-    archive as model,
     ids::{JobId, NodeId, RequestId, TryNo},
-    versions,
+    machine::versions,
+    requests::archive as model,
 };
 use capstan_raft_store::handle::{ClusterHandle, View};
 use capstan_types::{cluster::JobOutputLine, receptor::OutputStream};

@@ -3,10 +3,9 @@
 use std::cmp::Ordering;
 
 use capstan_model::{
-    archive as model,
     ids::{JobId, NodeId, RequestId, TryNo},
-    state::State,
-    workflow::job::Phase,
+    machine::state::State,
+    requests::{archive as model, job::Phase},
 };
 use capstan_raft_store::handle::View;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     ids::RequestId,
-    lrp::{
+    processes::lrp::{
         command::Apply,
         validate::{self, ValidManifest},
     },

@@ -1,6 +1,6 @@
 //! The fields of a manifest that Capstan stores and shows, but does not enforce.
 
-use capstan_model::lrp::egress::EgressRule;
+use capstan_model::processes::lrp::egress::EgressRule;
 use http::{HeaderName, HeaderValue};
 
 use crate::http::response::Response;

@@ -3,18 +3,20 @@
 use std::ops::Range;
 
 use capstan_model::{
-    auction::{self, Auction, Constraints, Reason, Work},
-    lrp::{
-        actual::{Actual, ActualKey, Presence},
-        cell::parse_cell_id,
-        crash,
-        desired::Desired,
-        endpoints,
-        guid::ProcessGuid,
-        tag::ModificationTag,
+    machine::state::State,
+    placement::auction::{self, Auction, Constraints, Reason, Work},
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey, Presence},
+            cell::parse_cell_id,
+            crash,
+            desired::Desired,
+            endpoints,
+            guid::ProcessGuid,
+            tag::ModificationTag,
+        },
+        volumes,
     },
-    state::State,
-    volumes,
 };
 use capstan_types::{
     DesiredLrpCreate,

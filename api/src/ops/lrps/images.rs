@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::{lrp::command::Apply, versions};
+use capstan_model::{machine::versions, processes::lrp::command::Apply};
 use capstan_types::{
     Extended, Image, LrpManifest,
     cluster::{ImageDefaults, RESOLVE_TIME_MAX},

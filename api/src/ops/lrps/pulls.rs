@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::Phase, guid::ProcessGuid},
-    state::State,
-    versions::BUDGETS,
+    machine::{state::State, versions::BUDGETS},
+    processes::lrp::{actual::Phase, guid::ProcessGuid},
 };
 use capstan_types::{Image, cluster::ImagePull};
 use futures::future::join_all;

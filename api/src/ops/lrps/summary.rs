@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         Summary,
         actual::{Actual, ActualKey, Phase},
         desired::Desired,
     },
-    state::State,
     time::Timestamp,
 };
 use capstan_types::cluster::LrpSummary;
@@ -82,10 +82,12 @@ mod tests {
     use std::time::Duration;
 
     use capstan_model::{
-        apply::apply,
-        command::{Command, Entry, NodeJoined, Sealed},
         ids::{CommandId, DiskId, Incarnation},
-        lrp::{
+        machine::{
+            apply::apply,
+            command::{Command, Entry, NodeJoined, Sealed},
+        },
+        processes::lrp::{
             command::{Desire, LrpCommand},
             definition::Changeable,
         },

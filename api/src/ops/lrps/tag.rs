@@ -1,6 +1,6 @@
 //! Modification tags on the wire: a UUID and a number.
 
-use capstan_model::lrp::tag::ModificationTag;
+use capstan_model::processes::lrp::tag::ModificationTag;
 use capstan_types::receptor;
 
 pub(crate) fn shown(tag: ModificationTag) -> receptor::ModificationTag {

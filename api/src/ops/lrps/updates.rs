@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         desired::Desired,
         rollout::{Rollout, Stage},
     },
-    state::State,
     time::Timestamp,
 };
 use capstan_types::cluster::{LrpSummary, LrpUpdate};
@@ -61,7 +61,7 @@ fn needs_a_person(rollout: &Rollout, failed_since: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::lrp::rollout::{Failure, Rules};
+    use capstan_model::processes::lrp::rollout::{Failure, Rules};
 
     use super::*;
 

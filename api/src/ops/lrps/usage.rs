@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{actual::InstanceKey, guid::ProcessGuid},
-    state::State,
-    versions::MEMBERS,
+    machine::{state::State, versions::MEMBERS},
+    processes::lrp::{actual::InstanceKey, guid::ProcessGuid},
 };
 use capstan_types::cluster::InstanceUse;
 use futures::future::join_all;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    lrp::{
+    machine::state::State,
+    processes::lrp::{
         desired::Desired,
         guid::ProcessGuid,
         rollout::{self, Stage},
     },
-    state::State,
 };
 use capstan_types::cluster::{FailedVersion, LrpUpdate, LrpVersion, LrpVersions, UpdateStage};
 

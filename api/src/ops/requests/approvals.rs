@@ -1,8 +1,8 @@
 //! The jobs of all requests that wait for an approval.
 
 use capstan_model::{
-    state::State,
-    workflow::{request::LiveRequest, view::Awaiting},
+    machine::state::State,
+    requests::{request::LiveRequest, view::Awaiting},
 };
 use capstan_types::cluster::{ApprovalList, PendingApproval};
 

@@ -4,19 +4,21 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    command::{Command, Idempotency},
     ids::{JobId, RequestId},
-    rejection::Rejection,
-    sometimes,
-    spec::Specs,
-    state::State,
-    time::Timestamp,
-    versions,
-    workflow::{
-        graph::{BuildError, BuildProgress, Builder, Built},
+    machine::{
+        command::{Command, Idempotency},
+        rejection::Rejection,
+        state::State,
+        versions,
+    },
+    requests::{
+        build::graph::{BuildError, BuildProgress, Builder, Built},
         json::{JsonMap, JsonText},
+        spec::Specs,
         trace::TraceParent,
     },
+    sometimes,
+    time::Timestamp,
 };
 use capstan_raft_store::{
     handle::{CLIENT_DEADLINE, Committed, ProposeError, ProposeOptions},

@@ -1,14 +1,14 @@
 //! A request as `/cluster/v1` shows it.
 
 use capstan_model::{
-    archive::Extras,
     ids::{JobId, TryNo},
-    state::State,
-    workflow::{
-        approval::Decision,
-        chain::JobPlace,
+    machine::state::State,
+    requests::{
+        archive::Extras,
+        build::chain::JobPlace,
         outline::Waits,
         request::LiveRequest,
+        run::approval::Decision,
         view::{self, Awaiting},
     },
 };

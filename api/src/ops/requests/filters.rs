@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use capstan_model::{
+use capstan_model::requests::{
     archive::{ArchiveCursor, Filter, Page},
-    workflow::request::RequestState,
+    request::RequestState,
 };
 use capstan_types::spin_cycle::{RequestFilter, State, UtcTime};
 

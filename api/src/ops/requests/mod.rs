@@ -11,7 +11,7 @@ mod steps;
 pub(crate) mod tries;
 pub(crate) mod types;
 
-use capstan_model::{archive, ids::RequestId, rows::LoadError};
+use capstan_model::{ids::RequestId, machine::rows::LoadError, requests::archive};
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::RequestDetail;
 

@@ -3,17 +3,17 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    archive,
     ids::{RequestId, TryNo},
-    rows::LoadError,
-    state::State,
-    workflow::{
-        FinishedJob, LiveRequests,
-        chain::{JobPlace, ValidChain},
-        graph::Built,
+    machine::{rows::LoadError, state::State},
+    requests::{
+        FinishedJob, LiveRequests, archive,
+        build::{
+            chain::{JobPlace, ValidChain},
+            graph::Built,
+        },
         job::{JobState, Mark},
         outline::{Outline, Step, StepKind, Waits},
-        parts::Needs,
+        placement::parts::Needs,
         request::LiveRequest,
         terms::Terms,
     },

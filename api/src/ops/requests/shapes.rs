@@ -1,17 +1,17 @@
 //! Turns the model's requests, chains and logs into Spin Cycle's wire types.
 
 use capstan_model::{
-    archive::JobLog,
+    cluster::nodes::Nodes,
     ids::Incarnation,
-    nodes::Nodes,
-    spec::ArgKind,
-    workflow::{
+    requests::{
         FinishedJob,
-        chain::{JobPlace, JobSpec, ValidChain},
+        archive::JobLog,
+        build::chain::{JobPlace, JobSpec, ValidChain},
         command::RequestArg,
         job::{JobState, Mark, is_noop},
         json::JsonMap,
         request::RequestState,
+        spec::ArgKind,
         view::{RequestDetail, RequestSummary},
     },
 };

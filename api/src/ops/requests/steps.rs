@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{
-    archive,
     ids::RequestId,
-    rows::LoadError,
-    steps::{Frame, Shape, Step},
-    workflow::{
-        ChildRow,
-        chain::JobPlace,
+    machine::rows::LoadError,
+    requests::{
+        ChildRow, archive,
+        build::chain::JobPlace,
         job::{JobState, Mark},
+        steps::{Frame, Shape, Step},
         terms::{StepEnds, Terms},
     },
 };
@@ -121,7 +120,7 @@ fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
     let names: Vec<String> = items.iter().filter(is_last).take(3).map(|item| item.name.clone()).collect();
     let waits = last.items.iter_mut().filter_map(|item| item.waits.as_mut());
     waits
-        .filter(|wait| wait.jobs == [capstan_model::steps::GUARDED])
+        .filter(|wait| wait.jobs == [capstan_model::requests::steps::GUARDED])
         .for_each(|wait| wait.jobs.clone_from(&names));
     items.push(last);
     items

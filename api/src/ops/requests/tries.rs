@@ -1,10 +1,9 @@
 //! When each try of a request ran, and how it ended.
 
 use capstan_model::{
-    archive::{self, Try},
     ids::RequestId,
-    rows::LoadError,
-    state::State,
+    machine::{rows::LoadError, state::State},
+    requests::archive::{self, Try},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::cluster::JobTry;

@@ -1,6 +1,6 @@
 //! The types of requests, with their args.
 
-use capstan_model::spec::{ListedArg, ListedRequest, Specs};
+use capstan_model::requests::spec::{ListedArg, ListedRequest, Specs};
 use capstan_types::spin_cycle::{RequestArg, RequestListEntry};
 use serde_json::Value;
 

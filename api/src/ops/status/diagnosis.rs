@@ -3,13 +3,11 @@
 use std::{cell::LazyCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    lrp::{cell::cell_id, guid::ProcessGuid},
-    members::SERVERS_MAX,
-    nodes::Nodes,
-    settings::Settings,
-    state::State,
+    cluster::{members::SERVERS_MAX, nodes::Nodes, settings::Settings},
+    machine::state::State,
+    processes::lrp::{cell::cell_id, guid::ProcessGuid},
+    requests::request::{LiveRequest, RequestState},
     time::Timestamp,
-    workflow::request::{LiveRequest, RequestState},
 };
 use capstan_types::{
     Image,
@@ -128,8 +126,8 @@ fn counted(all: impl Iterator<Item = (impl ToString, impl ToString)>) -> Option<
 #[cfg(test)]
 mod tests {
     use capstan_model::{
+        cluster::nodes::NodeRecord,
         ids::{DiskId, Incarnation, NodeId},
-        nodes::NodeRecord,
     };
 
     use super::*;

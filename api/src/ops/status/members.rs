@@ -3,14 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    ids::NodeId,
-    members::{
-        Present, Role,
-        plan::{self, Blocked, MemberReport, MembershipChange, RaftMembers},
+    cluster::{
+        members::{
+            Present, Role,
+            plan::{self, Blocked, MemberReport, MembershipChange, RaftMembers},
+        },
+        nodes::NodeRecord,
     },
-    nodes::NodeRecord,
-    state::State,
-    versions::Upgrade,
+    ids::NodeId,
+    machine::{state::State, versions::Upgrade},
 };
 use capstan_raft_store::handle::ClusterHandle;
 use capstan_types::cluster::{MemberRole, MemberStatus, NextVersion};

@@ -3,7 +3,7 @@
 pub(crate) mod diagnosis;
 pub(crate) mod members;
 
-use capstan_model::{ids::NodeId, nodes::NodeRecord, state::State};
+use capstan_model::{cluster::nodes::NodeRecord, ids::NodeId, machine::state::State};
 use capstan_raft_store::handle::{self, RaftStatus, Readiness, SeenNode};
 use capstan_types::cluster::{ClusterStatus, NodeStatus, Role, StateChecksum};
 

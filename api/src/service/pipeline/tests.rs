@@ -1,9 +1,9 @@
 use capstan_model::{
     auth::{Denied, DeniedBecause, NotAuthenticated, Operation},
     ids::{CommandId, Incarnation, NodeId, VariableName},
-    lrp::guid::Guid,
-    rejection::Rejection,
-    workflow::graph::{self, BuildError},
+    machine::rejection::Rejection,
+    processes::lrp::guid::Guid,
+    requests::build::graph::{self, BuildError},
 };
 use capstan_raft_store::handle::{ProposeError, ReadError};
 use http::header::{LOCATION, RETRY_AFTER};

@@ -8,10 +8,10 @@ use std::{
 };
 
 use capstan_model::{
-    archive,
     history::{JobNews, PublicEvent},
     ids::{JobId, RequestId},
-    workflow::{
+    requests::{
+        archive,
         command::CreateRequest,
         outline::{Outline, StepKind},
     },

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_model::{
-    lrp::{actual::ActualKey, guid::ProcessGuid},
+    processes::lrp::{actual::ActualKey, guid::ProcessGuid},
     time::Timestamp,
 };
 use capstan_types::cluster::{InstanceLine, LrpOutputRecord};

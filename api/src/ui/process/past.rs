@@ -13,13 +13,13 @@ use std::{
 
 use capstan_model::{
     history::{self, EventId, EventPlace, PublicEvent, Recorded},
-    lrp::{
+    machine::rows::LoadError,
+    processes::lrp::{
         actual::{Actual, ActualKey, Presence},
         crash,
         event::LrpEvent,
         guid::ProcessGuid,
     },
-    rows::LoadError,
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;
@@ -216,7 +216,7 @@ fn has_crashed(before: &Actual, after: &Actual, at: Timestamp) -> bool {
 mod tests {
     use capstan_model::{
         ids::{Incarnation, NodeId},
-        lrp::{
+        processes::lrp::{
             actual::{InstanceKey, Needs, NetInfo, Phase},
             tag::ModificationTag,
         },

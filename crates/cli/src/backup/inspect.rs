@@ -2,7 +2,7 @@
 
 use capstan_backup::{Header, Reader, Summary};
 use capstan_client::spin_cycle::UtcTime;
-use capstan_model::rows::Table;
+use capstan_model::machine::rows::Table;
 use serde_json::{Map, Value, json};
 
 use super::Source;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_backup::{Header, Writer};
-use capstan_model::rows::Table;
+use capstan_model::machine::rows::Table;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

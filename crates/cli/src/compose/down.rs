@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_client::{CallError, Client, ReadOptions};
-use capstan_model::volumes::instance;
+use capstan_model::processes::volumes::instance;
 use serde_json::json;
 
 use super::{

@@ -8,7 +8,7 @@ use capstan_client::{
     cluster::{Health, OwnMembers, StopRules},
     receptor::EnvironmentVariable,
 };
-use capstan_model::volumes::instance;
+use capstan_model::processes::volumes::instance;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{

@@ -6,7 +6,7 @@ use capstan_client::{
     Client, ReadOptions,
     cluster::{LrpPlan, SecretEntry, VolumeState},
 };
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use serde_json::json;
 
 use super::{

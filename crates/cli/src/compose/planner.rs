@@ -7,7 +7,7 @@ use capstan_client::{
     cluster::{LrpManifest, LrpPlan, OwnMembers},
     receptor::DesiredLrpCreate,
 };
-use capstan_model::lrp::publish::Publish;
+use capstan_model::processes::lrp::publish::Publish;
 
 use super::{
     convert::Service,

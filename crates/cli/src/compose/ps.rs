@@ -6,7 +6,7 @@ use capstan_client::{
     Client,
     receptor::{ActualLrp, ActualLrpState, Rollout, Task},
 };
-use capstan_model::lrp::publish::Publish;
+use capstan_model::processes::lrp::publish::Publish;
 use serde::Serialize;
 
 use super::deployed::{self, DeployedLrp};

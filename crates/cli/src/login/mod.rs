@@ -7,7 +7,7 @@ mod trust;
 use std::{io::Read, time::Duration};
 
 use capstan_client::{Ca, Client, ClientOptions, cluster::CallerStatus, is_on_this_machine};
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 use clap::parser::ValueSource;
 use futures::future::join_all;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! Decides which certificate authority to trust. No call in this module has a token.
 
 use capstan_client::{Ca, CallError, Client};
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 
 use super::client;
 use crate::{

@@ -7,7 +7,7 @@ use capstan_client::{
     cluster::LrpPlan,
     words::differences::{self, Difference},
 };
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     rollout::{Order, Rules},
     validate,
 };

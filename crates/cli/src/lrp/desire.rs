@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use capstan_client::{input::search::quoted, receptor::Routes};
-use capstan_model::spec::nearest;
+use capstan_model::requests::spec::nearest;
 
 use super::{
     settle::check_system_cells,

@@ -8,7 +8,7 @@ use capstan_client::{
     short::{InvalidShortForm, ShortForms},
 };
 use capstan_model::{
-    spec::yaml::{Tree, Value},
+    requests::spec::yaml::{Tree, Value},
     text_file::{Malformed, Position},
 };
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! Manifests in JSON.
 
 use capstan_model::{
-    spec::yaml::{Text, Tree, Value},
+    requests::spec::yaml::{Text, Tree, Value},
     text_file::Position,
 };
 use serde::de::IgnoredAny;

@@ -21,8 +21,8 @@ use capstan_client::{
     receptor::{DesiredLrpCreate, TaskCreate},
 };
 use capstan_model::{
-    lrp::guid::Guid,
-    spec::yaml::{Tree, Value},
+    processes::lrp::guid::Guid,
+    requests::spec::yaml::{Tree, Value},
     text_file::{self, Malformed, Position},
 };
 use serde::de::DeserializeOwned;

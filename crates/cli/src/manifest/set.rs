@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use capstan_model::{
-    spec::yaml::{Text, Tree, Value},
+    requests::spec::yaml::{Text, Tree, Value},
     text_file::{Position, yaml},
 };
 

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use capstan_model::{
-    spec::{
+    requests::spec::{
         did_you_mean,
         yaml::{Text, Tree, Value},
     },

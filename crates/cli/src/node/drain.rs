@@ -6,7 +6,7 @@ use capstan_client::{
     Client,
     cluster::{MachineState, NodeDrain},
 };
-use capstan_model::{ids::NodeId, lrp::cell::cell_id};
+use capstan_model::{ids::NodeId, processes::lrp::cell::cell_id};
 use tokio::time::{Instant, timeout};
 
 use super::{about_node, machine, resolve};

@@ -1,7 +1,7 @@
 //! `capstan node invite` and `capstan node withdraw ID`.
 
 use capstan_client::cluster::{InvitationCreate, is_loopback};
-use capstan_model::members::JoinToken;
+use capstan_model::cluster::members::JoinToken;
 use serde_json::json;
 
 use super::{

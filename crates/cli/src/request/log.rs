@@ -6,7 +6,7 @@ use capstan_client::{
     ReadOptions,
     spin_cycle::{JobLogEntry, State},
 };
-use capstan_model::workflow::job::is_child;
+use capstan_model::requests::job::is_child;
 
 use super::{about_request, follow};
 use crate::{

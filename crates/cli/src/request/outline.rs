@@ -8,7 +8,7 @@ use capstan_client::{
     spin_cycle::{JobChain, JobStatus, Request, State, UtcTime},
     words::plain,
 };
-use capstan_model::workflow::job::is_child;
+use capstan_model::requests::job::is_child;
 use futures::future::try_join_all;
 
 use crate::{

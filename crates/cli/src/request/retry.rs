@@ -1,7 +1,7 @@
 //! `capstan request retry ID [--arg k=v]... [--preview]`.
 
 use capstan_client::ReadOptions;
-use capstan_model::{steps::FINALLY, workflow::job::is_child};
+use capstan_model::requests::{job::is_child, steps::FINALLY};
 use serde_json::Value;
 
 use super::{about_request, outline, plan, wait};

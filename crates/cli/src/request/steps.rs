@@ -6,7 +6,7 @@ use capstan_client::{
     cluster::{OutlineItem, WaitReason},
     spin_cycle::{JobLogEntry, State, UtcTime},
 };
-use capstan_model::workflow::job::is_child;
+use capstan_model::requests::job::is_child;
 
 use crate::{
     console::{Console, Shade, shade_of},

@@ -6,7 +6,7 @@ use capstan_client::{
     input::search::start_command,
     spin_cycle::{ArgKind, RequestArg, RequestListEntry},
 };
-use capstan_model::spec::did_you_mean;
+use capstan_model::requests::spec::did_you_mean;
 use serde_json::{Map, Value};
 
 use crate::{

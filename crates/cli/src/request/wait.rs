@@ -6,7 +6,7 @@ use capstan_client::{
     Client, ReadOptions,
     spin_cycle::{JobLogEntry, Request, State},
 };
-use capstan_model::workflow::job::is_child;
+use capstan_model::requests::job::is_child;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 

@@ -4,9 +4,11 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use capstan_model::{
     ids::JobId,
-    workflow::{
-        chain::{JobPlace, ValidChain},
-        graph::{BuildError, BuildProgress, Builder, Built, CreateError},
+    requests::{
+        build::{
+            chain::{JobPlace, ValidChain},
+            graph::{BuildError, BuildProgress, Builder, Built, CreateError},
+        },
         json::{JsonMap, JsonText},
     },
 };

@@ -7,7 +7,9 @@ use std::{
 };
 
 use capstan_model::{
-    spec::{Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone},
+    requests::spec::{
+        Finding, JobTypes, Level, Linted, OtherTypes, Rule, did_you_mean, lint, lint_ad_hoc, lint_alone,
+    },
     time::Timestamp,
 };
 use serde_json::{Value, json};

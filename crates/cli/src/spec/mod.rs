@@ -14,7 +14,7 @@ mod tests;
 
 use std::{io, path::Path};
 
-use capstan_model::spec::{Finding, JobTypes, Specs, lint};
+use capstan_model::requests::spec::{Finding, JobTypes, Specs, lint};
 
 use crate::{
     console::Console,

@@ -1,7 +1,7 @@
 //! `capstan spec show`.
 
 use capstan_client::cluster::{SpecText, SpecsContent};
-use capstan_model::spec::{did_you_mean, lint_accepted};
+use capstan_model::requests::spec::{did_you_mean, lint_accepted};
 
 use super::cluster;
 use crate::{

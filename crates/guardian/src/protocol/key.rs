@@ -4,7 +4,7 @@ use std::fmt;
 
 use capstan_model::{
     ids::{Epoch, JobId, RequestId, TryNo},
-    workflow::command::TryId,
+    requests::command::TryId,
 };
 use serde::{Deserialize, Serialize};
 

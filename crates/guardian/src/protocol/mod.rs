@@ -12,7 +12,7 @@ pub mod process;
 
 use std::{path::PathBuf, time::Duration};
 
-use capstan_model::{ids::Incarnation, lrp::isolation::Unlimited};
+use capstan_model::{ids::Incarnation, processes::lrp::isolation::Unlimited};
 use serde::{Deserialize, Serialize};
 
 pub use self::process::{

@@ -9,7 +9,7 @@ use super::{
     AuthPolicy, Operation,
     operation::{OPERATOR, roles_that_grant},
 };
-use crate::spec::{AclRule, Sequence};
+use crate::requests::spec::{AclRule, Sequence};
 
 /// The ACL of a spec. Without entries the spec has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

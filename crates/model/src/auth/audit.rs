@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Auth, Author, Credential, Operation, subject, token::TokenId};
 use crate::{
-    command::Command,
-    rows::{self, Key, KeyReader, LoadError, RowReader, RowSink, Table, first_number},
+    machine::{
+        command::Command,
+        rows::{self, Key, KeyReader, LoadError, RowReader, RowSink, Table, first_number},
+    },
     time::Timestamp,
 };
 

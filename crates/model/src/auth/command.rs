@@ -9,7 +9,7 @@ use super::{
     sign_in::{CreateCode, OpenSession},
     token::{SecretHash, TokenId},
 };
-use crate::{lrp::actual::ActualKey, versions};
+use crate::{machine::versions, processes::lrp::actual::ActualKey};
 
 /// New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl AuthCommand {
         }
     }
 
-    /// See [`crate::command::Command::since`].
+    /// See [`crate::machine::command::Command::since`].
     pub(crate) fn since(&self) -> u32 {
         match self {
             Self::CreateToken(_) | Self::RevokeToken { .. } | Self::ChangePolicy(_) | Self::DropExpired => {

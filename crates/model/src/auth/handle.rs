@@ -9,7 +9,10 @@ use super::{
     sign_in,
     token::{DROPPED_MAX, LIFETIME_SECS_MAX, TOKENS_MAX, Token, TokenId},
 };
-use crate::{command::Command, rejection::Rejection, reply::CommandOutput, time::Timestamp};
+use crate::{
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput},
+    time::Timestamp,
+};
 
 /// Accepts a command if its author still has the permission for it.
 pub(crate) fn admit(

@@ -7,13 +7,12 @@ use imbl::{OrdMap, OrdSet};
 use super::{
     AuthPolicy, Author, Caller, Credential, NotAuthenticated,
     audit::Trail,
-    operation::Operation,
-    operation::only_monitor,
+    operation::{Operation, only_monitor},
     sign_in::Origin,
     token::{Token, TokenId},
 };
 use crate::{
-    rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
     time::Timestamp,
 };
 

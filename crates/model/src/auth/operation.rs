@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{AuthCommand, acl::AclOperation};
 use crate::{
-    command::Command, lrp::command::LrpCommand, members::MembersCommand, task::command::TaskCommand,
-    triggers::TriggerCommand, volumes::VolumeCommand, workers::WorkersCommand,
+    cluster::{members::MembersCommand, workers::WorkersCommand},
+    machine::command::Command,
+    processes::{lrp::command::LrpCommand, task::command::TaskCommand, volumes::VolumeCommand},
+    requests::triggers::TriggerCommand,
 };
 
 /// An operation that takes a permission. Stored in the audit: new variants go at the end.

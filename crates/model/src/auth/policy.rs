@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Caller, operation::only_monitor};
-use crate::{
+use crate::machine::{
     encoding::added,
     rejection::{Rejection, check_size},
 };

@@ -13,7 +13,10 @@ use super::{
     live::check_expiry,
     token::{SecretHash, TOKENS_MAX, Token, TokenId},
 };
-use crate::{rejection::Rejection, reply::CommandOutput, time::Timestamp};
+use crate::{
+    machine::{rejection::Rejection, reply::CommandOutput},
+    time::Timestamp,
+};
 
 /// The longest time of a session.
 pub const SESSION_MAX: Duration = Duration::from_secs(12 * 3_600);
@@ -129,7 +132,7 @@ mod tests {
     use super::*;
     use crate::{
         auth::{AuthCommand, Author, CreateToken, Credential, handle},
-        rows::RowSink,
+        machine::rows::RowSink,
     };
 
     /// Tokens at a moment.

@@ -3,16 +3,18 @@
 use super::AuthCommand;
 use crate::{
     auth::PolicyChange,
-    command::Command,
-    lrp::{cell::cell_id, command::LrpCommand},
-    members::{MembersCommand, Role},
+    cluster::{
+        members::{MembersCommand, Role},
+        workers::WorkersCommand,
+    },
+    machine::command::Command,
+    processes::{
+        lrp::{cell::cell_id, command::LrpCommand},
+        task::command::TaskCommand,
+        volumes::VolumeCommand,
+    },
+    requests::{command::CreateWithTerms, spec_store::SpecsId, triggers::TriggerCommand},
     secrets::SecretsCommand,
-    spec_store::SpecsId,
-    task::command::TaskCommand,
-    triggers::TriggerCommand,
-    volumes::VolumeCommand,
-    workers::WorkersCommand,
-    workflow::command::CreateWithTerms,
 };
 
 /// Empty if only the cluster itself proposes the command. The audit stores the text.

@@ -10,19 +10,23 @@ use super::{
 };
 use crate::{
     auth::audit,
-    command::{Command, Condition},
-    lrp::{
-        command::{Apply, Desire, LrpCommand, UpdateDesired},
-        definition::Update,
-        desired::Desired,
-        event::LrpEvent,
-        rollout::{Rules, UpdateNews, UpdateStep},
+    machine::{
+        command::{Command, Condition},
+        rows::{LoadError, RowReader},
+        state::State,
     },
-    rows::{LoadError, RowReader},
+    processes::{
+        lrp::{
+            command::{Apply, Desire, LrpCommand, UpdateDesired},
+            definition::Update,
+            desired::Desired,
+            event::LrpEvent,
+            rollout::{Rules, UpdateNews, UpdateStep},
+        },
+        task::command::{DesireTask, TaskCommand},
+    },
+    requests::{command::StopRequest, request::RequestState},
     secrets::{KeyId, SecretsCommand},
-    state::State,
-    task::command::{DesireTask, TaskCommand},
-    workflow::{command::StopRequest, request::RequestState},
 };
 
 /// Names the callers who caused events. Consecutive events of one log entry share the reads of the audit.

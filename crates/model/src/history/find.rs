@@ -12,10 +12,12 @@ use super::{
     read::{Recorded, decode},
 };
 use crate::{
-    archive,
     ids::RequestId,
-    rows::{LoadError, RowReader, first_number},
-    state::State,
+    machine::{
+        rows::{LoadError, RowReader, first_number},
+        state::State,
+    },
+    requests::archive,
     time::Timestamp,
 };
 

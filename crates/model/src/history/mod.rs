@@ -31,9 +31,11 @@ pub use self::{
     trim::{TRIMMED_MAX, trim_below},
 };
 use crate::{
-    event::Event,
-    rows::{Key, RowSink, Table},
-    state::State,
+    machine::{
+        event::Event,
+        rows::{Key, RowSink, Table},
+        state::State,
+    },
     time::Timestamp,
 };
 

@@ -5,16 +5,21 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    encoding::added,
-    event::Event,
     ids::{Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
-    lrp::{event::LrpEvent, guid::Guid},
+    machine::{encoding::added, event::Event, state::State, versions},
+    processes::{
+        lrp::{event::LrpEvent, guid::Guid},
+        task::{Phase, Task, TaskEvent},
+    },
+    requests::{
+        build::chain::JobPlace,
+        event::WorkflowEvent,
+        job::JobState,
+        request::RequestState,
+        shortened,
+        triggers::{Missed, TriggerEvent},
+    },
     secrets::{SecretName, SecretsEvent},
-    state::State,
-    task::{Phase, Task, TaskEvent},
-    triggers::{Missed, TriggerEvent},
-    versions,
-    workflow::{chain::JobPlace, event::WorkflowEvent, job::JobState, request::RequestState, shortened},
 };
 
 #[derive(Debug, Clone, PartialEq)]

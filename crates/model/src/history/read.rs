@@ -2,7 +2,7 @@
 
 use super::{EventId, EventRow, History, event_key, public::PublicEvent};
 use crate::{
-    rows::{self, Key, KeyReader, LoadError, RowReader, Table, first_number},
+    machine::rows::{self, Key, KeyReader, LoadError, RowReader, Table, first_number},
     time::Timestamp,
 };
 

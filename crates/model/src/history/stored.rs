@@ -8,7 +8,7 @@ use super::{
     SecretNews, TriggerNews,
     public::{JobNews, NodeNews, PublicEvent, RequestNews, TaskNews, VariableNews},
 };
-use crate::lrp::{
+use crate::processes::lrp::{
     actual::{Actual, ActualKey, Presence},
     definition::Definition,
     desired::{ChangeableRow, Desired},
@@ -190,7 +190,7 @@ impl Head {
 mod tests {
     use super::*;
     use crate::{
-        lrp::{
+        processes::lrp::{
             actual::{Needs, Phase},
             tag::ModificationTag,
         },

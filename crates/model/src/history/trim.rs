@@ -3,10 +3,12 @@
 
 use super::read::event;
 use crate::{
-    event::Event,
-    rejection::Rejection,
-    rows::{LoadError, RowReader, first_number},
-    state::State,
+    machine::{
+        event::Event,
+        rejection::Rejection,
+        rows::{LoadError, RowReader, first_number},
+        state::State,
+    },
     time::Timestamp,
 };
 

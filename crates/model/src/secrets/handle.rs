@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{KeyId, KeyIds, SECRET_BYTES_MAX, SECRETS_MAX, Secret, SecretName, Secrets, key::OVERHEAD_BYTES};
-use crate::{rejection::Rejection, time::Timestamp};
+use crate::{machine::rejection::Rejection, time::Timestamp};
 
 /// The most earlier keys that State remembers.
 const EARLIER_KEYS_MAX: usize = 100;

@@ -19,8 +19,8 @@ pub use self::{
 };
 use crate::{
     ids::InvalidId,
-    rows::{self, KeyReader, LoadError, RowSink, Table},
-    steps::Template,
+    machine::rows::{self, KeyReader, LoadError, RowSink, Table},
+    requests::steps::Template,
     time::Timestamp,
 };
 
@@ -102,7 +102,7 @@ impl Secrets {
     }
 
     /// Refuses the secrets of a process unless all exist.
-    pub(crate) fn require(&self, refs: &SecretRefs) -> Result<(), crate::rejection::Rejection> {
+    pub(crate) fn require(&self, refs: &SecretRefs) -> Result<(), crate::machine::rejection::Rejection> {
         handle::require(self, refs.names())
     }
 

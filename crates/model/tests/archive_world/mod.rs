@@ -3,23 +3,25 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use capstan_model::{
-    apply::{self, Applied},
-    archive::{self, ArchiveCursor, Filter, Page, TrimRequests},
-    command::{Command, Entry},
+    cluster::settings::Setting,
     ids::{Epoch, Incarnation, RequestId, TryNo},
-    reply::Reply,
-    rows::Table,
-    settings::Setting,
-    spec::{ArgKind, Specs},
-    time::Timestamp,
-    workflow::{
-        chain::{JobPlace, ValidChain},
+    machine::{
+        apply::{self, Applied},
+        command::{Command, Entry},
+        reply::Reply,
+        rows::Table,
+    },
+    requests::{
+        archive::{self, ArchiveCursor, Filter, Page, TrimRequests},
+        build::chain::{JobPlace, ValidChain},
         command::{CreateRequest, DecideApproval, FinishTry, RequestArg, StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
         request::{LiveRequest, RequestState},
+        spec::{ArgKind, Specs},
         terms::{JobData, RetryOf},
         view::RequestSummary,
     },
+    time::Timestamp,
 };
 use proptest::{option, prelude::*, sample::select};
 

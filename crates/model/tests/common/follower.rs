@@ -12,16 +12,18 @@ use capstan_model::{
         events_from,
     },
     ids::{Incarnation, JobId, NodeId, RequestId, TryNo, VariableName},
-    lrp::{
-        actual::{Actual, ActualKey, Presence},
-        desired::Desired,
-        event::LrpEvent,
-        guid::Guid,
-        tag::ModificationTag,
+    machine::state::State,
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey, Presence},
+            desired::Desired,
+            event::LrpEvent,
+            guid::Guid,
+            tag::ModificationTag,
+        },
+        task,
     },
-    state::State,
-    task,
-    workflow::{job, request::RequestState},
+    requests::{job, request::RequestState},
 };
 
 use super::memory_rows::MemoryRows;

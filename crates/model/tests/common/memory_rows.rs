@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use capstan_model::rows::RowReader;
+use capstan_model::machine::rows::RowReader;
 
 pub(crate) struct MemoryRows<'a>(pub(crate) &'a BTreeMap<Bytes, Bytes>);
 

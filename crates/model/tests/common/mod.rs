@@ -7,12 +7,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    apply::{self, Applied},
-    command::{Act, Command, Entry, Idempotency, NodeJoined, Sealed, Settled},
     ids::{CommandId, DiskId, Incarnation, NodeId},
-    invariant,
-    rows::{RowChange, Table, row_hash},
-    state::State,
+    machine::{
+        apply::{self, Applied},
+        command::{Act, Command, Entry, Idempotency, NodeJoined, Sealed, Settled},
+        invariant,
+        rows::{RowChange, Table, row_hash},
+        state::State,
+    },
     time::Timestamp,
 };
 

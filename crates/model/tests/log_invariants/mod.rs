@@ -1,6 +1,6 @@
 //! Replays a log, and checks every invariant after each entry.
 
-use capstan_model::{
+use capstan_model::machine::{
     apply::apply,
     command::Entry,
     invariant::log::{self, Committed},

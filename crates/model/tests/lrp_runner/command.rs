@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, str::FromStr};
 
-use capstan_model::lrp::{actual::ActualKey, guid::Guid};
+use capstan_model::processes::lrp::{actual::ActualKey, guid::Guid};
 
 use crate::script_common::IncarnationArg;
 

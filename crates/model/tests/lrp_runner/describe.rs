@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use capstan_model::{
+use capstan_model::processes::{
     lrp::{
         actual::{Actual, ActualKey, Group, Phase, Presence},
         convergence,
@@ -168,7 +168,7 @@ fn describe_actual(actual: &Actual) -> String {
     if actual.crash_count > 0 {
         write!(text, ", crash {} {:?}", actual.crash_count, actual.crash_reason).unwrap();
     }
-    if capstan_model::lrp::crash::Restarts::of(actual).has_run {
+    if capstan_model::processes::lrp::crash::Restarts::of(actual).has_run {
         text += ", has run";
     }
     if let Some(cause) = actual.stopping() {

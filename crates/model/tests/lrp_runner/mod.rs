@@ -10,25 +10,31 @@ mod volumes;
 use std::{error::Error, fmt::Write, sync::Arc, time::Duration};
 
 use capstan_model::{
-    auction::{self, Auction, plan, work::work},
-    command::{Act, Command as ModelCommand, Entry},
-    event::Event,
-    ids::{ClusterId, Incarnation, NodeId},
-    lrp::{
-        actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{AuctionResults, Desire, LrpCommand, Placement, PlacementFailure, UpdateDesired},
-        definition::{Changeable, Definition, Update},
-        guid::Guid,
-        isolation::Isolation,
-        tag::ModificationTag,
+    cluster::{
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
     },
-    members::{KeyHash, Raise},
-    settings::PlainHttp,
-    task::{
-        Outcome,
-        command::{DesireTask, TaskCommand},
-        definition::TaskDefinition,
+    ids::{ClusterId, Incarnation, NodeId},
+    machine::{
+        command::{Act, Command as ModelCommand, Entry},
+        event::Event,
+    },
+    placement::auction::{self, Auction, plan, work::work},
+    processes::{
+        lrp::{
+            actual::{ActualKey, Door, InstanceKey, NetInfo, PortMapping},
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{AuctionResults, Desire, LrpCommand, Placement, PlacementFailure, UpdateDesired},
+            definition::{Changeable, Definition, Update},
+            guid::Guid,
+            isolation::Isolation,
+            tag::ModificationTag,
+        },
+        task::{
+            Outcome,
+            command::{DesireTask, TaskCommand},
+            definition::TaskDefinition,
+        },
     },
     time::Timestamp,
 };

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     auth::token::SecretHash,
-    command::Command as ModelCommand,
+    cluster::{
+        labels::{Selector, SetLabels},
+        members::{InvitationId, KeyHash},
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::NodeId,
-    labels::{Selector, SetLabels},
-    lrp::{cell::Capacity, guid::Guid},
-    members::{InvitationId, KeyHash},
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    machine::{command::Command as ModelCommand, versions},
+    processes::lrp::{cell::Capacity, guid::Guid},
 };
 
 use super::{Runner, announce};

@@ -3,10 +3,12 @@
 use std::fmt::Write;
 
 use capstan_model::{
-    auction::{self, Auction, Item, Outcome, Verdict},
     ids::Incarnation,
-    lrp::{Summary, actual::ActualKey, convergence},
-    task::{self, convergence::TaskConvergenceStep},
+    placement::auction::{self, Auction, Item, Outcome, Verdict},
+    processes::{
+        lrp::{Summary, actual::ActualKey, convergence},
+        task::{self, convergence::TaskConvergenceStep},
+    },
     time::Timestamp,
 };
 

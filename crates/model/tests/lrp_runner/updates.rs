@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, error::Error, fmt::Write, sync::Arc};
 
 use capstan_model::{
-    apply::apply_blank,
-    auction::{self, Auction, plan, work::work},
-    command::Command as ModelCommand,
-    lrp::{
+    machine::{apply::apply_blank, command::Command as ModelCommand},
+    placement::auction::{self, Auction, plan, work::work},
+    processes::lrp::{
         actual::{ActualKey, InstanceKey, Phase},
         command::{Apply, LrpCommand, OfVersion},
         convergence,

@@ -3,15 +3,17 @@
 use std::{error::Error, fmt::Write};
 
 use capstan_model::{
-    command::Command as ModelCommand,
+    cluster::members::{MembersCommand, Role},
     ids::NodeId,
-    lrp::{
-        guid::Guid,
-        network,
-        sandbox::{Mount, Sandbox, Source},
+    machine::command::Command as ModelCommand,
+    processes::{
+        lrp::{
+            guid::Guid,
+            network,
+            sandbox::{Mount, Sandbox, Source},
+        },
+        volumes::{self, Users, VolumeCommand},
     },
-    members::{MembersCommand, Role},
-    volumes::{self, Users, VolumeCommand},
 };
 
 use super::{Runner, Transcript};

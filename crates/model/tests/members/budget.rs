@@ -2,17 +2,23 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    budget::{Budget, Part},
-    command::Condition,
     ids::Incarnation,
-    lrp::{
-        command::{Desire, LrpCommand, UpdateDesired},
-        definition::{Changeable, Update},
+    machine::{
+        budget::{Budget, Part},
+        command::Condition,
     },
-    spec_store::{PushSpecs, SpecFile},
-    task::command::{DesireTask, TaskCommand},
-    volumes::VolumeCommand,
-    workflow::command::StopRequest,
+    processes::{
+        lrp::{
+            command::{Desire, LrpCommand, UpdateDesired},
+            definition::{Changeable, Update},
+        },
+        task::command::{DesireTask, TaskCommand},
+        volumes::VolumeCommand,
+    },
+    requests::{
+        command::StopRequest,
+        spec_store::{PushSpecs, SpecFile},
+    },
 };
 
 use super::*;

@@ -4,14 +4,18 @@
 use std::{fmt::Debug, iter::successors};
 
 use capstan_model::{
-    command::{Act, Command, Entry, Stored},
+    cluster::{
+        labels::{Selector, SetLabels},
+        members::{Invite, MembersCommand, Role},
+        workers::WorkersCommand,
+    },
     ids::NodeId,
-    labels::{Selector, SetLabels},
-    members::{Invite, MembersCommand, Role},
-    rows::Table,
+    machine::{
+        command::{Act, Command, Entry, Stored},
+        rows::Table,
+        versions,
+    },
     time::Timestamp,
-    versions,
-    workers::WorkersCommand,
 };
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -2,11 +2,9 @@
 
 use capstan_model::{
     auth::token::{SecretHash, TokenId},
-    command::Command,
+    cluster::members::{Admit, Invite, Member, MembersCommand, Role},
     ids::NodeId,
-    members::{Admit, Invite, Member, MembersCommand, Role},
-    rejection::Rejection,
-    reply::CommandOutput,
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput},
 };
 
 use crate::members::{HOUR, World, admit, admitted, invitation, invite, key, remove, removed, set_role};

@@ -1,6 +1,6 @@
 //! Names and labels, and the machines that selectors choose.
 
-use capstan_model::{
+use capstan_model::cluster::{
     labels::{LABELS_MAX, Selector, SetLabels},
     workers::WorkersCommand,
 };

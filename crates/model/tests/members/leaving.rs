@@ -6,15 +6,17 @@ use std::{
 };
 
 use capstan_model::{
-    command::Command,
-    event::Event,
-    ids::NodeId,
-    members::{
+    cluster::members::{
         Invite, Member, MembersCommand, Role,
         plan::{Blocked, MemberReport, MembershipChange, RaftMembers, plan},
     },
-    rejection::Rejection,
-    reply::{CommandOutput, Reply},
+    ids::NodeId,
+    machine::{
+        command::Command,
+        event::Event,
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+    },
 };
 
 use crate::{

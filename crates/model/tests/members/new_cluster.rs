@@ -3,33 +3,39 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use capstan_model::{
-    apply::Applied,
-    auction::{self, Auction, work::work},
-    command::{Act, Command, Condition, Entry, NewCluster},
+    cluster::{
+        members::{MembersCommand, Raise, Role, free_id},
+        new_cluster::RAISED_BY,
+        settings::Setting,
+    },
     history::{EventId, first_after},
     ids::{ClusterId, Incarnation, NodeId, RequestId},
-    lrp::{
-        actual::Phase,
-        cell::{Announcement, Capacity, RootfsProviders},
-        command::{Desire, LrpCommand},
-        definition::{Changeable, Definition},
-        isolation::Isolation,
+    machine::{
+        apply::Applied,
+        command::{Act, Command, Condition, Entry, NewCluster},
+        rejection::Rejection,
+        reply::CommandOutput,
+        versions,
     },
-    members::{MembersCommand, Raise, Role, free_id},
-    new_cluster::RAISED_BY,
-    rejection::Rejection,
-    reply::CommandOutput,
-    settings::Setting,
-    task::{
-        self,
-        command::{DesireTask, TaskCommand},
-        convergence::{KEPT_FOR, STARTED_WITHIN},
-        definition::TaskDefinition,
+    placement::auction::{self, Auction, work::work},
+    processes::{
+        lrp::{
+            actual::Phase,
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::{Desire, LrpCommand},
+            definition::{Changeable, Definition},
+            isolation::Isolation,
+        },
+        task::{
+            self,
+            command::{DesireTask, TaskCommand},
+            convergence::{KEPT_FOR, STARTED_WITHIN},
+            definition::TaskDefinition,
+        },
+        volumes::VolumeCommand,
     },
+    requests::request::RequestState,
     time::Timestamp,
-    versions,
-    volumes::VolumeCommand,
-    workflow::request::RequestState,
 };
 use proptest::prelude::*;
 

@@ -6,13 +6,12 @@ use capstan_model::{
         audit::{self, AuditFilter},
         token::TokenId,
     },
-    command::Command,
+    cluster::{
+        members::{Authority, Invite, MembersCommand, Role},
+        workers::WorkersCommand,
+    },
     ids::NodeId,
-    members::{Authority, Invite, MembersCommand, Role},
-    rejection::Rejection,
-    reply::CommandOutput,
-    versions,
-    workers::WorkersCommand,
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions},
 };
 
 use crate::{

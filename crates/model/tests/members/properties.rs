@@ -2,10 +2,12 @@
 //! checks all invariants.
 
 use capstan_model::{
-    command::Command,
+    cluster::{
+        members::{Invite, MembersCommand, Role},
+        workers::WorkersCommand,
+    },
     ids::NodeId,
-    members::{Invite, MembersCommand, Role},
-    workers::WorkersCommand,
+    machine::command::Command,
 };
 use proptest::prelude::*;
 

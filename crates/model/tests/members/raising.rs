@@ -3,16 +3,20 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
-    command::{Act, Entry},
-    event::Event,
-    ids::NodeId,
-    members::{
-        Raise,
-        plan::{MemberReport, RaftMembers, plan},
+    cluster::{
+        members::{
+            Raise,
+            plan::{MemberReport, RaftMembers, plan},
+        },
+        settings::PlainHttp,
     },
-    settings::PlainHttp,
+    ids::NodeId,
+    machine::{
+        command::{Act, Entry},
+        event::Event,
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 
 use crate::{

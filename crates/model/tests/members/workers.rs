@@ -1,15 +1,18 @@
 //! Workers: how they are admitted, run, and leave. And the limit of servers.
 
 use capstan_model::{
-    command::{NewCluster, NodeJoined},
-    event::Event,
+    cluster::{
+        labels::SetLabels,
+        members::{SERVERS_MAX, free_id},
+        settings::Setting,
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand, to_forget},
+    },
     ids::DiskId,
-    labels::SetLabels,
-    lrp::command::LrpCommand,
-    members::{SERVERS_MAX, free_id},
-    settings::Setting,
-    volumes::VolumeCommand,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand, to_forget},
+    machine::{
+        command::{NewCluster, NodeJoined},
+        event::Event,
+    },
+    processes::{lrp::command::LrpCommand, volumes::VolumeCommand},
 };
 
 use super::{

@@ -3,15 +3,22 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    apply::{Applied, apply, apply_blank},
-    auction::{
+    cluster::{
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
+    },
+    ids::{ClusterId, NodeId},
+    machine::{
+        apply::{Applied, apply, apply_blank},
+        command::{Act, Command, Entry},
+        event::Event,
+        state::State,
+    },
+    placement::auction::{
         self, Auction, plan,
         work::{work, work_that_fits},
     },
-    command::{Act, Command, Entry},
-    event::Event,
-    ids::{ClusterId, NodeId},
-    lrp::{
+    processes::lrp::{
         actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase},
         cell::{Announcement, Capacity, RootfsProviders},
         command::{Apply, LrpCommand, OfVersion},
@@ -21,9 +28,6 @@ use capstan_model::{
         isolation::Isolation,
         rollout::{Rollout, Rules},
     },
-    members::{KeyHash, Raise},
-    settings::PlainHttp,
-    state::State,
     time::Timestamp,
 };
 
@@ -304,7 +308,9 @@ fn draw(drawn: &mut u128) -> u128 {
 }
 
 /// The events of LRPs in the order in which they happened.
-pub(crate) fn of_lrps(applied: &Applied) -> impl Iterator<Item = &capstan_model::lrp::event::LrpEvent> {
+pub(crate) fn of_lrps(
+    applied: &Applied,
+) -> impl Iterator<Item = &capstan_model::processes::lrp::event::LrpEvent> {
     applied.events.iter().filter_map(|event| match event {
         Event::Lrp(event) => Some(event),
         _ => None,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use capstan_model::spec::{
+use capstan_model::requests::spec::{
     JobSignature, JobTypes, OtherTypes,
     Rule::{self, *},
 };
@@ -389,7 +389,7 @@ fn a_mistake_in_a_spec_is_reported_on_its_line() {
         for mutant in mutants(text) {
             let changed = [(*path, mutant.text.as_str())].into_iter().chain(called.copied());
             let found = findings(&changed.collect::<Vec<_>>(), &jobs);
-            let is_it = |finding: &capstan_model::spec::Finding| {
+            let is_it = |finding: &capstan_model::requests::spec::Finding| {
                 let line = finding.at.map(|at| at.line);
                 finding.rule == mutant.rule && *finding.file == **path && line == Some(mutant.line as u64)
             };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use capstan_model::spec::{JobSignature, JobTypes, OtherTypes, Rule};
+use capstan_model::requests::spec::{JobSignature, JobTypes, OtherTypes, Rule};
 
 use super::{brief, findings};
 

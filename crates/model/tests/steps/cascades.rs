@@ -1,10 +1,8 @@
 //! One end starts a bounded number of requests, however triggers fire each other.
 
 use capstan_model::{
-    event::Event,
-    triggers::TriggerEvent,
-    versions,
-    workflow::{command::TryEnd, json::JsonMap},
+    machine::{event::Event, versions},
+    requests::{command::TryEnd, json::JsonMap, triggers::TriggerEvent},
 };
 
 use crate::steps_world::{World, request};

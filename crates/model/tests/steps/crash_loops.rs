@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    command::Command,
-    lrp::{command::LrpCommand, rollout::Rules},
-    versions,
+    machine::{command::Command, versions},
+    processes::lrp::{command::LrpCommand, rollout::Rules},
 };
 
 use crate::{

@@ -5,19 +5,21 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{
-    archive,
-    command::{Command, Stored},
-    encoding,
     ids::{JobId, TryNo},
-    rows::Table,
-    steps::Scope,
-    time::Timestamp,
-    triggers::{Cause, TriggerCommand},
-    versions,
-    workflow::{
+    machine::{
+        command::{Command, Stored},
+        encoding,
+        rows::Table,
+        versions,
+    },
+    requests::{
+        archive,
         command::{FailUnmatched, PartPlacement, PauseRequest, StopRequest, TryEnd, WaitingTry},
         json::{JsonMap, JsonText},
+        steps::Scope,
+        triggers::{Cause, TriggerCommand},
     },
+    time::Timestamp,
 };
 
 use crate::{

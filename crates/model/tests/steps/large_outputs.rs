@@ -1,9 +1,8 @@
 //! Outputs within their limit cannot fill the memory of the servers.
 
 use capstan_model::{
-    command::Command,
-    versions,
-    workflow::{
+    machine::{command::Command, versions},
+    requests::{
         command::TryEnd,
         json::{JsonMap, JsonText},
     },

@@ -1,12 +1,12 @@
 //! A lock has exactly one holder as long as any request wants it, however its holders end.
 
 use capstan_model::{
-    command::Command,
     ids::RequestId,
-    steps,
-    workflow::{
+    machine::command::Command,
+    requests::{
         command::{StopRequest, TryEnd},
         json::JsonMap,
+        steps,
     },
 };
 

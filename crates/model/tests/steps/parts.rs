@@ -3,24 +3,29 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
-    auction::parts,
     auth::token::SecretHash,
-    cluster::Cluster,
-    command::{Act, Command, Entry, NewCluster, NodeJoined},
+    cluster::{
+        Cluster,
+        labels::SetLabels,
+        members::{InvitationId, KeyHash, free_id},
+        workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
+    },
     ids::{ClusterId, NodeId, RequestId},
-    labels::SetLabels,
-    lrp::{
+    machine::{
+        command::{Act, Command, Entry, NewCluster, NodeJoined},
+        versions,
+    },
+    placement::auction::parts,
+    processes::lrp::{
         cell::{Announcement, Capacity, RootfsProviders},
         command::LrpCommand,
     },
-    members::{InvitationId, KeyHash, free_id},
-    spec::Specs,
-    steps, versions,
-    workers::{AdmitWorker, InviteWorkers, WorkerTerms, WorkersCommand},
-    workflow::{
+    requests::{
+        build::graph::Builder,
         command::{FailUnmatched, FinishTry, PauseRequest, ResumeRequest, StopRequest, TryEnd, TryId},
-        graph::Builder,
         json::JsonMap,
+        spec::Specs,
+        steps,
     },
 };
 use proptest::{collection::vec, prelude::*, sample::Index};

@@ -1,6 +1,6 @@
 //! A preview names the steps as their file does.
 
-use capstan_model::workflow::{json::JsonMap, preview};
+use capstan_model::requests::{build::preview, json::JsonMap};
 
 use crate::steps_world::World;
 

@@ -4,20 +4,13 @@
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
 use capstan_model::{
-    archive,
-    auction::parts,
-    command::Command as ModelCommand,
-    event::Event,
+    cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::{NodeId, RequestId},
-    labels::SetLabels,
-    rows::Table,
-    spec::{Finding, JobTypes, lint},
-    steps::{CONTAINER, Data, Scope, Template, Work},
-    time::Timestamp,
-    triggers::{Cause, TriggerCommand, TriggerEvent},
-    workers::WorkersCommand,
-    workflow::{
-        chain::JobPlace,
+    machine::{command::Command as ModelCommand, event::Event, rows::Table},
+    placement::auction::parts,
+    requests::{
+        archive,
+        build::chain::JobPlace,
         command::{
             CreateRequest, DecideApproval, FailUnmatched, PauseRequest, ResumeRequest, StopRequest, TryEnd,
         },
@@ -25,9 +18,13 @@ use capstan_model::{
         job::Phase,
         json::{JsonMap, JsonText},
         request::LiveRequest,
+        spec::{Finding, JobTypes, lint},
+        steps::{CONTAINER, Data, Scope, Template, Work},
         terms::Terms,
+        triggers::{Cause, TriggerCommand, TriggerEvent},
         view::RunningTry,
     },
+    time::Timestamp,
 };
 use goldenscript::Context;
 

@@ -3,8 +3,8 @@
 use std::{iter::successors, time::Duration};
 
 use capstan_model::{
+    requests::triggers::{Cause, Schedule},
     time::Timestamp,
-    triggers::{Cause, Schedule},
 };
 
 fn at(text: &str) -> Timestamp {

@@ -1,8 +1,7 @@
 //! Secrets, and the rotation of their keys.
 
 use capstan_model::{
-    command::Command,
-    rejection::Rejection,
+    machine::{command::Command, rejection::Rejection},
     secrets::{Key, KeyId, RETIRED_KEY_KEPT, SECRET_BYTES_MAX, Secret, SecretName, SecretsCommand},
 };
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use capstan_model::{
+use capstan_model::requests::{
+    json::JsonText,
     steps::{Data, Expression, FORM_TYPE, Scope, Template},
-    workflow::json::JsonText,
 };
 
 fn scope(item: &str) -> Scope {

@@ -6,26 +6,30 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use capstan_model::{
-    archive,
-    auction::parts,
-    command::{Act, Command, Entry, NodeJoined, Settled},
-    event::Event,
+    cluster::{
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
+    },
     ids::{ClusterId, NodeId, RequestId},
-    members::{KeyHash, Raise},
-    reply::Reply,
-    settings::PlainHttp,
-    spec::{Finding, JobTypes, Specs, lint},
-    spec_store::{PushSpecs, SpecFile},
-    state::State,
-    steps::{self, Scope, StepTry, Work},
-    time::Timestamp,
-    triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
-    workflow::{
+    machine::{
+        command::{Act, Command, Entry, NodeJoined, Settled},
+        event::Event,
+        reply::Reply,
+        state::State,
+    },
+    placement::auction::parts,
+    requests::{
+        archive,
+        build::graph::{Builder, Built},
         command::{FinishTry, StartChild, StartRetry, TryEnd, TryId, TryReport},
-        graph::{Builder, Built},
         json::{JsonMap, JsonText},
+        spec::{Finding, JobTypes, Specs, lint},
+        spec_store::{PushSpecs, SpecFile},
+        steps::{self, Scope, StepTry, Work},
+        triggers::{self, Cause, Declared, Fire, TriggerCommand, TriggerSpec},
         view::RunningTry,
     },
+    time::Timestamp,
 };
 
 use crate::{
@@ -100,7 +104,7 @@ impl World {
             Entry::V1 { time: self.now(), settled, commands: vec![sealed(id, None, command.clone())] };
         let index = self.state().index() + 1;
         if self.is_unchecked {
-            let mut applied = capstan_model::apply::apply(&mut self.replica.state, index, &entry);
+            let mut applied = capstan_model::machine::apply::apply(&mut self.replica.state, index, &entry);
             self.replica.write(&applied.rows);
             return applied.replies.remove(0).1;
         }

@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
-use capstan_model::{
-    spec::{Specs, Wait},
-    workflow::{
+use capstan_model::requests::{
+    build::{
         chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
         graph::Builder,
-        json::{JsonMap, JsonText},
     },
+    json::{JsonMap, JsonText},
+    spec::{Specs, Wait},
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 

@@ -5,14 +5,14 @@ use std::{collections::VecDeque, sync::Arc};
 use bytes::Bytes;
 use capstan_model::{
     ids::JobId,
-    spec::Specs,
-    time::Timestamp,
-    workflow::{
+    requests::{
+        build::graph::{BuildProgress, Builder, Built, CreateCall, CreateError, CreateOutput, Created},
         command::{TryEnd, TryReport},
-        graph::{BuildProgress, Builder, Built, CreateCall, CreateError, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::Output,
+        spec::Specs,
     },
+    time::Timestamp,
 };
 
 /// Builds a request. Its jobs get the ids 0000, 0001, … in the order of their creation. `pick` takes at least

@@ -6,13 +6,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use capstan_model::{
-    spec::Specs,
-    workflow::{
+use capstan_model::requests::{
+    build::{
         chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
         graph::CreateCall,
-        json::{JsonMap, JsonText},
     },
+    json::{JsonMap, JsonText},
+    spec::Specs,
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 

@@ -4,20 +4,22 @@ use std::{collections::BTreeSet, fmt::Write, sync::Arc};
 
 use bytes::Bytes;
 use capstan_model::{
-    archive,
-    command::Command,
     ids::{NodeId, RequestId},
-    rejection::Rejection,
-    rows::{RowChange, Table},
-    spec::{Specs, Wait},
-    time::Timestamp,
-    workflow::{
-        chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
+    machine::{
+        command::Command,
+        rejection::Rejection,
+        rows::{RowChange, Table},
+    },
+    requests::{
+        archive,
+        build::chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
         command::{CreateRequest, FinishTry, TryEnd},
         json::JsonMap,
         outline::Outline,
         request::RequestState,
+        spec::{Specs, Wait},
     },
+    time::Timestamp,
 };
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, str::FromStr};
 
-use capstan_model::{ids::RequestId, workflow::command::TryEnd};
+use capstan_model::{ids::RequestId, requests::command::TryEnd};
 
 use crate::script_common::IncarnationArg;
 

@@ -4,12 +4,12 @@ use std::fmt::Write;
 
 use capstan_model::{
     ids::RequestId,
-    reply::Reply,
-    spec::Level,
-    workflow::{
-        chain::{JobPlace, SequencePlace, ValidChain},
+    machine::reply::Reply,
+    requests::{
+        build::chain::{JobPlace, SequencePlace, ValidChain},
         command::RequestArg,
         event::{AfterTry, WorkflowEvent},
+        spec::Level,
     },
 };
 

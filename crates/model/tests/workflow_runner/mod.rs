@@ -7,24 +7,23 @@ mod queries;
 use std::{collections::BTreeMap, error::Error, fmt::Write, sync::Arc};
 
 use capstan_model::{
-    archive::{self, Filter, Page},
-    command::Command as ModelCommand,
-    event::Event,
+    cluster::settings::Setting,
     ids::{Epoch, JobId, NodeId, RequestId, TryNo},
-    settings::Setting,
-    spec::Specs,
-    time::Timestamp,
-    workflow::{
-        approval::Decision,
+    machine::{command::Command as ModelCommand, event::Event},
+    requests::{
+        archive::{self, Filter, Page},
+        build::graph::Built,
         command::{
             CreateRequest, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest, StartRetry,
             StopRequest, TryId,
         },
-        graph::Built,
         json::{JsonMap, JsonText},
         output::{Output, Tail},
         request::RequestState,
+        run::approval::Decision,
+        spec::Specs,
     },
+    time::Timestamp,
 };
 use goldenscript::Context;
 

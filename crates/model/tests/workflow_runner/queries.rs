@@ -3,17 +3,16 @@
 use std::fmt::Write;
 
 use capstan_model::{
-    archive::{self, Filter, Page},
     ids::{Incarnation, RequestId, TryNo},
-    time::Timestamp,
-    workflow::{
-        approval::ApprovalPlace,
+    requests::{
+        archive::{self, Filter, Page},
         command::{Expire, TryId},
-        control::Pause,
         job::Phase,
         outline::{Outline, Waits},
         request::LiveRequest,
+        run::{approval::ApprovalPlace, control::Pause},
     },
+    time::Timestamp,
 };
 
 use super::{Runner, Transcript, describe::name_of};

@@ -1,6 +1,6 @@
 //! Random events that requests and nodes go through.
 
-use capstan_model::workflow::command::TryEnd;
+use capstan_model::requests::command::TryEnd;
 use proptest::{prelude::*, sample::Index};
 
 /// A random step. `pick` chooses among the requests, tries or waits of that moment.

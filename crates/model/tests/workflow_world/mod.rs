@@ -5,26 +5,28 @@ pub(crate) mod happening;
 use std::sync::Arc;
 
 use capstan_model::{
-    apply::Applied,
-    archive,
-    command::{Act, Command, Entry, NewCluster, NodeJoined, Sealed},
+    cluster::members::KeyHash,
     ids::{ClusterId, CommandId, Incarnation, JobId, NodeId, RequestId},
-    members::KeyHash,
-    reply::Reply,
-    spec::{Backoff, Factor, Wait},
-    state::State,
-    time::Timestamp,
-    workflow::{
-        chain::{JobPlace, ValidChain},
+    machine::{
+        apply::Applied,
+        command::{Act, Command, Entry, NewCluster, NodeJoined, Sealed},
+        reply::Reply,
+        state::State,
+    },
+    requests::{
+        archive,
+        build::chain::{JobPlace, ValidChain},
         command::{
             CreateRequest, CreateWithTerms, DecideApproval, Expire, FinishTry, PauseRequest, ResumeRequest,
             StartRetry, StopRequest, TryEnd,
         },
         json::JsonText,
         request::LiveRequest,
+        spec::{Backoff, Factor, Wait},
         terms::{JobTerms, Terms},
         view::Awaiting,
     },
+    time::Timestamp,
 };
 
 use self::happening::Happening;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use capstan_model::{
     ids::{Incarnation, NodeId},
-    state::State,
+    machine::state::State,
 };
 use capstan_raft_store::handle::SeenNode;
 
@@ -53,7 +53,7 @@ fn is_missing(state: &State, seen: &[SeenNode], node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use capstan_model::{command::Command, ids::DiskId};
+    use capstan_model::{ids::DiskId, machine::command::Command};
     use capstan_raft_store::peer::NodeFacts;
 
     use super::*;

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use capstan_model::{
-    command::NodeJoined,
     ids::{Incarnation, NodeId},
-    state::State,
+    machine::{command::NodeJoined, state::State},
+    requests::command::Expire,
     time::Timestamp,
-    workflow::command::Expire,
 };
 use capstan_raft_store::handle::SeenNode;
 
@@ -138,14 +137,16 @@ mod tests {
     use std::{sync::Arc, time::Duration};
 
     use capstan_model::{
-        apply::apply,
-        command::{Command, Entry, Sealed},
         ids::{CommandId, DiskId, JobId, RequestId, TryNo},
-        lrp::{cell::Announcement, command::LrpCommand},
-        spec::Specs,
-        workflow::{
-            graph::{BuildProgress, Builder, Created},
+        machine::{
+            apply::apply,
+            command::{Command, Entry, Sealed},
+        },
+        processes::lrp::{cell::Announcement, command::LrpCommand},
+        requests::{
+            build::graph::{BuildProgress, Builder, Created},
             json::JsonMap,
+            spec::Specs,
         },
     };
     use capstan_raft_store::peer::NodeFacts;

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use capstan_model::{
-    command::{Command, NodeJoined},
+    cluster::workers::WorkersCommand,
     ids::{Incarnation, JobId, RequestId, TryNo},
-    lrp::command::LrpCommand,
-    workers::WorkersCommand,
-    workflow::command::Expire,
+    machine::command::{Command, NodeJoined},
+    processes::lrp::command::LrpCommand,
+    requests::command::Expire,
 };
 
 /// A change that the leader has to commit.

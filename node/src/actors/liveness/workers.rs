@@ -8,7 +8,12 @@ mod tests;
 
 use std::{collections::BTreeSet, iter, time::Duration};
 
-use capstan_model::{ids::NodeId, mutant, nodes::NodeRecord, state::State, versions};
+use capstan_model::{
+    cluster::nodes::NodeRecord,
+    ids::NodeId,
+    machine::{state::State, versions},
+    mutant,
+};
 use capstan_raft_store::timing::WorkerTiming;
 use capstan_types::cluster::{WorkerCount, WorkerHealth};
 

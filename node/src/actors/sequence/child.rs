@@ -3,15 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_api::{build_request, draw_request_id};
-use capstan_model::{
+use capstan_model::requests::{
     archive,
+    build::graph::{BuildError, Built, CreateError},
+    command::{CreateWithTerms, StartChild, TryId},
+    json::JsonMap,
     steps::{StepTry, Work},
-    workflow::{
-        command::{CreateWithTerms, StartChild, TryId},
-        graph::{BuildError, Built, CreateError},
-        json::JsonMap,
-        view::RunningTry,
-    },
+    view::RunningTry,
 };
 use capstan_raft_store::{handle::View, runtime};
 use tokio::{sync::Semaphore, time::sleep};

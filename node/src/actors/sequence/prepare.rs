@@ -6,16 +6,16 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{GivenJob, JobInput, Report},
     mutant,
-    secrets::{JobSecrets, SecretName},
-    steps::{Process, STATE, Scope, StepRun, Work},
-    time::Timestamp,
-    workflow::{
+    placement::assignment::{GivenJob, JobInput, Report},
+    requests::{
+        build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
-        graph::CreateError,
         json::{JsonMap, JsonText},
+        steps::{Process, STATE, Scope, StepRun, Work},
     },
+    secrets::{JobSecrets, SecretName},
+    time::Timestamp,
 };
 use capstan_raft_store::runtime;
 use tokio::{

@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use actix::{AsyncContext, Context};
 use capstan_model::{
-    assignment::Report,
-    buggify,
-    command::Command,
-    failpoint,
-    rejection::Rejection,
+    buggify, failpoint,
+    machine::{command::Command, rejection::Rejection},
+    placement::assignment::Report,
+    requests::{command::StartChild, output::STREAM_BYTES_LEFT},
     sometimes,
-    workflow::{command::StartChild, output::STREAM_BYTES_LEFT},
 };
 use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tokio::sync::OwnedSemaphorePermit;

@@ -3,7 +3,9 @@
 use std::{rc::Rc, time::Duration};
 
 use actix::{AsyncContext, Context};
-use capstan_model::{buggify, command::Command, failpoint, ids::TryNo, workflow::command::StartRetry};
+use capstan_model::{
+    buggify, failpoint, ids::TryNo, machine::command::Command, requests::command::StartRetry,
+};
 use capstan_raft_store::handle::ProposeOptions;
 use tracing::Instrument;
 

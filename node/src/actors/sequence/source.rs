@@ -3,9 +3,9 @@
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, GivenJob},
     ids::{JobId, RequestId},
-    workflow::{command::TryId, output::STREAM_BYTES_MAX},
+    placement::assignment::{Assignment, GivenJob},
+    requests::{command::TryId, output::STREAM_BYTES_MAX},
 };
 use capstan_raft_store::handle::View;
 use tokio::sync::Mutex;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use actix::{AsyncContext, Context, SpawnHandle};
-use capstan_model::workflow::command::TryEnd;
+use capstan_model::requests::command::TryEnd;
 use tokio::time::Instant;
 
 use super::{Held, Sequence, Stage};

@@ -105,7 +105,7 @@ pub(super) fn check(mut settings: Settings, wishes: &Wishes) -> Result<Config, V
     if settings.node.data.is_none() {
         problems.push("node.data is missing: set the directory for the data of this node".to_owned());
     }
-    if let Some(Err(reason)) = settings.node.name.as_deref().map(capstan_model::labels::check_name) {
+    if let Some(Err(reason)) = settings.node.name.as_deref().map(capstan_model::cluster::labels::check_name) {
         problems.push(format!("node.name: {reason}"));
     }
     if settings.jobs.token.as_ref().is_some_and(|token| !is_token(token)) {

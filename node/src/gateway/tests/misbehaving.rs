@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, Report},
+    cluster::members::KeyHash,
     ids::{Epoch, JobId, RequestId, TryNo},
-    members::KeyHash,
-    task::definition::TaskDefinition,
+    placement::assignment::{Assignment, Report},
+    processes::task::definition::TaskDefinition,
+    requests::command::{TryEnd, TryReport},
     time::Timestamp,
-    workflow::command::{TryEnd, TryReport},
 };
 use capstan_raft_store::{peer::PeerReply, runtime, timing::Timing};
 use futures::future::{BoxFuture, FutureExt, join_all, ready};

@@ -7,11 +7,11 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{Assignment, ForeignReport},
-    command::Command,
+    cluster::workers::WorkersCommand,
+    machine::command::Command,
+    placement::assignment::{Assignment, ForeignReport},
+    processes::task::definition::TaskDefinition,
     secrets::{SecretName, SecretsCommand},
-    task::definition::TaskDefinition,
-    workers::WorkersCommand,
 };
 use capstan_raft_store::peer::{Channel, Opaque, PeerError, PeerReply, PeerRequest};
 use capstan_testing::alone::NoPeers;

@@ -7,19 +7,21 @@ use std::{
 
 use capstan_api::ports::SecretKeys;
 use capstan_model::{
-    assignment::{Assignment, Report},
     auth::token::SecretHash,
-    command::Command,
-    ids::{DiskId, Incarnation},
-    lrp::cell::{Capacity, RootfsProviders},
-    members::{InvitationId, KeyHash},
-    reply::CommandOutput,
-    task::{
-        command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
-        definition::TaskDefinition,
+    cluster::{
+        members::{InvitationId, KeyHash},
+        workers::{AdmitWorker, InviteWorkers, WorkersCommand},
     },
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkersCommand},
+    ids::{DiskId, Incarnation},
+    machine::{command::Command, reply::CommandOutput, versions},
+    placement::assignment::{Assignment, Report},
+    processes::{
+        lrp::cell::{Capacity, RootfsProviders},
+        task::{
+            command::{DesireTask, PlaceTasks, TaskCommand, TaskPlacement},
+            definition::TaskDefinition,
+        },
+    },
 };
 use capstan_raft_store::{
     handle::{ClusterHandle, ProposeOptions},

@@ -13,7 +13,7 @@ use capstan_guardian::{
     client::InstanceStarted,
     protocol::instance::{InstanceSpec, Output},
 };
-use capstan_model::lrp::action::EnvVar;
+use capstan_model::processes::lrp::action::EnvVar;
 use futures::future::FutureExt;
 
 use super::{HostDriver, ended, kept::FIRST_INSIDE, lost, transfer::TransferOptions};

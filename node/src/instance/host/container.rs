@@ -14,7 +14,7 @@ use capstan_container::{
     request::{Bind, BindSource, Door, Enter, ImageHealth, Launch, Membership, Port},
 };
 use capstan_guardian::protocol::End;
-use capstan_model::lrp::version::Health;
+use capstan_model::processes::lrp::version::Health;
 use capstan_types::Image;
 use futures::future::FutureExt;
 

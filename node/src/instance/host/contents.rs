@@ -7,7 +7,7 @@ use capstan_container::{
     request::{Bind, BindSource, FileContent, Invocation, Port},
 };
 use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     sandbox::{Mount, Network, Source},
     version::Health,
 };

@@ -7,7 +7,7 @@ use capstan_guardian::{
     client::InstanceClient,
     protocol::instance::{InstanceProcess, InstanceSignal, InstanceSpec},
 };
-use capstan_model::lrp::action::{Download, Upload};
+use capstan_model::processes::lrp::action::{Download, Upload};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     task::spawn_blocking,

@@ -40,7 +40,7 @@ use capstan_guardian::{
         },
     },
 };
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{Download, Upload},
     version::Health,
 };

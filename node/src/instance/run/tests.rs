@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::lrp::{
+use capstan_model::processes::lrp::{
     action::{Action, Kind, Try},
     definition::Definition,
     version::Health,

@@ -1,7 +1,7 @@
 //! `codependent`: runs all at once. When one ends, with or without success, the others are cancelled. It
 //! always fails.
 
-use capstan_model::lrp::action::List;
+use capstan_model::processes::lrp::action::List;
 use futures::stream::StreamExt;
 
 use super::{Ended, Failure, Scope, perform_all};

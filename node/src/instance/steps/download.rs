@@ -1,6 +1,6 @@
 //! `download`: fetches an archive and unpacks it into the instance.
 
-use capstan_model::lrp::action::Download;
+use capstan_model::processes::lrp::action::Download;
 
 use super::{Ended, Failure, Scope, byte_size::byte_size};
 use crate::instance::driver::{Driver, Stream};

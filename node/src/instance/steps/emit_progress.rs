@@ -1,6 +1,6 @@
 //! `emit_progress`: writes messages about the start and the end of its action to the output.
 
-use capstan_model::lrp::action::EmitProgress;
+use capstan_model::processes::lrp::action::EmitProgress;
 
 use super::{Ended, Scope, VALIDATED, perform as perform_action};
 use crate::instance::driver::{Driver, Stream};

@@ -23,7 +23,7 @@ pub mod upload;
 
 use std::sync::Arc;
 
-use capstan_model::lrp::action::{Action, Kind, List};
+use capstan_model::processes::lrp::action::{Action, Kind, List};
 use futures::{
     future::{BoxFuture, FutureExt},
     stream::FuturesUnordered,

@@ -1,6 +1,6 @@
 //! `parallel`: runs all at once and waits for all, even if one fails.
 
-use capstan_model::lrp::action::List;
+use capstan_model::processes::lrp::action::List;
 use futures::stream::StreamExt;
 
 use super::{Ended, Failure, Scope, perform_all};

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use capstan_model::{lrp::action::Run, mutant};
+use capstan_model::{mutant, processes::lrp::action::Run};
 use capstan_types::words::EXIT_LINE;
 use futures::future::BoxFuture;
 use tokio::time::timeout;

@@ -1,6 +1,6 @@
 //! `serial`: runs one after the other, up to the first failure.
 
-use capstan_model::lrp::action::List;
+use capstan_model::processes::lrp::action::List;
 
 use super::{Ended, Failure, Scope, VALIDATED, perform as perform_action};
 use crate::instance::driver::Driver;

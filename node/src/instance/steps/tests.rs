@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use capstan_model::lrp::action::{Action, Download, EmitProgress, Kind, List, Run, Timeout, Try, Upload};
+use capstan_model::processes::lrp::action::{
+    Action, Download, EmitProgress, Kind, List, Run, Timeout, Try, Upload,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::lrp::action::Timeout;
+use capstan_model::processes::lrp::action::Timeout;
 
 use super::{Ended, Failure, Scope, VALIDATED, perform as perform_action};
 use crate::instance::{driver::Driver, go_duration};

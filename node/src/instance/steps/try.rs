@@ -1,6 +1,6 @@
 //! `try`: succeeds even if its action fails.
 
-use capstan_model::lrp::action::Try;
+use capstan_model::processes::lrp::action::Try;
 
 use super::{Ended, Scope, VALIDATED, perform as perform_action};
 use crate::instance::driver::Driver;

@@ -1,6 +1,6 @@
 //! `upload`: sends a file of the instance to a URL.
 
-use capstan_model::lrp::action::Upload;
+use capstan_model::processes::lrp::action::Upload;
 
 use super::{Ended, Failure, Scope, byte_size::byte_size};
 use crate::instance::driver::{Driver, Stream, UploadError};

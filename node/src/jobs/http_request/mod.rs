@@ -15,13 +15,11 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    json::{JsonMap, JsonText},
     spec::{JobSignature, Wait},
     steps::FORM_TYPE,
-    workflow::{
-        graph::{CreateError, CreateOutput},
-        json::{JsonMap, JsonText},
-    },
 };
 use futures::future::{BoxFuture, FutureExt, ready};
 use serde::{Deserialize, Serialize};

@@ -5,10 +5,9 @@ use std::{sync::Arc, time::Duration};
 use capstan_cli::manifest;
 use capstan_client::receptor::DesiredLrpUpdate;
 use capstan_model::{
-    lrp::{guid::ProcessGuid, validate},
-    spec::Wait,
+    processes::lrp::{guid::ProcessGuid, validate},
+    requests::{json::JsonMap, spec::Wait},
     text_file::json_error,
-    workflow::json::JsonMap,
 };
 use serde::de::DeserializeOwned;
 

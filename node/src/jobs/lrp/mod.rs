@@ -13,11 +13,11 @@ mod surface;
 use std::{borrow::Cow, time::Duration};
 
 use capstan_model::{
-    spec::JobSignature,
-    state::State,
-    workflow::{
-        graph::{CreateError, CreateOutput},
+    machine::state::State,
+    requests::{
+        build::graph::{CreateError, CreateOutput},
         json::JsonMap,
+        spec::JobSignature,
     },
 };
 use futures::future::{BoxFuture, FutureExt, ready};

@@ -10,7 +10,12 @@ use std::{
 };
 
 use capstan_client::{AddressError, Ca, Client, ClientOptions, InvalidToken};
-use capstan_model::{auth::token::Token, ids::NodeId, members::KeyHash, state::State, versions};
+use capstan_model::{
+    auth::token::Token,
+    cluster::members::KeyHash,
+    ids::NodeId,
+    machine::{state::State, versions},
+};
 use serde::{Deserialize, Serialize};
 
 use super::order::Order;
@@ -147,8 +152,8 @@ fn reachable(listened: SocketAddr) -> SocketAddr {
 mod tests {
     use capstan_model::{
         auth::token::{SecretHash, TokenId},
+        cluster::nodes::NodeRecord,
         ids::{DiskId, Incarnation},
-        nodes::NodeRecord,
         time::Timestamp,
     };
 

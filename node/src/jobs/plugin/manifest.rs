@@ -1,7 +1,7 @@
 //! The output of `TYPE describe`.
 
 use capstan_model::{
-    spec::JobSignature,
+    requests::spec::JobSignature,
     text_file::{self, json_error},
 };
 use serde::Deserialize;

@@ -21,13 +21,11 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use capstan_guardian::client::start_failure;
-use capstan_model::{
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    command::TryEnd,
+    json::JsonMap,
     spec::JobSignature,
-    workflow::{
-        command::TryEnd,
-        graph::{CreateError, CreateOutput},
-        json::JsonMap,
-    },
 };
 use capstan_raft_store::runtime;
 use futures::future::{BoxFuture, FutureExt, Shared};

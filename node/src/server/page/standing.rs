@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use capstan_api::{lost_volumes, metrics::Metric, ports::NodeHealth, stranded_lrps};
 use capstan_client::cluster::WorkerHealth;
-use capstan_model::{budget::Part, members::SERVERS_MAX, state::State, workflow::request::RequestState};
+use capstan_model::{
+    cluster::members::SERVERS_MAX,
+    machine::{budget::Part, state::State},
+    requests::request::RequestState,
+};
 use capstan_raft_store::handle::{ClusterHandle, RaftStatus, Role};
 
 use crate::server::health::Health;

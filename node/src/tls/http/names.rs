@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, net::IpAddr};
 
-use capstan_model::{ids::NodeId, state::State};
+use capstan_model::{ids::NodeId, machine::state::State};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use rustls::pki_types::ServerName;
 

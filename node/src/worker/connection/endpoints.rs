@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::Table;
 use tokio::time::{Instant, timeout};
 
 use super::WorkerLink;

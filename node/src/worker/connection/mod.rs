@@ -19,9 +19,9 @@ use std::{
 
 use capstan_api::ports::SecretError;
 use capstan_model::{
-    assignment::{Assignment, Report},
+    cluster::members::KeyHash,
     ids::{DiskId, Incarnation},
-    members::KeyHash,
+    placement::assignment::{Assignment, Report},
     secrets::SecretName,
 };
 use capstan_raft_store::{

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_model::{assignment::Assignment, log_time, mutant};
+use capstan_model::{machine::log_time, mutant, placement::assignment::Assignment};
 use capstan_raft_store::peer::{Opaque, PeerReply};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until, timeout};

@@ -1,11 +1,15 @@
 use capstan_model::{
-    apply::apply,
-    command::{Act, Command, Entry, NodeJoined, Sealed},
+    cluster::{
+        members::{MembersCommand, Raise, Role},
+        settings::PlainHttp,
+    },
     ids::{CommandId, DiskId, Incarnation},
-    members::{MembersCommand, Raise, Role},
-    settings::PlainHttp,
+    machine::{
+        apply::apply,
+        command::{Act, Command, Entry, NodeJoined, Sealed},
+        versions::FIRST,
+    },
     time::Timestamp,
-    versions::FIRST,
 };
 
 use super::*;

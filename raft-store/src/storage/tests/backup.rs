@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use capstan_backup::verify;
 use capstan_model::{
     ids::ClusterId,
-    rows::{Key, RowChange, RowSink, Table},
+    machine::rows::{Key, RowChange, RowSink, Table},
 };
 
 use super::harness::{NODE, history, open_on, put};

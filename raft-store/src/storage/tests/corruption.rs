@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use capstan_model::state::State;
+use capstan_model::machine::state::State;
 use openraft::storage::RaftLogStorage;
 use rand::{Rng, RngExt, SeedableRng, rngs::SmallRng};
 

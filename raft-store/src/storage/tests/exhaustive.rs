@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use capstan_model::state::State;
+use capstan_model::machine::state::State;
 use futures::FutureExt;
 use openraft::{
     storage::{IOFlushed, RaftLogStorage, RaftStateMachine},

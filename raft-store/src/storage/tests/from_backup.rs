@@ -10,12 +10,10 @@ use std::{
 
 use capstan_backup::{Header, Writer};
 use capstan_model::{
+    cluster::{members::KeyHash, new_cluster::RAISED_BY},
     ids::{DiskId, NodeId},
-    members::KeyHash,
-    new_cluster::RAISED_BY,
-    rows::Table,
+    machine::{rows::Table, versions::NEWEST},
     time::Timestamp,
-    versions::NEWEST,
 };
 use openraft::storage::RaftStateMachine;
 

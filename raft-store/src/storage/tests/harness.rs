@@ -7,12 +7,16 @@ use std::{
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Act, Command, Condition, Entry, NodeJoined, Sealed},
+    cluster::{
+        members::{KeyHash, Raise},
+        settings::PlainHttp,
+    },
     ids::{ClusterId, CommandId, DiskId, Incarnation, NodeId},
-    members::{KeyHash, Raise},
-    settings::PlainHttp,
+    machine::{
+        command::{Act, Command, Condition, Entry, NodeJoined, Sealed},
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use openraft::{
     EntryPayload, Membership,

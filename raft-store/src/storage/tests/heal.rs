@@ -2,7 +2,10 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use capstan_model::{ids::DiskId, rows::RowReader, versions};
+use capstan_model::{
+    ids::DiskId,
+    machine::{rows::RowReader, versions},
+};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 
 use super::harness::{Directory, NODE, Reasons, history, log_id, open_on, open_with, put};

@@ -256,7 +256,7 @@ async fn o14_a_directory_is_not_opened_for_another_node() {
     let opening = crate::storage::Opening {
         node: NodeId(2),
         new_disk: DiskId(2),
-        newest: capstan_model::versions::NEWEST,
+        newest: capstan_model::machine::versions::NEWEST,
         fatal: std::sync::Arc::new(super::harness::Reasons::default()),
     };
     let refused = crate::storage::open(directory.disk(), opening).await;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_model::{ids::NodeId, members::KeyHash, time::Timestamp, versions::NEWEST};
+use capstan_model::{cluster::members::KeyHash, ids::NodeId, machine::versions::NEWEST, time::Timestamp};
 use futures::future::{self, BoxFuture};
 use tokio::time::Instant;
 

@@ -8,11 +8,10 @@ use std::{
 };
 
 use capstan_model::{
+    cluster::{members::KeyHash, new_cluster::RAISED_BY},
     ids::{ClusterId, NodeId},
-    members::KeyHash,
-    new_cluster::RAISED_BY,
+    machine::versions::NEWEST,
     time::Timestamp,
-    versions::NEWEST,
 };
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 

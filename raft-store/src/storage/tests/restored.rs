@@ -7,7 +7,7 @@ use std::path::Path;
 
 use capstan_model::{
     ids::{DiskId, NodeId},
-    versions,
+    machine::versions,
 };
 
 use super::{

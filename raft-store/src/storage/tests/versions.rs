@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use capstan_model::versions::{FIRST, NEWEST};
+use capstan_model::machine::versions::{FIRST, NEWEST};
 use futures::stream;
 use openraft::storage::RaftStateMachine;
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::{apply, command::Entry, state::State};
+use capstan_model::machine::{apply, command::Entry, state::State};
 use openraft::{
     EntryPayload, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage, RaftStateMachine},

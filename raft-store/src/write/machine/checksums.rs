@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Mutex};
 
-use capstan_model::state::State;
+use capstan_model::machine::state::State;
 
 /// A checksum is kept at every index divisible by this, so that nodes have indexes in common.
 const EVERY: u64 = 1_024;

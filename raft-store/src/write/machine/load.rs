@@ -2,7 +2,7 @@
 
 use std::io;
 
-use capstan_model::{
+use capstan_model::machine::{
     rows::{ARCHIVE_FROM, Table},
     state::State,
 };

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 
 use crate::storage::{
     OpenError,

@@ -1,10 +1,12 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    apply::{apply, apply_blank},
-    command::{Condition, Entry, NodeJoined},
     ids::{ClusterId, DiskId, NodeId},
-    reply::CommandOutput,
+    machine::{
+        apply::{apply, apply_blank},
+        command::{Condition, Entry, NodeJoined},
+        reply::CommandOutput,
+    },
     time::Timestamp,
 };
 use tokio::task::JoinHandle;

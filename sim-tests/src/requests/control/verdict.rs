@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::{archive, ids::RequestId};
+use capstan_model::{ids::RequestId, requests::archive};
 use capstan_raft_store::handle::View;
 
 use super::Decided;

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use capstan_client::{Client, cluster::ClusterStatus};
-use capstan_model::versions;
+use capstan_model::machine::versions;
 use http::Method;
 use nix::unistd::geteuid;
 use tokio::time::sleep;

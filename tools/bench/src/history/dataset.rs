@@ -12,19 +12,21 @@ use std::{
 
 use anyhow::{Context, bail};
 use capstan_model::{
-    archive,
-    command::Command,
+    cluster::settings::Setting,
     ids::{Epoch, JobId, RequestId, TryNo},
-    settings::Setting,
-    spec::{ArgKind, Specs},
-    time::Timestamp,
-    workflow::{
-        chain::ValidChain,
+    machine::command::Command,
+    requests::{
+        archive,
+        build::{
+            chain::ValidChain,
+            graph::{BuildProgress, Builder, CreateOutput, Created},
+        },
         command::{CreateRequest, FinishTry, RequestArg, StopRequest, TryEnd, TryId, TryReport},
-        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
+        spec::{ArgKind, Specs},
     },
+    time::Timestamp,
 };
 use capstan_node::clock::SystemClock;
 use capstan_raft_store::{

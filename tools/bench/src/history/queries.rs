@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use capstan_client::spin_cycle::UtcTime;
-use capstan_model::{archive::ArchiveCursor, ids::RequestId, time::Timestamp};
+use capstan_model::{ids::RequestId, requests::archive::ArchiveCursor, time::Timestamp};
 
 use super::dataset::{Dataset, mixed};
 

@@ -10,14 +10,16 @@ use std::{
 
 use capstan_model::{
     ids::{Incarnation, RequestId},
-    lrp::{
-        action::{Download, Upload},
-        actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
-        definition::Definition,
-        version::Health,
+    processes::{
+        lrp::{
+            action::{Download, Upload},
+            actual::{ActualKey, InstanceKey, NetInfo, PortMapping},
+            definition::Definition,
+            version::Health,
+        },
+        task::Task,
     },
-    task::Task,
-    workflow::command::TryEnd,
+    requests::command::TryEnd,
 };
 use capstan_node::{
     cell::{Driven, Drivers},

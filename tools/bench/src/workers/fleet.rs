@@ -7,13 +7,13 @@ use std::{
 
 use anyhow::{Context, bail};
 use capstan_model::{
+    cluster::members::JoinToken,
     ids::{DiskId, Incarnation},
-    lrp::{
+    machine::versions,
+    processes::lrp::{
         cell::{Capacity, RootfsProviders},
         isolation::Isolation,
     },
-    members::JoinToken,
-    versions,
 };
 use capstan_node::{
     actors::{

@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use capstan_model::members::KeyHash;
+use capstan_model::cluster::members::KeyHash;
 use capstan_node::{gateway::Stream, peer_net::workers::TlsDialer, worker::connection::Dialer};
 use futures::future::{BoxFuture, FutureExt, pending};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

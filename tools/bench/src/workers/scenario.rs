@@ -11,7 +11,7 @@ use capstan_client::{
     Client, ReadOptions,
     cluster::{InvitationCreate, RunFile, SpecText},
 };
-use capstan_model::steps::ITEMS_MAX;
+use capstan_model::requests::steps::ITEMS_MAX;
 use capstan_raft_store::timing::Timing;
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::{

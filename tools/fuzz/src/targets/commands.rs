@@ -1,8 +1,8 @@
 //! Applies a log of commands to a small cluster that runs requests.
 
 use capstan_model::{
-    command::{Command, Entry, Idempotency, Sealed, Settled},
     ids::NodeId,
+    machine::command::{Command, Entry, Idempotency, Sealed, Settled},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};

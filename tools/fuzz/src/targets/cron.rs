@@ -1,6 +1,6 @@
 //! Reads schedules, and follows them across changes of daylight saving.
 
-use capstan_model::{time::Timestamp, triggers::Schedule};
+use capstan_model::{requests::triggers::Schedule, time::Timestamp};
 
 use crate::{Seed, Target, Verdict};
 

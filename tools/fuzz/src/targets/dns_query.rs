@@ -1,6 +1,6 @@
 //! Answers DNS queries.
 
-use capstan_model::lrp::endpoints::Table;
+use capstan_model::processes::lrp::endpoints::Table;
 use capstan_node::dns::{Transport, answer};
 
 use crate::{Seed, Target, Verdict};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use capstan_model::{
+use capstan_model::requests::{
+    json::{JsonMap, JsonText},
     steps::{Data, Scope, Template},
-    workflow::json::{JsonMap, JsonText},
 };
 
 use crate::{Seed, Target, Verdict};

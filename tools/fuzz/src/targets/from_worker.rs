@@ -3,18 +3,22 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{
-    assignment::{Assignment, Report},
     auth::token::SecretHash,
-    command::{Command, NodeJoined},
+    cluster::{
+        members::{InvitationId, KeyHash},
+        workers::{AdmitWorker, InviteWorkers, WorkersCommand},
+    },
     ids::{DiskId, Incarnation, NodeId},
-    lrp::{
+    machine::{
+        command::{Command, NodeJoined},
+        versions,
+    },
+    placement::assignment::{Assignment, Report},
+    processes::lrp::{
         actual::ActualKey,
         cell::{Capacity, RootfsProviders},
     },
-    members::{InvitationId, KeyHash},
     time::Timestamp,
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkersCommand},
 };
 use capstan_node::gateway::{
     Gateway, GatewayParts,

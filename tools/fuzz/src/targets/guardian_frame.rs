@@ -19,7 +19,7 @@ use capstan_guardian::{
 };
 use capstan_model::{
     ids::{Epoch, JobId, RequestId, TryNo},
-    lrp::isolation::{Limit, Unlimited},
+    processes::lrp::isolation::{Limit, Unlimited},
     time::Timestamp,
 };
 use serde::{Serialize, de::DeserializeOwned};

@@ -3,9 +3,11 @@
 
 use bytes::Bytes;
 use capstan_model::{
-    command::{Act, Entry, Opened, Sealed, Settled},
+    machine::{
+        command::{Act, Entry, Opened, Sealed, Settled},
+        versions,
+    },
     time::Timestamp,
-    versions,
 };
 use capstan_raft_store::fuzzing;
 

@@ -6,12 +6,14 @@ use capstan_api::ports::{
     OutputPlace, OutputStream, ReadJobOutput, ReadOutput, TryStatus,
 };
 use capstan_model::{
-    command::{Command, Sealed, Settled},
+    cluster::members::{InvitationId, JoinToken, KeyHash},
     ids::{ClusterId, CommandId, DiskId, Incarnation, JobId, NodeId, RequestId, TryNo},
-    lrp::actual::ActualKey,
-    members::{InvitationId, JoinToken, KeyHash},
+    machine::{
+        command::{Command, Sealed, Settled},
+        versions::{self, Ready, Upgrade, Wish},
+    },
+    processes::lrp::actual::ActualKey,
     time::Timestamp,
-    versions::{self, Ready, Upgrade, Wish},
 };
 use capstan_node::{
     peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use capstan_model::{
     auth::token::SecretHash,
+    cluster::members::{InvitationId, KeyHash},
     ids::{ClusterId, DiskId, Incarnation, NodeId},
-    members::{InvitationId, KeyHash},
-    versions,
+    machine::versions,
 };
 use capstan_node::peer_net::{
     frame::{self, Frames},

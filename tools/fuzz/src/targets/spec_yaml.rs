@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use capstan_model::{
     ids::JobId,
-    spec::{ArgKind, Sequence, Specs},
-    workflow::{
-        graph::{BuildError, BuildProgress, Builder, CreateCall, CreateOutput, Created},
+    requests::{
+        build::graph::{BuildError, BuildProgress, Builder, CreateCall, CreateOutput, Created},
         json::{JsonMap, JsonText},
         outline::Outline,
+        spec::{ArgKind, Sequence, Specs},
     },
 };
 
@@ -72,7 +72,7 @@ pub(super) fn builder(
     sequence: &Sequence,
     args: &JsonMap,
     order: impl Fn(Vec<CreateCall>) -> Vec<CreateCall>,
-) -> Result<capstan_model::workflow::graph::Built, BuildError> {
+) -> Result<capstan_model::requests::build::graph::Built, BuildError> {
     let mut next = 0_u32;
     let draw = move || {
         next += 1;

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use capstan_model::{
-    encoding,
-    spec::{JobTypes, lint},
-    steps::Frame,
-    workflow::json::JsonMap,
+    machine::encoding,
+    requests::{
+        json::JsonMap,
+        spec::{JobTypes, lint},
+        steps::Frame,
+    },
 };
 
 use super::spec_yaml;

@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use capstan_model::{
-    archive::{self, Filter, Page},
-    rows::{self, KeyReader, Table},
-    state::State,
+    machine::{
+        rows::{self, KeyReader, Table},
+        state::State,
+    },
+    requests::{
+        archive::{self, Filter, Page},
+        outline::Outline,
+        request::RequestState,
+    },
     time::Timestamp,
-    workflow::{outline::Outline, request::RequestState},
 };
 use capstan_raft_store::fuzzing;
 

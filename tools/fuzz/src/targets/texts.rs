@@ -3,10 +3,9 @@
 use std::{fmt::Display, str::FromStr, sync::Arc};
 
 use capstan_model::{
+    cluster::members::{JoinToken, KeyHash},
     ids::{JobId, RequestId, VariableName},
-    members::{JoinToken, KeyHash},
-    spec::Wait,
-    workflow::json::JsonText,
+    requests::{json::JsonText, spec::Wait},
 };
 
 use crate::{Seed, Target, Verdict};

@@ -6,12 +6,12 @@ use std::{
 };
 
 use capstan_model::{
-    assignment::{Assignment, Report, Standing},
+    cluster::members::KeyHash,
     ids::{DiskId, Incarnation, NodeId},
-    members::KeyHash,
-    task::{Phase, Task},
+    machine::versions,
+    placement::assignment::{Assignment, Report, Standing},
+    processes::task::{Phase, Task},
     time::Timestamp,
-    versions,
 };
 use capstan_node::{
     gateway::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use capstan_model::encoding;
+use capstan_model::machine::encoding;
 use capstan_node::{
     gateway::wire::{Frame, Piece},
     peer_net::frame,

@@ -8,30 +8,34 @@ use std::{
 
 use bytes::Bytes;
 use capstan_model::{
-    apply::{self, Applied},
-    archive::{self, Filter, Page},
     auth::{
         Acl, AclEntry, AuthCommand, Author, CreateToken, Credential, PolicyChange,
         sign_in::CreateCode,
         token::{SecretHash, TokenId},
     },
-    command::{Act, Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
+    cluster::{
+        members::{Admit, Authority, InvitationId, Invite, KeyHash, MembersCommand, Raise, Role},
+        settings::{PlainHttp, Setting},
+    },
     ids::{ClusterId, CommandId, DiskId, Epoch, Incarnation, JobId, NodeId, RequestId, TryNo},
-    invariant,
-    members::{Admit, Authority, InvitationId, Invite, KeyHash, MembersCommand, Raise, Role},
-    rejection::Rejection,
-    rows::{RowChange, RowReader},
-    settings::{PlainHttp, Setting},
-    spec::Specs,
-    state::State,
-    time::Timestamp,
-    versions,
-    workflow::{
+    machine::{
+        apply::{self, Applied},
+        command::{Act, Command, Condition, Entry, Idempotency, IdempotencyScope, NodeJoined, Sealed},
+        invariant,
+        rejection::Rejection,
+        rows::{RowChange, RowReader},
+        state::State,
+        versions,
+    },
+    requests::{
+        archive::{self, Filter, Page},
+        build::graph::{BuildProgress, Builder, CreateOutput, Created},
         command::{CreateRequest, FinishTry, StartRetry, StopRequest, TryEnd, TryId, TryReport},
-        graph::{BuildProgress, Builder, CreateOutput, Created},
         json::{JsonMap, JsonText},
         output::{Output, Tail},
+        spec::Specs,
     },
+    time::Timestamp,
 };
 
 const SPECS: &str = "

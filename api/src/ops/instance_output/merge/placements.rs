@@ -5,9 +5,8 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use capstan_model::{
     history::{self, EventPlace, PublicEvent},
-    lrp::{event::LrpEvent, guid::ProcessGuid, rollout::Rules},
-    rows::LoadError,
-    state::State,
+    machine::{rows::LoadError, state::State},
+    processes::lrp::{event::LrpEvent, guid::ProcessGuid, rollout::Rules},
     time::Timestamp,
 };
 use capstan_raft_store::handle::View;

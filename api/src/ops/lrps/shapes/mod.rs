@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use capstan_model::{
     ids::NodeId,
-    lrp::{
+    processes::lrp::{
         actual::{Actual, ActualKey, NetInfo, Phase, Presence},
         cell::{Capacity, Cell, RootfsProviders},
         desired::Desired,
@@ -16,7 +16,7 @@ use capstan_types::receptor as wire;
 
 use crate::{http::times::unix_nanos, ops::lrps::tag};
 
-pub(crate) use capstan_model::lrp::cell::cell_id;
+pub(crate) use capstan_model::processes::lrp::cell::cell_id;
 
 pub(crate) use self::task::task;
 

@@ -1,4 +1,4 @@
-use capstan_model::task::{Phase, Task};
+use capstan_model::processes::task::{Phase, Task};
 use capstan_types::receptor as wire;
 
 use super::cell_id;

@@ -1,6 +1,6 @@
 //! Reads and checks bodies as callers send them.
 
-use capstan_model::{
+use capstan_model::processes::{
     lrp::{
         action::{Action, Kind},
         validate,

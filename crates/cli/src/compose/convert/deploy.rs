@@ -4,7 +4,7 @@ use capstan_client::{
     Extended, Selector,
     cluster::{LrpManifest, UpdateRules},
 };
-use capstan_model::lrp::desired::INSTANCES_MAX;
+use capstan_model::processes::lrp::desired::INSTANCES_MAX;
 
 use super::{
     Converter, Service, needs_version_5, no_effect, unsupported,

@@ -18,9 +18,11 @@ use capstan_client::{
     receptor::{DesiredLrpCreate, TaskCreate},
 };
 use capstan_model::{
-    lrp::{self, network::NAMES_MAX, publish::Publish, validate::MANIFEST_BYTES_MAX},
+    processes::{
+        lrp::{self, network::NAMES_MAX, publish::Publish, validate::MANIFEST_BYTES_MAX},
+        task,
+    },
     secrets::SECRET_BYTES_MAX,
-    task,
 };
 
 use self::order::Dependency;

@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 pub(super) use capstan_client::TIME_ZONE_PATHS;
 use capstan_client::{File, Mount, PathOptions, receptor::DesiredLrpCreate};
-use capstan_model::lrp::validate::MOUNTS_MAX;
+use capstan_model::processes::lrp::validate::MOUNTS_MAX;
 
 use self::local::{DirVolumes, LocalMount};
 use super::{

@@ -5,7 +5,7 @@ use capstan_client::{
     cluster::{Health, LrpManifest, StopRules},
     receptor::EnvironmentVariable,
 };
-use capstan_model::spec::did_you_mean;
+use capstan_model::requests::spec::did_you_mean;
 
 use super::{
     Converter, Pin, Service, needs_version_5, no_effect, unsupported,

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
-use capstan_model::{lrp::validate::FIXED_PORTS_MAX, spec::Wait};
+use capstan_model::{processes::lrp::validate::FIXED_PORTS_MAX, requests::spec::Wait};
 
 use super::Converter;
 use crate::compose::{

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, mem, slice, str::FromStr};
 
 use capstan_model::{
-    spec::yaml::{Tree, Value as Yaml},
+    requests::spec::yaml::{Tree, Value as Yaml},
     text_file::{Malformed, Position, yaml},
 };
 

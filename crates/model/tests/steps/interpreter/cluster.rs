@@ -3,19 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_model::{
-    archive,
-    command::Command,
+    cluster::{labels::SetLabels, workers::WorkersCommand},
     ids::{JobId, NodeId, RequestId, TryNo},
-    labels::SetLabels,
-    steps::{CONTAINER, Process, REQUEST_ID, StepTry, Work},
-    time::Timestamp,
-    workers::WorkersCommand,
-    workflow::{
+    machine::command::Command,
+    requests::{
+        archive,
+        build::preview,
         command::{DecideApproval, PauseRequest, ResumeRequest, StopRequest, TryEnd, TryId},
         json::{JsonMap, JsonText},
-        preview,
+        steps::{CONTAINER, Process, REQUEST_ID, StepTry, Work},
         view::RunningTry,
     },
+    time::Timestamp,
 };
 use capstan_types::cluster::PlannedJob;
 use serde_json::json;

@@ -13,7 +13,7 @@ mod scenario;
 
 use std::collections::BTreeSet;
 
-use capstan_model::versions;
+use capstan_model::machine::versions;
 
 use self::{
     cluster::Cluster,

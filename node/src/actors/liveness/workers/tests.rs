@@ -1,16 +1,20 @@
 use std::ops::Range;
 
 use capstan_model::{
-    apply::apply,
     auth::token::SecretHash,
-    command::{Act, Command, Entry, NodeJoined, Sealed},
+    cluster::{
+        members::{InvitationId, KeyHash, Raise},
+        settings::PlainHttp,
+        workers::{AdmitWorker, InviteWorkers, WorkersCommand},
+    },
     ids::{ClusterId, CommandId, DiskId, Incarnation},
-    lrp::{cell::Announcement, command::LrpCommand},
-    members::{InvitationId, KeyHash, Raise},
-    settings::PlainHttp,
+    machine::{
+        apply::apply,
+        command::{Act, Command, Entry, NodeJoined, Sealed},
+        versions,
+    },
+    processes::lrp::{cell::Announcement, command::LrpCommand},
     time::Timestamp,
-    versions,
-    workers::{AdmitWorker, InviteWorkers, WorkersCommand},
 };
 use capstan_raft_store::{peer::NodeFacts, timing::Timing};
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use capstan_api::{Api, Parts};
-use capstan_model::spec::Specs;
+use capstan_model::requests::spec::Specs;
 use capstan_testing::{
     VolatileDisk,
     alone::{self, FixedEntropy, VirtualClock},

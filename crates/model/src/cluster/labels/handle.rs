@@ -1,0 +1,128 @@
+//! Decides on names and labels.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    KIND, LABELS_MAX, LabelValues, Labels, NAME, WORD_BYTES_MAX, check_name, check_word,
+    matching::default_name,
+};
+use crate::{
+    ids::NodeId,
+    machine::{event::Event, rejection::Rejection, state::State},
+};
+
+/// Changes the name and the labels of a server or a worker. What it leaves out stays.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetLabels {
+    pub node: NodeId,
+    pub name: Option<Arc<str>>,
+    pub is_reserved: Option<bool>,
+    /// `None` removes a label.
+    pub values: BTreeMap<Arc<str>, Option<Arc<str>>>,
+}
+
+pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejection> {
+    let node = set.node;
+    let mut labels = current(state, node)?;
+    if let Some(name) = &set.name {
+        check_name(name).map_err(invalid)?;
+        if let Some(other) = state.named(name).filter(|other| *other != node) {
+            return Err(Rejection::NameTaken { name: name.clone(), node: other });
+        }
+        labels.name = name.clone();
+    }
+    labels.is_reserved = set.is_reserved.unwrap_or(labels.is_reserved);
+    if labels.is_reserved && !state.is_worker(node) {
+        return Err(invalid(format!("node {node} is a server: only workers can be reserved")));
+    }
+    for (key, value) in &set.values {
+        check_key(key)?;
+        match value {
+            Some(value) => labels.values.insert(key.clone(), value.clone()),
+            None => labels.values.remove(key),
+        };
+    }
+    check_labels(&labels.values)?;
+    Ok(changed(state, node, labels))
+}
+
+/// Gives a server its first name. It keeps a name that it has, because an administrator may have chosen it.
+pub(crate) fn name_server(state: &State, node: NodeId, wanted: &str) -> Result<Vec<Event>, Rejection> {
+    let labels = current(state, node)?;
+    if !state.needs_name(node, wanted) {
+        return Ok(vec![]);
+    }
+    Ok(changed(state, node, Labels { name: free_name(state, node, wanted), ..labels }))
+}
+
+impl State {
+    /// Whether a server still has its default name, and would get another one if it proposed `wanted`.
+    pub fn needs_name(&self, node: NodeId, wanted: &str) -> bool {
+        let default = default_name(node);
+        !self.is_worker(node) && self.name(node) == default && free_name(self, node, wanted) != default
+    }
+}
+
+/// Frees the name of a machine that is removed.
+pub(crate) fn remove(state: &State, node: NodeId) -> Option<Event> {
+    state.labels.get(node).map(|_| Event::LabelsChanged { node, now: None })
+}
+
+/// The name for a machine that wants this one, usually its host name. Any string gives a valid name, so that
+/// no machine fails to join because of it. A name that is taken gets `-ID`.
+pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
+    let replace = |c: char| if c.is_ascii_alphanumeric() || "._".contains(c) { c } else { '-' };
+    let cleaned: String = wanted.chars().take(WORD_BYTES_MAX).map(replace).collect();
+    let base = cleaned.trim_matches(|c: char| !c.is_ascii_alphanumeric());
+    let base = if check_name(base).is_ok() { base.into() } else { default_name(node) };
+    let (mut name, mut suffix) = (base.clone(), format!("-{node}"));
+    for attempt in 2_u64.. {
+        if state.labels.with(NAME, &name).all(|other| other == node) {
+            break;
+        }
+        sometimes!("a machine wants a name that is taken");
+        name = format!("{}{suffix}", &base[..base.len().min(WORD_BYTES_MAX - suffix.len())]).into();
+        suffix = format!("-{node}-{attempt}");
+    }
+    name
+}
+
+pub(crate) fn check_labels(values: &LabelValues) -> Result<(), Rejection> {
+    if values.len() > LABELS_MAX {
+        return Err(invalid(format!("a machine may have at most {LABELS_MAX} labels")));
+    }
+    values.iter().try_for_each(|(key, value)| {
+        check_key(key)?;
+        check_word(&format!("the {key} value"), value).map_err(invalid)
+    })
+}
+
+fn check_key(key: &str) -> Result<(), Rejection> {
+    let checked = match key {
+        KIND => Err(format!("the label {KIND} is built in: choose another key")),
+        NAME => Err(format!("the label {NAME} is built in: rename a machine with capstan node label --name")),
+        _ => check_word("the label", key),
+    };
+    checked.map_err(invalid)
+}
+
+/// The row of a machine, or the first row of a server.
+fn current(state: &State, node: NodeId) -> Result<Labels, Rejection> {
+    if !state.is_known(node) {
+        return Err(Rejection::NoSuchNode { node });
+    }
+    let first =
+        || Labels { name: free_name(state, node, ""), is_reserved: false, values: LabelValues::new() };
+    Ok(state.labels.get(node).cloned().unwrap_or_else(first))
+}
+
+fn changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
+    let is_change = state.labels.get(node) != Some(&now);
+    is_change.then(|| Event::LabelsChanged { node, now: Some(Arc::new(now)) }).into_iter().collect()
+}
+
+fn invalid(reason: String) -> Rejection {
+    Rejection::InvalidLabels { reason }
+}

@@ -1,0 +1,107 @@
+//! The labels in State, with their index and their rows.
+
+use std::{iter::successors, ops::Bound, sync::Arc};
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{Labels, NAME};
+use crate::{
+    cluster::nodes::changed_between,
+    ids::NodeId,
+    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+};
+
+/// A key, its value, and a machine that has it.
+type Entry = (Arc<str>, Arc<str>, NodeId);
+
+/// The labels of all machines. A server has no row until it has proposed its name.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct LabelTable {
+    by_node: OrdMap<NodeId, Arc<Labels>>,
+    /// All labels, and the names under the key [`NAME`].
+    index: OrdSet<Entry>,
+}
+
+impl LabelTable {
+    pub fn get(&self, node: NodeId) -> Option<&Labels> {
+        self.by_node.get(&node).map(|labels| &**labels)
+    }
+
+    /// By id.
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, &Labels)> {
+        self.by_node.iter().map(|(node, labels)| (*node, &**labels))
+    }
+
+    /// Whether no row has changed between two states. Compares only pointers.
+    pub fn is_unchanged(&self, before: &Self) -> bool {
+        self.by_node.ptr_eq(&before.by_node)
+    }
+
+    /// The machines whose rows differ between two states.
+    pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> + 'a {
+        changed_between(&before.by_node, &self.by_node)
+    }
+
+    /// The machines with a label, by id.
+    pub(super) fn with<'a>(&'a self, key: &str, value: &str) -> impl Iterator<Item = NodeId> + use<'a> {
+        let (key, value): (Arc<str>, Arc<str>) = (key.into(), value.into());
+        let first = (key.clone(), value.clone(), NodeId(0));
+        self.index.range(first..=(key, value, NodeId(u64::MAX))).map(|(_, _, node)| *node)
+    }
+
+    /// The keys that any machine has, in order.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        // Values are ASCII, so this one sorts after all of them.
+        let next = move |(key, ..): &&Entry| self.after(key, "\u{80}");
+        successors(self.index.get_min(), next).map(|(key, ..)| key)
+    }
+
+    /// The values that any machine has for a key, in order.
+    pub(super) fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        let entries = successors(self.after(key, ""), |(key, value, _)| self.after(key, value));
+        entries.take_while(move |(found, ..)| **found == *key).map(|(_, value, _)| value)
+    }
+
+    fn after(&self, key: &str, value: &str) -> Option<&Entry> {
+        let last: Entry = (key.into(), value.into(), NodeId(u64::MAX));
+        self.index.range((Bound::Excluded(last), Bound::Unbounded)).next()
+    }
+
+    pub(crate) fn evolve(&mut self, node: NodeId, now: Option<&Arc<Labels>>, sink: &mut RowSink) {
+        let before = self.replace(node, now.cloned());
+        sink.replace(&key(node), before.as_ref(), now);
+    }
+
+    fn replace(&mut self, node: NodeId, now: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
+        let before = self.by_node.remove(&node);
+        for entry in before.iter().flat_map(|labels| entries(node, labels)) {
+            self.index.remove(&entry);
+        }
+        if let Some(labels) = now {
+            self.index.extend(entries(node, &labels));
+            self.by_node.insert(node, labels);
+        }
+        before
+    }
+
+    pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let mut parts = KeyReader::new(key);
+        let node = NodeId(parts.u64()?);
+        parts.end()?;
+        self.replace(node, Some(rows::decode(key, value)?));
+        Ok(())
+    }
+
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|(node, labels)| sink.replace(&key(node), None, Some(labels)));
+    }
+}
+
+fn entries(node: NodeId, labels: &Labels) -> impl Iterator<Item = Entry> {
+    let values = labels.values.iter().map(move |(key, value)| (key.clone(), value.clone(), node));
+    values.chain([(NAME.into(), labels.name.clone(), node)])
+}
+
+fn key(node: NodeId) -> Key {
+    Key::new(Table::Labels).u64(node.0)
+}

@@ -1,0 +1,35 @@
+//! Invariants of members and invitations.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Member,
+    handle::{INVITATIONS_MAX, uses_max},
+};
+use crate::machine::state::State;
+
+/// Returns the first invariant that does not hold.
+pub(crate) fn check(state: &State) -> Result<(), String> {
+    let mut keys = BTreeMap::new();
+    for (node, member) in &state.members.members {
+        if let Some(other) = keys.insert(member.key(), *node) {
+            return Err(format!("nodes {other} and {node} have the same key"));
+        }
+        // In a new cluster, the jobs of a removed node may still have a lease.
+        let is_over = state.nodes.get(node).is_none_or(|record| record.lost || record.leaving);
+        if matches!(**member, Member::Removed(_)) && !is_over {
+            return Err(format!("node {node} was removed, and its incarnation is neither over nor leaving"));
+        }
+        if member.changed() > state.index() {
+            return Err(format!("member {node} changed at {}, which is not applied yet", member.changed()));
+        }
+    }
+    let invitations = &state.members.invitations;
+    if invitations.len() > INVITATIONS_MAX {
+        return Err(format!("{} invitations", invitations.len()));
+    }
+    let odd = invitations.iter().find(|(id, invitation)| {
+        **id != invitation.id || invitation.uses_left > uses_max(invitation.worker.as_ref())
+    });
+    odd.map_or(Ok(()), |(id, invitation)| Err(format!("invitation {id}: {invitation:?}")))
+}

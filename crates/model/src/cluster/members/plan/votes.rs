@@ -1,0 +1,194 @@
+//! Chooses the voters.
+//!
+//! The vote of a node that leaves, was replaced or is silent moves to a learner, in one change. If there is
+//! none, a silent node keeps its vote: it may return, and the cluster must not shrink to the nodes that
+//! survived one fault.
+//!
+//! The number of voters is odd, because four voters tolerate no more losses than three. Two voters stay two,
+//! because both have every write. One voter grows to three at once, because two would both have to be up.
+//! Four or six voters of the first version stay until a member joins, leaves or changes: an upgrade takes no
+//! vote away.
+
+use std::collections::BTreeSet;
+
+use super::{ANSWERS_WITHIN, Blocked, MembershipChange, STEADY_MIN, Situation};
+use crate::{
+    cluster::members::{Member, Role},
+    ids::NodeId,
+};
+
+type Nodes = BTreeSet<NodeId>;
+
+impl Situation<'_> {
+    pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, Blocked> {
+        let mut free = self.fit_learners();
+        let mut wanted = self.voters.clone();
+        self.move_votes(&mut wanted, &mut free);
+        self.make_odd(&mut wanted, &mut free);
+        if wanted == *self.voters {
+            return self.check_number().map(|()| None);
+        }
+        if !wanted.contains(&self.me) {
+            let mut stay = self.voters.intersection(&wanted).copied();
+            if let Some(successor) = stay.find(|node| self.check_able(*node).is_ok()) {
+                return Ok(Some(MembershipChange::HandLeadershipTo(successor)));
+            }
+            if wanted.is_subset(self.voters) {
+                return Err(Blocked::NoSuccessor);
+            }
+            // One of the new voters will lead. Until then this leader keeps its vote.
+            wanted.insert(self.me);
+        }
+        self.check_majority(self.voters)?;
+        self.check_majority(&wanted)?;
+        Ok(Some(MembershipChange::SetVoters(wanted)))
+    }
+
+    fn fit_learners(&self) -> Nodes {
+        let learners = self.learners.iter().copied();
+        learners.filter(|node| self.may_vote(*node) && self.check_fit(*node).is_ok()).collect()
+    }
+
+    fn move_votes(&self, wanted: &mut Nodes, free: &mut Nodes) {
+        for heir in free.clone() {
+            if let Some(replaced) = self.replaces(heir)
+                && wanted.remove(&replaced)
+            {
+                free.remove(&heir);
+                wanted.insert(heir);
+            }
+        }
+        let (leaving, staying): (Vec<NodeId>, Vec<NodeId>) =
+            wanted.iter().copied().partition(|voter| self.gives_up(*voter));
+        let silent = staying.into_iter().filter(|voter| self.is_silent(*voter));
+        for voter in leaving.into_iter().chain(silent) {
+            wanted.remove(&voter);
+            let drops = self.gives_up(voter) || mutant!("vote-dropped-for-silence");
+            if let Some(heir) = self.take_best(free, wanted) {
+                wanted.insert(heir);
+            } else if wanted.is_empty() || !drops {
+                wanted.insert(voter);
+            }
+        }
+    }
+
+    fn make_odd(&self, wanted: &mut Nodes, free: &mut Nodes) {
+        let votes_max = self.state.settings.voters_max();
+        let more = next_odd(wanted.len());
+        if more <= votes_max && wanted.len() + free.len() >= more {
+            while wanted.len() < more
+                && let Some(best) = self.take_best(free, wanted)
+            {
+                wanted.insert(best);
+            }
+            return;
+        }
+        if wanted.len() <= votes_max && self.state.members.are_unchanged() {
+            return;
+        }
+        let votes = match wanted.len().min(votes_max) {
+            even if even > 2 && even.is_multiple_of(2) => even - 1,
+            votes => votes,
+        };
+        while wanted.len() > votes {
+            let others = wanted.iter().copied().filter(|node| *node != self.me);
+            let crowd = |node| (self.check_able(node).is_err(), self.votes_in_zone_of(node, wanted), node);
+            let Some(least) = others.max_by_key(|node| crowd(*node)) else { return };
+            wanted.remove(&least);
+        }
+    }
+
+    /// Takes the learner whose zone has the fewest votes.
+    fn take_best(&self, free: &mut Nodes, wanted: &Nodes) -> Option<NodeId> {
+        let best = free.iter().copied().min_by_key(|node| (self.votes_in_zone_of(*node, wanted), *node))?;
+        free.take(&best)
+    }
+
+    fn votes_in_zone_of(&self, node: NodeId, votes: &Nodes) -> usize {
+        let zone = self.zone(node);
+        votes.iter().filter(|voter| **voter != node && self.zone(**voter) == zone).count()
+    }
+
+    /// `None` if the node is no cell.
+    fn zone(&self, node: NodeId) -> Option<&str> {
+        let record = self.state.nodes.get(&node)?;
+        self.state.lrps.cell_of(record.incarnation).map(|cell| &*cell.zone)
+    }
+
+    /// Whether the operators want this voter to have no vote.
+    fn gives_up(&self, voter: NodeId) -> bool {
+        match self.state.members.get(voter) {
+            Some(Member::Present(member)) => member.role != Role::Any || self.is_replaced(voter),
+            _ => self.state.is_gone(voter),
+        }
+    }
+
+    fn is_silent(&self, voter: NodeId) -> bool {
+        let silence_max = self.state.settings.voter_silence_max();
+        voter != self.me && self.seen.get(&voter).is_some_and(|seen| seen.silence >= silence_max)
+    }
+
+    /// Whether the operators let this learner vote.
+    fn may_vote(&self, learner: NodeId) -> bool {
+        let has_heir = self.state.members.present().any(|(_, heir)| heir.replaces == Some(learner));
+        !has_heir && self.member(learner).is_some_and(|member| member.role == Role::Any)
+    }
+
+    /// Whether a learner can take a vote; the error is the reason why not.
+    pub(super) fn check_fit(&self, learner: NodeId) -> Result<(), &'static str> {
+        let record = self.state.nodes.get(&learner).ok_or("it has not started yet")?;
+        self.check_able(learner)?;
+        // A held cluster drains all nodes, and needs their votes.
+        let is_drained = record.draining && !self.state.is_held();
+        if record.lost || record.leaving || is_drained {
+            return Err("it is drained or shutting down");
+        }
+        let is_steady = self.seen.get(&learner).is_some_and(|seen| seen.steady >= STEADY_MIN);
+        if is_steady { Ok(()) } else { Err("it has been up for less than ten seconds") }
+    }
+
+    /// Whether a node could lead if it had a vote; the error is the reason why not.
+    fn check_able(&self, node: NodeId) -> Result<(), &'static str> {
+        let seen = self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN);
+        let seen = seen.ok_or("it does not respond")?;
+        if !seen.caught_up && !mutant!("promoted-while-behind") {
+            return Err("it does not have the whole log yet");
+        }
+        if seen.sound { Ok(()) } else { Err("its clock or its disk is not in order") }
+    }
+
+    /// Refuses a set of voters of which no majority answers.
+    fn check_majority(&self, voters: &Nodes) -> Result<(), Blocked> {
+        let answers = |node: &NodeId| self.seen.get(node).is_some_and(|seen| seen.silence <= ANSWERS_WITHIN);
+        let up = voters.iter().filter(|node| **node == self.me || answers(node)).count();
+        let voters = voters.len();
+        if up > voters / 2 { Ok(()) } else { Err(Blocked::NoMajority { up, voters }) }
+    }
+
+    /// Names the reason why no more nodes vote, if more should.
+    fn check_number(&self) -> Result<(), Blocked> {
+        let voters = self.voters.len();
+        if self.voters.iter().all(|voter| self.gives_up(*voter)) {
+            return Err(Blocked::TooFew { voters });
+        }
+        let more = next_odd(voters);
+        if more > self.state.settings.voters_max() {
+            return Ok(());
+        }
+        let learners: Vec<NodeId> =
+            self.learners.iter().copied().filter(|node| self.may_vote(*node)).collect();
+        if voters + learners.len() >= more
+            && let Some((node, reason)) =
+                learners.into_iter().find_map(|node| Some((node, self.check_fit(node).err()?)))
+        {
+            return Err(Blocked::NotFit { node, reason });
+        }
+        let is_alone = self.state.members.present().count() == 1;
+        if voters < 3 && !is_alone { Err(Blocked::TooFew { voters }) } else { Ok(()) }
+    }
+}
+
+/// The next odd number of voters after this one.
+fn next_odd(voters: usize) -> usize {
+    voters + 1 + voters % 2
+}

@@ -1,0 +1,275 @@
+//! The newest incarnation of each node. The rules hold for servers and workers, but the table has only
+//! servers: the record of a [worker](crate::cluster::workers) is a part of its row.
+
+use std::sync::Arc;
+
+use imbl::ordmap::DiffItem;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cluster::members::Member,
+    ids::{DiskId, Incarnation, NodeId},
+    machine::{
+        command::NodeJoined,
+        encoding::added,
+        event::Event,
+        rejection::Rejection,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+        state::State,
+    },
+};
+
+/// Every server that ever joined, by id.
+pub type Nodes = imbl::OrdMap<NodeId, Arc<NodeRecord>>;
+
+/// Written when the node joins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// The newest one.
+    pub incarnation: Incarnation,
+    /// The data directory of its first incarnation. It never changes.
+    pub disk: DiskId,
+    /// `host:port` for its peers.
+    pub peer_address: Arc<str>,
+    /// `host:port` of its HTTP API.
+    pub http_address: Arc<str>,
+    /// The most jobs it runs at a time, not counting those that take no slot.
+    pub slots: u32,
+    /// Sorted.
+    pub job_types: Vec<Arc<str>>,
+    /// Whether this incarnation was declared lost.
+    pub lost: bool,
+    /// Whether it takes no new work, and hands over its requests and instances; kept across restarts.
+    pub draining: bool,
+    /// Whether this incarnation is shutting down. It has the effect of `draining` until the incarnation ends.
+    pub leaving: bool,
+    /// The most State that it can hold, as it last reported; kept across restarts. See [`crate::machine::budget`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub state_bytes_max: Option<u64>,
+    /// Whether it has a problem such as a full disk, and so gets only the jobs that no other machine can run; kept
+    /// across restarts.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_impaired: bool,
+}
+
+impl NodeRecord {
+    /// Whether the node can get work.
+    pub fn is_available(&self) -> bool {
+        !self.lost && !self.draining && !self.leaving
+    }
+
+    pub fn offers(&self, job_type: &str) -> bool {
+        self.job_types.binary_search_by(|offered| (**offered).cmp(job_type)).is_ok()
+    }
+}
+
+/// Decides on `NodeJoined`. A higher boot count ends the incarnation before it, and a repeat changes nothing.
+/// Other incarnations, another disk and removed nodes are refused.
+pub(crate) fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection> {
+    let node = joined.node();
+    let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
+    if is_revoked || state.is_forgotten(node) || matches!(state.members.get(node), Some(Member::Removed(_))) {
+        return Err(Rejection::RemovedMember { node });
+    }
+    let Some(known) = state.record(node) else {
+        return Ok(admitted(state, joined));
+    };
+    if known.disk != joined.disk {
+        return Err(Rejection::OtherDisk { node, recorded: known.disk, found: joined.disk });
+    }
+    if known.incarnation == joined.incarnation {
+        return Ok(vec![]);
+    }
+    if known.incarnation.boot >= joined.incarnation.boot {
+        return Err(Rejection::OldIncarnation { incarnation: joined.incarnation });
+    }
+    sometimes!("a node that was lost joins anew", known.lost);
+    sometimes!("a node joins anew before it is missed", !known.lost);
+    let ended =
+        state.sessions.of(known.incarnation).map(|_| Event::SessionEnded { incarnation: known.incarnation });
+    Ok(ended.into_iter().chain(admitted(state, joined)).collect())
+}
+
+/// A node that joins a held cluster is drained from its first moment.
+fn admitted(state: &State, joined: &NodeJoined) -> Vec<Event> {
+    let node = joined.node();
+    let is_drained = state.record(node).is_some_and(|known| known.draining);
+    let drained =
+        (drains_joining(state, node) && !is_drained).then_some(Event::NodeDrained { node, draining: true });
+    [Event::NodeJoined(joined.clone())].into_iter().chain(drained).collect()
+}
+
+/// Whether a node that joins now takes no work.
+fn drains_joining(state: &State, node: NodeId) -> bool {
+    state.is_held() && !mutant!("hold-ignored") || is_leaving_worker(state, node)
+}
+
+fn is_leaving_worker(state: &State, node: NodeId) -> bool {
+    state.workers.get(node).is_some_and(|worker| worker.is_leaving)
+}
+
+/// Decides on `NodeLost`. An older incarnation, or one that is lost already, changes nothing. A leader that
+/// was cut off or suspended receives no heartbeats, and may declare nodes lost long after another leader has
+/// replaced it. The term shows that.
+pub(crate) fn lose(state: &State, incarnation: Incarnation, term: u64) -> Result<Vec<Event>, Rejection> {
+    check_term(state, term)?;
+    let known = newest_record(state, incarnation)?;
+    Ok(known.map(|record| end(state, record)).unwrap_or_default())
+}
+
+/// Ends the newest incarnation of a node, unless it is lost already.
+pub(crate) fn end(state: &State, record: &NodeRecord) -> Vec<Event> {
+    if record.lost {
+        return vec![];
+    }
+    let incarnation = record.incarnation;
+    let ended = state.sessions.of(incarnation).map(|_| Event::SessionEnded { incarnation });
+    ended.into_iter().chain([Event::NodeLost { incarnation }]).collect()
+}
+
+/// Refuses the judgement of a leader of an earlier term.
+fn check_term(state: &State, given: u64) -> Result<(), Rejection> {
+    if mutant!("stale-term-accepted") {
+        return Ok(());
+    }
+    let now = state.term();
+    if given == now { Ok(()) } else { Err(Rejection::OtherTerm { given, now }) }
+}
+
+/// Decides on `NodeLeaving`. An incarnation that has ended changes nothing.
+pub(crate) fn leave(state: &State, incarnation: Incarnation) -> Result<Vec<Event>, Rejection> {
+    let known = newest_record(state, incarnation)?;
+    let is_change = known.is_some_and(|record| !record.lost && !record.leaving);
+    Ok(if is_change { vec![Event::NodeLeaving { incarnation }] } else { vec![] })
+}
+
+/// Decides on `DrainNode` and `UndrainNode`. Repeats change nothing. While the cluster is held, no node is
+/// undrained.
+pub(crate) fn drain(state: &State, node: NodeId, draining: bool) -> Result<Vec<Event>, Rejection> {
+    let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
+    if !draining && state.is_held() {
+        return Err(Rejection::NotReleased);
+    }
+    if !draining && is_leaving_worker(state, node) {
+        return Err(Rejection::BeingRemoved { node });
+    }
+    Ok(if known.draining == draining { vec![] } else { vec![Event::NodeDrained { node, draining }] })
+}
+
+/// Decides on `ReportBudget`. An incarnation that has ended changes nothing.
+pub(crate) fn report_budget(
+    state: &State,
+    incarnation: Incarnation,
+    bytes_max: u64,
+) -> Result<Vec<Event>, Rejection> {
+    let is_change =
+        newest_record(state, incarnation)?.is_some_and(|record| record.state_bytes_max != Some(bytes_max));
+    Ok(if is_change { vec![Event::BudgetReported { node: incarnation.node, bytes_max }] } else { vec![] })
+}
+
+/// Decides on `SetImpaired`. An incarnation that has ended changes nothing.
+pub(crate) fn set_impaired(
+    state: &State,
+    incarnation: Incarnation,
+    is_impaired: bool,
+) -> Result<Vec<Event>, Rejection> {
+    let is_change =
+        newest_record(state, incarnation)?.is_some_and(|record| record.is_impaired != is_impaired);
+    Ok(if is_change { vec![Event::NodeImpaired { node: incarnation.node, is_impaired }] } else { vec![] })
+}
+
+/// The record of the incarnation's node, if it is the newest of that node.
+fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&NodeRecord>, Rejection> {
+    let node = incarnation.node;
+    let known = state.record(node).ok_or(Rejection::NoSuchNode { node })?;
+    Ok(Some(known).filter(|record| record.incarnation == incarnation))
+}
+
+pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
+    change(state, incarnation.node, sink, |record| record.lost = true);
+}
+
+pub(crate) fn evolve_leaving(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
+    change(state, incarnation.node, sink, |record| record.leaving = true);
+}
+
+pub(crate) fn evolve_drained(state: &mut State, node: NodeId, draining: bool, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.draining = draining);
+}
+
+pub(crate) fn evolve_budget(state: &mut State, node: NodeId, bytes_max: u64, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.state_bytes_max = Some(bytes_max));
+}
+
+pub(crate) fn evolve_impaired(state: &mut State, node: NodeId, is_impaired: bool, sink: &mut RowSink) {
+    change(state, node, sink, |record| record.is_impaired = is_impaired);
+}
+
+fn change(state: &mut State, node: NodeId, sink: &mut RowSink, change: impl FnOnce(&mut NodeRecord)) {
+    let mut record = state.record(node).expect("only a known node changes").clone();
+    change(&mut record);
+    store(state, record, sink);
+}
+
+fn store(state: &mut State, record: NodeRecord, sink: &mut RowSink) {
+    let node = record.incarnation.node;
+    if state.is_worker(node) {
+        state.workers.evolve_record(record, state.log_time, sink);
+    } else {
+        sink.replace(&key(node), state.record(node), Some(&record));
+        state.nodes.insert(node, Arc::new(record));
+    }
+}
+
+pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut RowSink) {
+    let known = state.record(joined.node());
+    let mut record = NodeRecord {
+        incarnation: joined.incarnation,
+        disk: joined.disk,
+        peer_address: joined.peer_address.clone(),
+        http_address: joined.http_address.clone(),
+        slots: joined.slots,
+        job_types: joined.job_types.clone(),
+        lost: false,
+        leaving: false,
+        draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
+        state_bytes_max: known.and_then(|known| known.state_bytes_max),
+        is_impaired: known.is_some_and(|known| known.is_impaired),
+    };
+    if mutant!("leave-kept-over-restart") {
+        record.leaving = known.is_some_and(|known| known.leaving);
+    }
+    if mutant!("drain-forgotten-at-restart") {
+        record.draining = false;
+    }
+    store(state, record, sink);
+}
+
+/// The nodes whose values differ between two versions of a map. Skips the parts that both share.
+pub(crate) fn changed_between<'a, V: PartialEq>(
+    before: &'a imbl::OrdMap<NodeId, V>,
+    now: &'a imbl::OrdMap<NodeId, V>,
+) -> impl Iterator<Item = NodeId> + 'a {
+    before.diff(now).map(|item| match item {
+        DiffItem::Add(node, _) | DiffItem::Update { new: (node, _), .. } | DiffItem::Remove(node, _) => *node,
+    })
+}
+
+pub(crate) fn load_row(nodes: &mut Nodes, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+    let mut parts = KeyReader::new(key);
+    let node = NodeId(parts.u64()?);
+    parts.end()?;
+    nodes.insert(node, Arc::new(rows::decode(key, value)?));
+    Ok(())
+}
+
+/// Writes every row of the table as if it were new.
+pub(crate) fn dump(nodes: &Nodes, sink: &mut RowSink) {
+    for (node, record) in nodes {
+        sink.replace(&key(*node), None, Some(&**record));
+    }
+}
+
+fn key(node: NodeId) -> Key {
+    Key::new(Table::Node).u64(node.0)
+}

@@ -1,0 +1,161 @@
+//! Decides on commands about workers.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{AdmitWorker, InviteWorkers, Worker, WorkersCommand, live::Unsettled};
+use crate::{
+    cluster::{
+        labels::{self, Labels},
+        members::{self, Invite, MembersEvent, plan::STARTS_WITHIN},
+        nodes,
+    },
+    ids::NodeId,
+    machine::{
+        command::NodeJoined,
+        event::Event,
+        rejection::{Rejection, check_size},
+        reply::CommandOutput,
+        state::State,
+    },
+    processes::{lrp::event::LrpEvent, volumes},
+    time::Timestamp,
+};
+
+/// The most workers, including lost ones.
+pub const WORKERS_MAX: usize = 20_000;
+/// The most bytes of the addresses and job types that a worker reports.
+const FACTS_BYTES_MAX: usize = 16 * 1024;
+/// The most workers that one command forgets.
+const FORGOTTEN_MAX: usize = 256;
+
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
+
+pub(crate) fn handle(state: &State, at: Timestamp, command: &WorkersCommand) -> Decision {
+    let events = match command {
+        WorkersCommand::Invite(invite) => return self::invite(state, at, invite),
+        WorkersCommand::Admit(admit) => return self::admit(state, at, admit),
+        WorkersCommand::Joined { joined, newest } => join(state, joined, *newest)?,
+        WorkersCommand::Remove { node, revoke, lose_volumes } => {
+            remove(state, *node, *revoke, *lose_volumes)?
+        }
+        WorkersCommand::Forget => {
+            to_forget(state, at).take(FORGOTTEN_MAX).flat_map(|node| forget(state, node)).collect()
+        }
+        WorkersCommand::SetLabels(set) => labels::set(state, set)?,
+        WorkersCommand::NameServer { node, name } => labels::name_server(state, *node, name)?,
+    };
+    Ok((CommandOutput::Done, events))
+}
+
+fn invite(state: &State, at: Timestamp, invite: &InviteWorkers) -> Decision {
+    let InviteWorkers { id, hash, lifetime_secs, uses, ref terms } = *invite;
+    labels::check_labels(&terms.labels)?;
+    let invite = Invite { id, hash, lifetime_secs, uses, learner: false, replaces: None };
+    members::invite(state, at, &invite, Some(terms.clone()))
+}
+
+/// A machine that asks again after a lost response gets its node id again, as a server does.
+fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
+    match state.workers.by_key(admit.key) {
+        Some((node, worker)) if worker.is_revoked => return Err(Rejection::RemovedMember { node }),
+        Some((node, _)) => {
+            sometimes!("a worker asks again to join and keeps its node id");
+            return Ok((CommandOutput::Admitted { node }, vec![]));
+        }
+        None if state.members.with_key(admit.key).is_some() => return Err(Rejection::OtherKind),
+        None => {}
+    }
+    let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
+    let terms = invitation.worker.as_ref().ok_or(Rejection::OtherKind)?;
+    if state.workers.len() >= WORKERS_MAX {
+        return Err(Rejection::TooMany { what: "workers".to_owned(), count_max: WORKERS_MAX as u64 });
+    }
+    let node = members::free_id(state)?;
+    let worker = Worker {
+        key: admit.key,
+        newest: admit.newest,
+        is_leaving: false,
+        is_revoked: false,
+        absent_since: Some(at),
+        record: None,
+    };
+    let name = labels::free_name(state, node, &admit.name);
+    let labels = Labels { name, is_reserved: terms.is_reserved, values: terms.labels.clone() };
+    let events = vec![
+        changed(node, worker),
+        Event::LabelsChanged { node, now: Some(Arc::new(labels)) },
+        Event::Members(MembersEvent::InvitationChanged(Arc::new(invitation.used(at)))),
+    ];
+    Ok((CommandOutput::Admitted { node }, events))
+}
+
+/// The facts come from the worker, which may lie.
+fn join(state: &State, joined: &NodeJoined, newest: u32) -> Result<Vec<Event>, Rejection> {
+    let worker = find(state, joined.node())?;
+    let facts = format!("{}{}{}", joined.peer_address, joined.http_address, joined.job_types.join(" "));
+    check_size("the description of a worker", &facts, FACTS_BYTES_MAX)?;
+    let mut joined = joined.clone();
+    joined.job_types.sort();
+    let mut events = nodes::join(state, &joined)?;
+    if !events.is_empty() && worker.newest != newest {
+        events.insert(0, changed(joined.node(), Worker { newest, ..worker.clone() }));
+    }
+    Ok(events)
+}
+
+/// Repeats change nothing, also after the worker was forgotten.
+fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Result<Vec<Event>, Rejection> {
+    if state.is_gone(node) {
+        return Ok(vec![]);
+    }
+    let worker = find(state, node)?;
+    if !lose_volumes && !worker.is_leaving {
+        volumes::check_none_on(state, node)?;
+    }
+    let now = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
+    let mut events = if now == *worker { vec![] } else { vec![changed(node, now)] };
+    // A worker that has never started has nothing to drain.
+    events.extend(nodes::drain(state, node, true).unwrap_or_default());
+    if revoke && mutant!("revoke-ends-at-once") {
+        events.extend(worker.record.iter().flat_map(|record| nodes::end(state, record)));
+    }
+    Ok(events)
+}
+
+/// The workers without work that were removed, never started, or were lost for longer than the setting
+/// `forget_after_hours`.
+pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
+    let overdue = move |reason, wait: Option<Duration>| {
+        let is_due = move |since| wait.is_some_and(|wait| state.has_waited(since, wait, at));
+        state.workers.unsettled(reason).take_while(move |(since, _)| is_due(*since))
+    };
+    // Only an operator gives up volumes.
+    let lost = overdue(Unsettled::Lost, state.settings.forget_after())
+        .filter(|(_, node)| state.volumes.kept_on(*node).next().is_none());
+    let leaving = state.workers.unsettled(Unsettled::Leaving);
+    let all = leaving.chain(overdue(Unsettled::NotStarted, Some(STARTS_WITHIN))).chain(lost);
+    all.map(|(_, node)| node)
+        .filter(|node| state.record(*node).is_none_or(|record| !state.has_work(record.incarnation)))
+}
+
+fn forget(state: &State, node: NodeId) -> Vec<Event> {
+    sometimes!("a worker is forgotten");
+    let mut events = vec![];
+    if let Some(record) = state.record(node) {
+        // A worker that has handed over its work has left, and is not reported as lost.
+        events.extend(nodes::leave(state, record.incarnation).unwrap_or_default());
+        events.extend(nodes::end(state, record));
+    }
+    events.extend(state.lrps.restart_of(node).map(|_| Event::Lrp(LrpEvent::Restarted { node, now: None })));
+    events.extend(labels::remove(state, node));
+    events.push(Event::WorkerChanged { node, now: None });
+    events
+}
+
+fn find(state: &State, node: NodeId) -> Result<&Worker, Rejection> {
+    state.workers.get(node).ok_or(Rejection::NoSuchNode { node })
+}
+
+fn changed(node: NodeId, worker: Worker) -> Event {
+    Event::WorkerChanged { node, now: Some(Arc::new(worker)) }
+}

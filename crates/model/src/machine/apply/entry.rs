@@ -1,0 +1,164 @@
+//! One pass over an entry: its commands change State one after the other, and each change is recorded.
+
+use std::collections::BTreeSet;
+
+use super::{Applied, Decision, consequences, of_lrps, panics::Containment};
+use crate::{
+    auth::{Author, Credential},
+    cluster::{self, new_cluster},
+    history,
+    ids::RequestId,
+    machine::{
+        budget,
+        command::{Act, Command, Entry, NewCluster, Settled},
+        event::Event,
+        reply::{CommandOutput, Reply},
+        rows::RowSink,
+        state::State,
+    },
+    processes::lrp,
+    requests::triggers::{self, TriggerCommand},
+    time::Timestamp,
+};
+
+pub(super) struct Run<'a, D> {
+    pub(super) state: &'a mut State,
+    pub(super) events: Vec<Event>,
+    pub(super) sink: RowSink,
+    pub(super) containment: Containment,
+    /// The requests that this entry has changed. Their rows follow after its last command.
+    changed_requests: BTreeSet<RequestId>,
+    index: u64,
+    decide: &'a D,
+}
+
+impl<'a, D> Run<'a, D>
+where
+    D: Fn(&State, Timestamp, &Command) -> Decision,
+{
+    pub(super) fn new(state: &'a mut State, index: u64, decide: &'a D, containment: Containment) -> Self {
+        let (events, changed_requests, sink) = (vec![], BTreeSet::new(), RowSink::new(index));
+        Self { state, events, sink, containment, changed_requests, index, decide }
+    }
+
+    pub(super) fn entry(mut self, entry: &Entry) -> Applied {
+        let (Entry::V1 { time, .. } | Entry::V2 { time, .. }) = entry;
+        let (tick, history, archive) = (self.state.tick(), self.state.history, self.state.archive);
+        let requests = self.state.requests.clone();
+        self.state.index = self.index;
+        // Leaders' clocks differ: log time does not move until a new leader's clock has caught up.
+        self.state.log_time = self.state.log_time.max(*time);
+        let replies = match entry {
+            Entry::V1 { settled, commands, .. } => {
+                self.expire(settled);
+                commands.iter().map(|sealed| (sealed.id, self.once(sealed))).collect()
+            }
+            Entry::V2 { act: Act::Raise(raise), .. } => {
+                self.expire(&[]);
+                let events = cluster::raise(self.state, self.state.log_time, raise);
+                self.take(events);
+                vec![]
+            }
+            Entry::V2 { act: Act::NewCluster(new), .. } => {
+                self.expire(&[]);
+                self.begin_anew(new);
+                vec![]
+            }
+        };
+        self.state.requests.write_changes(&requests, &self.changed_requests, &mut self.sink);
+        self.state.sessions.close_entry(self.index, &mut self.sink);
+        history.replace_with(&self.state.history, &mut self.sink);
+        archive.replace_with(&self.state.archive, &mut self.sink);
+        tick.replace_with(&self.state.tick(), &mut self.sink);
+        let rows = self.state.account(self.sink);
+        Applied { replies, events: self.events, rows }
+    }
+
+    /// Removes settled replies, old idempotency keys and expired domains.
+    fn expire(&mut self, settled: &[Settled]) {
+        for settled in settled {
+            self.state.sessions.settle(*settled, &mut self.sink);
+        }
+        let window = self.state.settings.idempotency_window();
+        self.state.idempotency.expire(self.state.log_time, window, &mut self.sink);
+        for event in of_lrps(lrp::expire_domains(self.state, self.state.log_time)) {
+            self.evolve(event);
+        }
+    }
+
+    /// Makes a new cluster of the content. Its public events begin after this entry, so this entry records
+    /// none.
+    fn begin_anew(&mut self, new: &NewCluster) {
+        for part in new_cluster::parts(self.state, new) {
+            for event in part(self.state, self.state.log_time, new) {
+                self.change(&event);
+                self.events.push(event);
+            }
+        }
+    }
+
+    /// Calls the command's handler, and applies the events that it returns, with their consequences.
+    pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
+        let at = self.state.log_time;
+        let (answer, events) = (self.decide)(self.state, at, command)?;
+        budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
+        self.take(events);
+        if let Some(author) = author {
+            self.state.auth.record(at, author, command, &mut self.sink);
+        } else if let Command::Trigger(TriggerCommand::Fire(fire)) = command
+            && answer != CommandOutput::Done
+        {
+            let author = Author {
+                name: format!("trigger {}", fire.trigger).into(),
+                credential: Credential::None,
+                acl: None,
+            };
+            self.state.auth.record(at, &author, command, &mut self.sink);
+        }
+        Ok(answer)
+    }
+
+    /// Applies events with their consequences.
+    fn take(&mut self, events: Vec<Event>) {
+        let at = self.state.log_time;
+        for event in events {
+            let triggered = triggers::follow(self.state, &event);
+            self.change(&event);
+            let consequences = consequences(self.state, at, &event);
+            self.record(event);
+            self.trigger(triggered);
+            for event in consequences {
+                self.evolve(event);
+            }
+        }
+    }
+
+    fn evolve(&mut self, event: Event) {
+        let triggered = triggers::follow(self.state, &event);
+        self.change(&event);
+        self.record(event);
+        self.trigger(triggered);
+    }
+
+    /// Applies the events of triggers. They trigger nothing themselves, or a full queue would never rest.
+    fn trigger(&mut self, events: Vec<Event>) {
+        for event in events {
+            self.change(&event);
+            self.record(event);
+        }
+    }
+
+    /// Applies an event to State, and notes the request that it changes.
+    fn change(&mut self, event: &Event) {
+        if let Event::Workflow(event) = event {
+            self.changed_requests.insert(event.request());
+        }
+        self.state.evolve(event, &mut self.sink);
+    }
+
+    /// Records an event that State already shows.
+    fn record(&mut self, event: Event) {
+        history::record(self.state, &event, &mut self.sink);
+        self.events.push(event);
+    }
+}

@@ -1,0 +1,211 @@
+//! Applies committed entries to State.
+//!
+//! This file has the dispatch table, from each command to its handler. Rules that hold for every command have
+//! files of their own, in the order in which a command passes them:
+//!
+//! 1. [`panics`]: a handler that panics changes nothing, and its command is answered as a bug.
+//! 2. [`entry`]: one pass over the commands of an entry.
+//! 3. [`once`]: a command that was sent twice is executed once.
+//! 4. [`authorisation`]: the author of the command still has the permission for it.
+//! 5. [`crate::machine::budget`]: a full State does not grow.
+
+mod authorisation;
+mod entry;
+mod once;
+mod panics;
+
+use crate::{
+    auth,
+    cluster::{self, members, new_cluster, nodes, settings, workers},
+    history,
+    ids::CommandId,
+    machine::{
+        command::{Command, Entry},
+        event::Event,
+        rejection::Rejection,
+        reply::{CommandOutput, Reply},
+        rows::{RowChange, RowSink},
+        state::State,
+        versions,
+    },
+    processes::{lrp, task, volumes},
+    requests::{self, archive, spec_store, triggers},
+    secrets,
+    time::Timestamp,
+    variables,
+};
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Applied {
+    /// In the entry's order.
+    pub replies: Vec<(CommandId, Reply)>,
+    /// In the order in which they happened.
+    pub events: Vec<Event>,
+    /// In the order in which they changed; a row may change more than once.
+    pub rows: Vec<RowChange>,
+}
+
+/// Applies the entry at `index`. An entry at or below [`State::index`] was applied before and does nothing.
+pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
+    panics::apply_with(state, index, entry, decide)
+}
+
+/// Moves the index past an entry without commands (blank, membership), appended by the leader of `term`.
+pub fn apply_blank(state: &mut State, index: u64, term: u64) -> Vec<RowChange> {
+    if index <= state.index {
+        return vec![];
+    }
+    let tick = state.tick();
+    (state.index, state.term) = (index, term);
+    let mut sink = RowSink::new(index);
+    tick.replace_with(&state.tick(), &mut sink);
+    state.account(sink)
+}
+
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
+
+/// The dispatch table: reads State, decides, changes nothing. `at` is the log time of the entry.
+fn decide(state: &State, at: Timestamp, command: &Command) -> Decision {
+    match command {
+        Command::FoundCluster { cluster } => cluster::found(state, at, *cluster),
+        Command::NodeJoined(joined) => done(nodes::join(state, joined)),
+        Command::PutVariable { name, value, condition } => variables::put(state, name, value, *condition),
+        Command::DeleteVariable { name, condition } => variables::delete(state, name, *condition),
+        Command::SetSetting(setting) => settings::set(&state.settings, *setting),
+        Command::CreateRequest(create) => {
+            requests::run::handle::create_request(state, at, create).map(of_workflow)
+        }
+        Command::FinishTry(finish) => requests::run::handle::finish_try(state, at, finish).map(of_workflow),
+        Command::StartRetry(start) => requests::run::handle::start_retry(state, at, start).map(of_workflow),
+        Command::StopRequest(stop) => requests::run::stop::stop_request(state, at, stop).map(of_workflow),
+        Command::NodeLost { incarnation, term } => done(nodes::lose(state, *incarnation, *term)),
+        Command::TakeOver => {
+            Ok(of_workflow((CommandOutput::Done, requests::run::handle::take_over(state, at))))
+        }
+        Command::DrainNode { node } => done(nodes::drain(state, *node, true)),
+        Command::UndrainNode { node } => done(nodes::drain(state, *node, false)),
+        Command::NodeLeaving { incarnation } => done(nodes::leave(state, *incarnation)),
+        Command::EndSuspended { request } => {
+            requests::run::handle::end_suspended(state, at, *request).map(of_workflow)
+        }
+        Command::CreateWithTerms(create) => {
+            requests::run::handle::create_with_terms(state, at, create).map(of_workflow)
+        }
+        Command::Expire(expire) => requests::run::expiry::expire(state, at, expire).map(of_workflow),
+        Command::DecideApproval(decide) => {
+            requests::run::approval::decide(state, at, decide).map(of_workflow)
+        }
+        Command::PauseRequest(pause) => requests::run::pause::pause(state, at, pause).map(of_workflow),
+        Command::ResumeRequest(resume) => requests::run::pause::resume(state, at, resume).map(of_workflow),
+        Command::TrimEvents { below } => done(history::trim(state, *below)),
+        Command::TrimRequests(trim) => done(archive::trim(state, trim)),
+        Command::PushSpecs(push) => spec_store::push(state, at, push),
+        Command::RevertSpecs(revert) => spec_store::revert(state, at, revert),
+        Command::Task(command) => task::handle(state, at, command)
+            .map(|events| (CommandOutput::Done, events.into_iter().map(Event::Task).collect())),
+        Command::Lrp(command) => lrp::handle(state, at, command).map(|events| {
+            let answer = lrp::answer(state, command, &events);
+            let tasks = lrp::restart::adopted_tasks(state, command).into_iter().map(Event::Task);
+            (answer, of_lrps(events).into_iter().chain(tasks).collect())
+        }),
+        Command::Auth(command) => auth::handle(&state.auth, at, command)
+            .map(|(answer, events)| (answer, events.into_iter().map(Event::Auth).collect())),
+        Command::Members(command) => members::handle(state, at, command),
+        Command::Workers(command) => workers::handle(state, at, command),
+        Command::PlaceParts(placements) => Ok(of_workflow((
+            CommandOutput::Done,
+            requests::placement::placing::place_parts(state, at, placements),
+        ))),
+        Command::FailUnmatched(fail) => {
+            requests::placement::placing::fail_unmatched(state, at, fail).map(of_workflow)
+        }
+        Command::AcceptTry(id) => requests::placement::offers::accept_try(state, at, id).map(of_workflow),
+        Command::StartChild(start) => requests::run::children::start_child(state, at, start).map(of_workflow),
+        Command::Secrets(command) => done(
+            secrets::handle(&state.secrets, at, command)
+                .map(|event| event.map(Event::Secrets).into_iter().collect()),
+        ),
+        Command::Trigger(command) => triggers::handle(state, at, command),
+        Command::Volume(command) => {
+            done(volumes::handle(state, command).map(|event| event.map(Event::Volume).into_iter().collect()))
+        }
+        Command::SetImpaired { incarnation, is_impaired } => {
+            done(nodes::set_impaired(state, *incarnation, *is_impaired))
+        }
+        Command::Release => Ok(new_cluster::release(state, at)),
+        Command::ReportBudget { incarnation, bytes_max } => {
+            done(nodes::report_budget(state, *incarnation, *bytes_max))
+        }
+    }
+}
+
+fn done(events: Result<Vec<Event>, Rejection>) -> Decision {
+    events.map(|events| (CommandOutput::Done, events))
+}
+
+fn of_workflow(
+    (answer, events): (CommandOutput, Vec<requests::event::WorkflowEvent>),
+) -> (CommandOutput, Vec<Event>) {
+    (answer, events.into_iter().map(Event::Workflow).collect())
+}
+
+fn of_lrps(events: Vec<lrp::event::LrpEvent>) -> Vec<Event> {
+    events.into_iter().map(Event::Lrp).collect()
+}
+
+/// The events that an event causes in other parts of State. `state` already includes the event.
+fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
+    let mut events = for_requests(state, at, event);
+    events.extend(of_lrps(lrp::follow(state, event)));
+    events.extend(volumes::instance::follow(state, event).into_iter().map(Event::Volume));
+    events
+}
+
+fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
+    let follow =
+        |node| requests::run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
+    match event {
+        Event::NodeJoined(joined) => follow(joined.node()),
+        Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => follow(incarnation.node),
+        Event::NodeDrained { node, draining: true } | Event::LabelsChanged { node, .. } => follow(*node),
+        Event::Lrp(lrp::event::LrpEvent::CellChanged(cell)) if cell.silent && state.allows(versions::V5) => {
+            follow(cell.incarnation.node)
+        }
+        Event::Released { .. } => {
+            requests::run::handle::take_over(state, at).into_iter().map(Event::Workflow).collect()
+        }
+        Event::NodeDrained { node, draining: false } if !state.is_held() => {
+            requests::run::handle::continue_after_drain(state, at, *node)
+                .into_iter()
+                .map(Event::Workflow)
+                .collect()
+        }
+        // The release of the cluster follows, and gives work to all nodes.
+        Event::NodeDrained { draining: false, .. }
+        | Event::ClusterFounded(_)
+        | Event::BudgetReported { .. }
+        | Event::NodeImpaired { .. }
+        | Event::SessionEnded { .. }
+        | Event::VariablePut { .. }
+        | Event::VariableDeleted { .. }
+        | Event::SettingChanged(_)
+        | Event::Workflow(_)
+        | Event::Lrp(_)
+        | Event::Task(_)
+        | Event::HistoryTrimmed { .. }
+        | Event::RequestsTrimmed(_)
+        | Event::Auth(_)
+        | Event::SpecsPushed { .. }
+        | Event::SpecsDropped { .. }
+        | Event::VersionRaised { .. }
+        | Event::Members(_)
+        | Event::Secrets(_)
+        | Event::Trigger(_)
+        | Event::Volume(_)
+        | Event::WorkerChanged { .. }
+        | Event::NewCluster { .. } => vec![],
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,78 @@
+//! Contains a panic to the command that caused it. Otherwise one bad entry would stop every replica for ever.
+//!
+//! An entry first runs on State in place, after one clone for the whole entry: a clone before each command
+//! would copy the changed nodes of the maps once per command. If a command panics, the clone replaces the
+//! half-changed State, and the entry runs again with a clone before each command. A command that panics then
+//! changes nothing and gets [`Rejection::Bug`].
+
+use std::{
+    any::Any,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use super::{Applied, Decision, entry::Run};
+use crate::{
+    machine::{
+        command::{Command, Entry, Opened},
+        rejection::Rejection,
+        reply::Reply,
+        state::State,
+    },
+    time::Timestamp,
+};
+
+/// How much a panic undoes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Containment {
+    /// The whole entry: the caller starts it again.
+    Entry,
+    /// The command that panicked.
+    Command,
+}
+
+/// Applies an entry with `decide` as the dispatch table.
+pub(super) fn apply_with<D>(state: &mut State, index: u64, entry: &Entry, decide: D) -> Applied
+where
+    D: Fn(&State, Timestamp, &Command) -> Decision,
+{
+    if index <= state.index {
+        return Applied::default();
+    }
+    let before = state.clone();
+    let in_place = AssertUnwindSafe(|| Run::new(state, index, &decide, Containment::Entry).entry(entry));
+    catch_unwind(in_place).unwrap_or_else(|_| {
+        *state = before;
+        Run::new(state, index, &decide, Containment::Command).entry(entry)
+    })
+}
+
+impl<D> Run<'_, D>
+where
+    D: Fn(&State, Timestamp, &Command) -> Decision,
+{
+    /// Executes a command, and undoes its changes if it panics.
+    pub(super) fn contained(&mut self, opened: &Opened) -> Reply {
+        let Opened { author, command, .. } = opened;
+        match self.containment {
+            Containment::Entry => self.execute(author.as_ref(), command),
+            Containment::Command => {
+                let (state, events, rows) = (self.state.clone(), self.events.len(), self.sink.mark());
+                let executed = AssertUnwindSafe(|| self.execute(author.as_ref(), command));
+                catch_unwind(executed).unwrap_or_else(|panic| {
+                    *self.state = state;
+                    self.events.truncate(events);
+                    self.sink.rewind(rows);
+                    Err(Rejection::Bug { message: message_of(&*panic) })
+                })
+            }
+        }
+    }
+}
+
+/// Replies store this message. So a released text of a panic in apply must never change: replicas of two
+/// versions would differ.
+fn message_of(panic: &(dyn Any + Send)) -> String {
+    let message =
+        panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    message.unwrap_or("a panic without a message").to_owned()
+}

@@ -1,0 +1,272 @@
+//! The budget for the memory that State takes, whatever fills it.
+//!
+//! Each node reports how much State it can hold, and the smallest figure counts. The *usage* is an estimate
+//! from the live rows, so it is equal on all nodes. Once it has reached the budget, apply refuses commands
+//! that add to State. All others still work, so that users can make room.
+//! `docs/design/adr/0036-one-budget-for-the-state.md` has the reasons.
+
+use std::{fmt, ops::Add};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cluster::workers::WorkersCommand,
+    ids::{NodeId, RequestId},
+    machine::{command::Command, event::Event, rejection::Rejection, rows::Table, state::State, versions},
+    processes::{
+        lrp::{command::LrpCommand, definition::Changeable, event::LrpEvent},
+        task::command::TaskCommand,
+        volumes::VolumeCommand,
+    },
+    requests::triggers::TriggerCommand,
+    secrets::SecretsCommand,
+};
+
+const MIB: u64 = 1024 * 1024;
+/// The memory that a node needs beside State: write buffers and caches of RocksDB, the log's cache, stacks.
+const RESERVED_BYTES: u64 = 384 * MIB;
+/// State gets this fraction of the rest. A node has two States while it installs a snapshot, and readers keep
+/// older ones.
+const SHARE: u64 = 4;
+/// The budget of the smallest node.
+const BUDGET_BYTES_MIN: u64 = 16 * MIB;
+/// So much job data fits even into a full State, since a job takes about as much by itself.
+const SMALL_DATA_BYTES: u64 = 1024;
+/// The live children of one root, however large the budget is.
+const CHILDREN_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The memory of a row in the maps and indexes of State, beside its content.
+const ROW_BYTES: u64 = 200;
+/// The memory of one field of a decoded row: a pointer, a length, and the header of an allocation.
+const FIELD_BYTES: u64 = 32;
+
+/// The most bytes of State for a node with this much memory.
+pub fn of_memory(memory_bytes: u64) -> u64 {
+    (memory_bytes.saturating_sub(RESERVED_BYTES) / SHARE).max(BUDGET_BYTES_MIN)
+}
+
+/// A part of State, as users know it. Stored in replies: new variants go at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Part {
+    Variables,
+    Requests,
+    Lrps,
+    Tasks,
+    Specs,
+    IdempotencyKeys,
+    Other,
+}
+
+impl Part {
+    pub const ALL: [Self; 7] = [
+        Self::Variables,
+        Self::Requests,
+        Self::Lrps,
+        Self::Tasks,
+        Self::Specs,
+        Self::IdempotencyKeys,
+        Self::Other,
+    ];
+
+    /// The name in messages, and the label of the metric.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Variables => "variables",
+            Self::Requests => "requests",
+            Self::Lrps => "lrps",
+            Self::Tasks => "tasks",
+            Self::Specs => "specs",
+            Self::IdempotencyKeys => "idempotency_keys",
+            Self::Other => "other",
+        }
+    }
+
+    /// What makes this part smaller; `None` if users cannot.
+    pub fn remedy(self) -> Option<&'static str> {
+        match self {
+            Self::Variables => Some("delete variables"),
+            Self::Requests => Some("stop unfinished requests"),
+            Self::Lrps => Some("delete or scale down LRPs"),
+            Self::Tasks => Some("delete tasks"),
+            Self::Specs => Some("push smaller specs"),
+            Self::IdempotencyKeys | Self::Other => None,
+        }
+    }
+
+    fn of(table: Table) -> Self {
+        use Table as T;
+        match table {
+            T::Variable => Self::Variables,
+            T::Request | T::Chain | T::Job | T::Sequence | T::Parallel | T::Terms | T::Control | T::Host => {
+                Self::Requests
+            }
+            T::LrpDefinition | T::LrpChangeable | T::ActualLrp | T::LrpVersion | T::Rollout => Self::Lrps,
+            T::TaskDefinition | T::Task => Self::Tasks,
+            T::SpecVersion | T::SpecText => Self::Specs,
+            T::Idempotency => Self::IdempotencyKeys,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The estimated bytes of each [`Part`], or a change of them, modulo 2^64.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Usage([u64; Part::ALL.len()]);
+
+impl Usage {
+    pub fn of(&self, part: Part) -> u64 {
+        self.0[part as usize]
+    }
+
+    pub fn total(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The parts that use anything, the largest first.
+    pub fn largest(&self) -> Vec<(Part, u64)> {
+        let mut parts: Vec<_> = Part::ALL.into_iter().zip(self.0).filter(|(_, bytes)| *bytes > 0).collect();
+        parts.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        parts
+    }
+
+    pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) {
+        let (part, bytes) = weigh(key, value);
+        self.0[part as usize] = self.of(part).wrapping_add(bytes);
+    }
+
+    pub(crate) fn remove_row(&mut self, key: &[u8], value: &[u8]) {
+        let (part, bytes) = weigh(key, value);
+        self.0[part as usize] = self.of(part).wrapping_sub(bytes);
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, change: Self) -> Self {
+        Self(std::array::from_fn(|part| self.0[part].wrapping_add(change.0[part])))
+    }
+}
+
+/// Estimates the memory of a decoded row. Its bytes below a space are not text, but the lengths, tags and
+/// small numbers of its fields. Replicas must agree on the result, so a change needs a new cluster version.
+fn weigh(key: &[u8], value: &[u8]) -> (Part, u64) {
+    let table = Table::of(key);
+    let part = table.map_or(Part::Other, Part::of);
+    // Each job of a chain also has a mutable part, which has no row until the job starts.
+    let field_bytes = if table == Some(Table::Chain) { 2 * FIELD_BYTES } else { FIELD_BYTES };
+    let fields = if part == Part::Variables { 0 } else { value.iter().filter(|byte| **byte < b' ').count() };
+    (part, ROW_BYTES + (key.len() + value.len()) as u64 + field_bytes * fields as u64)
+}
+
+/// The most bytes of State.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Budget {
+    pub bytes: u64,
+    /// The node with the least memory.
+    pub node: NodeId,
+}
+
+/// The details of [`Rejection::StateFull`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overrun {
+    pub budget: Budget,
+    /// The largest parts of State, in bytes.
+    pub largest: Vec<(Part, u64)>,
+}
+
+impl fmt::Display for Overrun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { budget: Budget { bytes, node }, largest } = self;
+        let sizes: Vec<_> = largest
+            .iter()
+            .map(|(part, bytes)| format!("{} {} MiB", part.name(), bytes.div_ceil(MIB)))
+            .collect();
+        write!(
+            f,
+            "the cluster state has reached its budget of {} MiB ({}): ",
+            bytes / MIB,
+            sizes.join(", ")
+        )?;
+        if let Some(remedy) = largest.iter().find_map(|(part, _)| part.remedy()) {
+            write!(f, "{remedy}, or ")?;
+        }
+        write!(f, "give node {node} more memory")
+    }
+}
+
+/// Refuses a command that adds to a full State. `events` are its effects, and `usage` includes the earlier
+/// commands of its entry.
+pub(crate) fn admit(
+    state: &State,
+    usage: Usage,
+    command: &Command,
+    events: &[Event],
+) -> Result<(), Rejection> {
+    let Some(budget) = state.budget() else { return Ok(()) };
+    if usage.total() < budget.bytes || !grows(state, command, events) || mutant!("budget-ignored") {
+        return Ok(());
+    }
+    sometimes!("a full state refuses a command");
+    let largest = usage.largest().into_iter().filter(|(_, bytes)| *bytes >= budget.bytes / 20).take(3);
+    Err(Rejection::StateFull(Overrun { budget, largest: largest.collect() }))
+}
+
+/// One entry may end a whole family of requests, and then holds several copies of its rows for the archive. So a family
+/// gets only a part of the budget.
+impl State {
+    /// Whether a family may have further children at a time. The last quarter of the budget is left to other work.
+    pub fn has_room_for_children(&self, root: RequestId) -> bool {
+        self.budget().is_none_or(|Budget { bytes, .. }| {
+            self.usage.total() < bytes / 4 * 3
+                && self.requests.family_bytes(root) < CHILDREN_BYTES_MAX.min(bytes / 10)
+        })
+    }
+
+    /// Checks that a family may get so much more job data. Accepted work may exceed the budget by a quarter.
+    pub(crate) fn admit_job_data(&self, root: RequestId, added: u64) -> Result<(), Budget> {
+        let budget = self.budget().filter(|_| added > SMALL_DATA_BYTES && self.allows(versions::V5));
+        let is_exceeded = |budget: &Budget| {
+            (self.usage.total() + added) / 5 * 4 > budget.bytes
+                || self.requests.family_bytes(root) + added > budget.bytes / 4
+        };
+        budget.filter(is_exceeded).map_or(Ok(()), Err)
+    }
+}
+
+/// Whether a user's command adds to State. Work that was accepted continues, so reports of nodes never count.
+fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
+    match command {
+        Command::PutVariable { name, value, .. } => {
+            state.variables.get(name).is_none_or(|old| old.value.len() < value.len())
+        }
+        Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
+        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
+        Command::Volume(VolumeCommand::Create { .. })
+        | Command::Workers(WorkersCommand::Invite(_) | WorkersCommand::Admit(_)) => !events.is_empty(),
+        Command::PushSpecs(push) => {
+            let bytes: usize = push.files.iter().map(|file| file.text.len()).sum();
+            !events.is_empty() && bytes as u64 > state.specs.current_bytes()
+        }
+        Command::CreateRequest(_) | Command::CreateWithTerms(_) | Command::Task(TaskCommand::Desire(_)) => {
+            true
+        }
+        Command::Lrp(LrpCommand::Desire(_) | LrpCommand::Update(_) | LrpCommand::Apply(_)) => {
+            events.iter().any(|event| matches!(event, Event::Lrp(event) if grows_lrp(event)))
+        }
+        _ => false,
+    }
+}
+
+fn grows_lrp(event: &LrpEvent) -> bool {
+    let bytes = |of: &Changeable| {
+        of.annotation.len() + of.routes.iter().map(|(name, route)| name.len() + route.len()).sum::<usize>()
+    };
+    match event {
+        LrpEvent::DesiredCreated(_) => true,
+        LrpEvent::DesiredChanged { before, after } => {
+            let (old, new) = (&before.changeable, &after.changeable);
+            before.definition != after.definition || old.instances < new.instances || bytes(old) < bytes(new)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,119 @@
+//! The changes from one assignment to a later one.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::{OrdMap, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
+
+use super::{Assignment, GivenInstance, GivenTry, Standing, Wish};
+use crate::{
+    ids::{JobId, RequestId},
+    processes::{
+        lrp::{
+            guid::{Guid, ProcessGuid},
+            network::Members,
+            version::Program,
+        },
+        task::Task,
+        volumes::{Volume, VolumeName},
+    },
+};
+
+/// New and changed entries of a map. `None` removes one.
+type Changes<K, V> = Vec<(K, Option<V>)>;
+
+/// Its fields are those of [`Assignment`], and it is encoded in the same way.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// That of the later assignment.
+    pub index: u64,
+    standing: Option<Standing>,
+    name: Option<Arc<str>>,
+    instances: Changes<u128, Arc<GivenInstance>>,
+    programs: Changes<(ProcessGuid, u32), Program>,
+    tasks: Changes<Guid, Arc<Task>>,
+    tries: Changes<(RequestId, JobId), Arc<GivenTry>>,
+    workspaces: Option<BTreeSet<RequestId>>,
+    volumes: Changes<VolumeName, Volume>,
+    networks: Changes<Arc<str>, Arc<Members>>,
+}
+
+impl Difference {
+    /// Whether at most the index changes.
+    pub fn is_empty(&self) -> bool {
+        *self == Self { index: self.index, ..Self::default() }
+    }
+}
+
+impl Assignment {
+    /// Skips the parts that both share, so it is cheap after [`Self::refreshed`].
+    pub fn difference(&self, newer: &Self) -> Difference {
+        let mut difference = Difference {
+            index: newer.index,
+            standing: (self.standing != newer.standing).then_some(newer.standing),
+            name: (self.name != newer.name).then(|| newer.name.clone()),
+            instances: changes(&self.instances, &newer.instances),
+            programs: changes(&self.programs, &newer.programs),
+            tasks: changes(&self.tasks, &newer.tasks),
+            tries: changes(&self.tries, &newer.tries),
+            workspaces: (self.workspaces != newer.workspaces).then(|| newer.workspaces.clone()),
+            volumes: changes(&self.volumes, &newer.volumes),
+            networks: changes(&self.networks, &newer.networks),
+        };
+        if mutant!("stop-not-in-difference") {
+            difference.instances.retain(|(_, now)| now.as_ref().is_none_or(|now| now.wish != Wish::End));
+            difference.tries.retain(|(_, now)| now.as_ref().is_none_or(|now| !now.stop_requested));
+        }
+        difference
+    }
+
+    /// Takes a difference from this assignment to a later one.
+    pub fn apply(&mut self, difference: Difference) {
+        (self.index, self.standing) = (difference.index, difference.standing.unwrap_or(self.standing));
+        apply(&mut self.instances, difference.instances);
+        apply(&mut self.programs, difference.programs);
+        apply(&mut self.tasks, difference.tasks);
+        apply(&mut self.tries, difference.tries);
+        apply(&mut self.volumes, difference.volumes);
+        apply(&mut self.networks, difference.networks);
+        if let Some(name) = difference.name {
+            self.name = name;
+        }
+        if let Some(workspaces) = difference.workspaces {
+            self.workspaces = workspaces;
+        }
+    }
+
+    /// The jobs whose tries differ in a later assignment, in order.
+    pub fn changed_tries<'a>(&'a self, newer: &'a Self) -> impl Iterator<Item = (RequestId, JobId)> {
+        diff(&self.tries, &newer.tries).map(|(key, ..)| *key)
+    }
+}
+
+/// The keys whose values differ, each with its value before and after. Skips the parts that both maps share.
+pub(crate) fn diff<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    before.diff(after).map(|item| match item {
+        DiffItem::Add(key, now) => (key, None, Some(now)),
+        DiffItem::Update { old: (_, then), new: (key, now) } => (key, Some(then), Some(now)),
+        DiffItem::Remove(key, then) => (key, Some(then), None),
+    })
+}
+
+fn changes<K: Ord + Clone, V: Clone + PartialEq>(
+    before: &OrdMap<K, V>,
+    after: &OrdMap<K, V>,
+) -> Changes<K, V> {
+    diff(before, after).map(|(key, _, now)| (key.clone(), now.cloned())).collect()
+}
+
+fn apply<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, changes: Changes<K, V>) {
+    for (key, now) in changes {
+        match now {
+            Some(now) => map.insert(key, now),
+            None => map.remove(&key),
+        };
+    }
+}

@@ -1,0 +1,98 @@
+//! The instances in an assignment.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    machine::encoding::added,
+    processes::lrp::{
+        Lrps, Record,
+        actual::{ActualKey, NetInfo, Phase},
+        bindings::Bindings,
+        guid::ProcessGuid,
+    },
+};
+
+/// The demand of the cluster on an instance or a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Wish {
+    /// It has to run. The cell starts it if needed.
+    Run,
+    /// It has to keep running. The cell must not start it again.
+    Keep,
+    /// It has to stop.
+    End,
+}
+
+/// An instance that the cluster lists on a cell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GivenInstance {
+    pub key: ActualKey,
+    pub version: u32,
+    pub wish: Wish,
+    /// The address under which the cluster lists it as healthy.
+    pub net: Option<Arc<NetInfo>>,
+    pub bindings: Option<Arc<Bindings>>,
+    /// `stop.after` and `stop.within`, in milliseconds; `None` for an LRP without rules.
+    pub stop_ms: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub address: Address,
+}
+
+/// The [address](crate::processes::lrp::addresses) of an instance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Address {
+    /// It is in no network, or the cluster gives out no addresses yet.
+    #[default]
+    None,
+    /// The cell has to ask for one before the start.
+    Missing,
+    Granted(u32),
+}
+
+impl GivenInstance {
+    /// With the guid of the instance. `None` if the cell has nothing to do for the record.
+    pub(super) fn of(
+        lrps: &Lrps,
+        Record { key, actual, .. }: Record<'_>,
+        has_addresses: bool,
+    ) -> Option<(u128, Self)> {
+        let (instance, wish, net) = match &actual.phase {
+            // Only its record is left.
+            Phase::Running { stopping: None, .. } if actual.is_idle() => return None,
+            Phase::Claimed { instance, stopping: None } => (instance, Wish::Run, None),
+            Phase::Running { instance, stopping: None, net } => (instance, Wish::Keep, Some(net.clone())),
+            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => (instance, Wish::End, None),
+            Phase::Unclaimed { .. } | Phase::Crashed => return None,
+        };
+        let is_member = || {
+            lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
+        };
+        let address = match &actual.attachment {
+            Some(attachment) if has_addresses => Address::Granted(attachment.address),
+            None if has_addresses && wish == Wish::Run && is_member() => Address::Missing,
+            _ => Address::None,
+        };
+        let given = Self {
+            key: key.clone(),
+            version: actual.version,
+            wish,
+            net,
+            bindings: actual.bindings.clone(),
+            stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),
+            address,
+        };
+        Some((instance.instance_guid, given))
+    }
+
+    /// Its key in [`super::Assignment::programs`].
+    pub fn program_key(&self) -> (ProcessGuid, u32) {
+        (self.key.guid.clone(), self.version)
+    }
+
+    /// Whether no other cell may run it.
+    pub fn is_pinned(&self) -> bool {
+        self.bindings.as_ref().is_some_and(|bindings| bindings.is_pinned())
+    }
+}

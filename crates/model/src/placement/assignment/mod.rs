@@ -1,0 +1,201 @@
+//! The work of one machine, cut out of State.
+//!
+//! The actors that run instances, tasks and placed tries read only an [`Assignment`], and write only
+//! [`Report`]s. So they work the same on a server, which has State, and on a worker, which must not see the work
+//! of others.
+//!
+//! * `instances`, `tries`: the parts of an assignment. `difference`: its changes, as a worker receives them.
+//! * `changed`: the workers whose assignments differ between two states.
+//! * `report`: the reports, and the commands that they become.
+
+mod changed;
+mod difference;
+mod instances;
+mod report;
+mod tries;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(crate) use self::difference::diff;
+pub use self::{
+    changed::{changed, changed_networks},
+    difference::Difference,
+    instances::{Address, GivenInstance, Wish},
+    report::{ForeignReport, REPORT_BYTES_MAX, Report},
+    tries::{GivenJob, GivenTry, JobInput},
+};
+use crate::{
+    ids::{Incarnation, JobId, NodeId, RequestId},
+    machine::{encoding, state::State},
+    processes::{
+        lrp::{
+            addresses,
+            guid::{Guid, ProcessGuid},
+            network::{self, Members},
+            sandbox::Sandbox,
+            version::Program,
+        },
+        task::Task,
+        volumes::{Volume, VolumeName},
+    },
+    secrets::SecretName,
+};
+
+/// The members of networks, by the names of the networks.
+pub type Networks = OrdMap<Arc<str>, Arc<Members>>;
+
+/// Everything that one incarnation has to run. Cheap to clone.
+///
+/// It has [added fields](encoding::added), so only [`encoding`] can encode it, inside an enum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The log index of the state that it comes from.
+    pub index: u64,
+    pub standing: Standing,
+    /// The name of the machine, for its jobs.
+    pub name: Arc<str>,
+    /// By the guid of the instance; without idle ones.
+    pub instances: OrdMap<u128, Arc<GivenInstance>>,
+    /// The programs of the instances that need not stop, by LRP and version.
+    pub programs: OrdMap<(ProcessGuid, u32), Program>,
+    pub tasks: OrdMap<Guid, Arc<Task>>,
+    /// Only placed tries. The owner of a request finds its other tries in State.
+    pub tries: OrdMap<(RequestId, JobId), Arc<GivenTry>>,
+    /// The requests whose workspaces the machine has to keep.
+    pub workspaces: BTreeSet<RequestId>,
+    pub volumes: OrdMap<VolumeName, Volume>,
+    /// The networks that the work of a worker joins, also without members. Empty for a server, which reads all from State.
+    pub networks: Networks,
+}
+
+/// What the cluster knows about an incarnation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// It is the newest incarnation of its node, and not lost.
+    pub is_admitted: bool,
+    /// It was declared lost. The node needs a new incarnation.
+    pub is_lost: bool,
+    /// It has announced its cell.
+    pub is_cell: bool,
+    /// It has left its instances and tasks to the next incarnation.
+    pub is_away: bool,
+}
+
+impl Standing {
+    pub fn of(state: &State, me: Incarnation) -> Self {
+        let record = state.record(me.node).filter(|record| record.incarnation == me);
+        Self {
+            is_admitted: record.is_some_and(|record| !record.lost),
+            is_lost: record.is_some_and(|record| record.lost),
+            is_cell: state.lrps.cell_of(me).is_some(),
+            is_away: state.lrps.is_away(me),
+        }
+    }
+}
+
+impl Assignment {
+    pub fn of(state: &State, me: Incarnation) -> Self {
+        Self::default().refreshed(state, me)
+    }
+
+    /// Equals [`Self::of`], but shares all unchanged parts with this earlier assignment of the same incarnation.
+    /// Its cost follows the work of the machine, not the size of the cluster.
+    pub fn refreshed(&self, state: &State, me: Incarnation) -> Self {
+        let mut now = self.clone();
+        now.refresh_cell(state, me);
+        now.refresh_rest(state, me);
+        now
+    }
+
+    /// As [`Self::refreshed`], for a caller who knows that no LRP and no task has changed.
+    pub fn refreshed_without_cell(&self, state: &State, me: Incarnation) -> Self {
+        let mut now = self.clone();
+        now.refresh_rest(state, me);
+        now
+    }
+
+    fn refresh_cell(&mut self, state: &State, me: Incarnation) {
+        let has_addresses = addresses::are_known_to(state, me.node);
+        let instances =
+            state.lrps.on_cell(me).filter_map(|record| GivenInstance::of(&state.lrps, record, has_addresses));
+        set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
+        // The LRP of a stopping instance may be gone, and another one may have its guid.
+        let running = self.instances.values().filter(|given| given.wish != Wish::End);
+        let versions: BTreeSet<_> = running.map(|given| given.program_key()).collect();
+        let with_program = |key: (ProcessGuid, u32)| state.lrps.program(&key.0, key.1).map(|it| (key, it));
+        set_all(&mut self.programs, versions.into_iter().filter_map(with_program));
+        set_all(&mut self.tasks, state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())));
+    }
+
+    fn refresh_rest(&mut self, state: &State, me: Incarnation) {
+        (self.index, self.standing, self.name) =
+            (state.index(), Standing::of(state, me), state.name(me.node));
+        let known = self.tries.clone();
+        let tries = state.placed_under(me).map(|running| {
+            let key = (running.id.request, running.id.job);
+            (key, GivenTry::refreshed(known.get(&key), state, &running))
+        });
+        set_all(&mut self.tries, tries);
+        self.workspaces = state.workspaces_of(me).collect();
+        let volumes = state.volumes.on_node(me.node);
+        set_all(&mut self.volumes, volumes.map(|(name, volume)| (name.clone(), *volume)));
+        if state.is_worker(me.node) {
+            self.refresh_networks(state, me.node);
+        } else {
+            self.networks.clear();
+        }
+    }
+
+    fn refresh_networks(&mut self, state: &State, me: NodeId) {
+        let of_units = self.sandboxes().flat_map(Sandbox::networks).map(|(network, _)| network.into());
+        let of_tries = self.tries.values().filter_map(|given| given.job.network.clone());
+        let joined: BTreeSet<Arc<str>> = of_units.chain(of_tries).collect();
+        let networks = joined.into_iter().map(|name| {
+            let members = network::members_for(state, &name, me);
+            (name, Arc::new(members))
+        });
+        set_all(&mut self.networks, networks);
+    }
+
+    fn sandboxes(&self) -> impl Iterator<Item = &Sandbox> {
+        let of_instances = self.programs.values().map(|program| &program.definition.sandbox);
+        of_instances.chain(self.tasks.values().map(|task| &task.definition.sandbox))
+    }
+
+    /// Whether any of its work uses a secret. A worker may read no other.
+    pub fn has_secret(&self, name: &SecretName) -> bool {
+        let of_instances = self.programs.values().map(|program| program.definition.secret_refs());
+        let of_tasks = self.tasks.values().map(|task| task.definition.secret_refs());
+        let of_tries = self.tries.values().filter_map(|given| given.job.secret_refs().cloned());
+        of_instances.chain(of_tasks).chain(of_tries).any(|refs| refs.names().any(|used| used == name))
+    }
+
+    /// A hash of everything but the index.
+    pub fn hash(&self) -> u128 {
+        xxh3_128(&encoding::encode(&Self { index: 0, ..self.clone() }))
+    }
+}
+
+/// Gives a map these entries, and no others. Entries that are equal stay, so the map shares them with its
+/// earlier versions.
+fn set_all<K: Ord + Clone, V: Clone + PartialEq>(
+    map: &mut OrdMap<K, V>,
+    entries: impl Iterator<Item = (K, V)>,
+) {
+    let mut keys = Vec::new();
+    for (key, value) in entries {
+        if map.get(&key) != Some(&value) {
+            map.insert(key.clone(), value);
+        }
+        keys.push(key);
+    }
+    keys.sort_unstable();
+    let gone: Vec<K> = map.keys().filter(|key| keys.binary_search(key).is_err()).cloned().collect();
+    for key in &gone {
+        map.remove(key);
+    }
+}

@@ -1,0 +1,241 @@
+//! The reports of a machine about its work.
+//!
+//! A report names no sender. The server that knows the sender makes the command, so a worker can change only its
+//! own work. All these commands have natural keys: repeats are harmless, and workers need no sessions.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    machine::{command::Command, encoding, state::State, versions},
+    processes::{
+        lrp::{
+            REASON_BYTES_MAX,
+            actual::{ActualKey, Group, InstanceKey, NetInfo},
+            addresses::Attach,
+            cell::{Announcement, Capacity, RootfsProviders},
+            command::LrpCommand,
+            guid::Guid,
+            isolation::Isolation,
+        },
+        task::{Outcome, command::TaskCommand},
+        volumes::{VolumeCommand, VolumeName},
+    },
+    requests::{
+        command::{FinishTry, TryId, TryReport},
+        job::{ERROR_BYTES_MAX, Job},
+        json, output,
+    },
+    time::Timestamp,
+};
+
+/// The largest report, in encoded bytes. A result file has at most half of it.
+pub const REPORT_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The largest announcement of a cell, address of an instance, or outcome of a task, in encoded bytes.
+const REPORTED_VALUE_BYTES_MAX: usize = 64 * 1024;
+/// The longest DNS name. The address of an instance goes to every worker in its network.
+const HOST_BYTES_MAX: usize = 255;
+
+/// Workers of older releases send these, so new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Report {
+    /// The machine is a cell.
+    Announce {
+        zone: Arc<str>,
+        capacity: Capacity,
+        rootfs: RootfsProviders,
+        isolation: Isolation,
+        /// The guids of the instances and tasks that its guardian has kept.
+        kept: Vec<u128>,
+    },
+    /// An instance is healthy, or idle.
+    Running {
+        key: ActualKey,
+        instance_guid: u128,
+        net: Arc<NetInfo>,
+    },
+    /// An instance has ended by itself, or could not start.
+    Crashed {
+        key: ActualKey,
+        instance_guid: u128,
+        reason: Arc<str>,
+    },
+    /// An instance was stopped, or the cell does not have it.
+    Stopped {
+        key: ActualKey,
+        instance_guid: u128,
+    },
+    TaskEnded {
+        guid: Guid,
+        created_at: Timestamp,
+        outcome: Outcome,
+    },
+    TryEnded {
+        request: RequestId,
+        job: JobId,
+        try_no: TryNo,
+        epoch: Epoch,
+        report: Box<TryReport>,
+    },
+    /// The directory of a volume exists.
+    VolumeUsed {
+        name: VolumeName,
+        revision: u64,
+    },
+    /// The directory of a volume is deleted.
+    VolumeRemoved {
+        name: VolumeName,
+        revision: u64,
+    },
+    /// The node restarts, and its guardian keeps the instances and tasks.
+    Away,
+    /// The node shuts down.
+    Leaving,
+    /// The machine is about to start a try that it was [offered](crate::requests::placement::offers).
+    TryAccepted {
+        request: RequestId,
+        job: JobId,
+        try_no: TryNo,
+        epoch: Epoch,
+    },
+    /// An instance needs its address.
+    Attach {
+        key: ActualKey,
+        instance_guid: u128,
+        attach: Box<Attach>,
+    },
+}
+
+/// A report that must not enter the log. An honest machine may send one too: the repeat of a
+/// [`Report::VolumeRemoved`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ForeignReport {
+    #[error("the report is about the work of another machine")]
+    NotOwn,
+    #[error("the report has a value of {bytes} bytes; the most is {bytes_max}")]
+    TooLarge { bytes: u64, bytes_max: u64 },
+}
+
+impl Report {
+    /// The command for a report of `from`. `draw` is a random number. Apply refuses the command if the work is
+    /// over, so `state` need not be the newest.
+    ///
+    /// # Errors
+    /// The work is on another node, or a value is too large.
+    pub fn into_command(
+        self,
+        state: &State,
+        from: Incarnation,
+        draw: u128,
+    ) -> Result<Command, ForeignReport> {
+        let instance = |key: &ActualKey, instance_guid| {
+            let records = state.lrps.group(key).into_iter().flat_map(Group::records);
+            let mut instances = records.filter_map(|(_, actual)| actual.instance());
+            let holder = instances.find(|known| known.instance_guid == instance_guid).map(|known| known.cell);
+            sender(from, holder).map(|cell| InstanceKey { instance_guid, cell })
+        };
+        let volume = |name: &VolumeName| {
+            let is_own = state.volumes.get(name.as_str()).is_some_and(|volume| volume.node == from.node);
+            is_own.then(|| name.clone()).ok_or(ForeignReport::NotOwn)
+        };
+        Ok(match self {
+            Self::Announce { zone, capacity, rootfs, isolation, kept } => {
+                let announcement =
+                    Box::new(Announcement { incarnation: from, zone, capacity, rootfs, isolation });
+                check_value(&announcement)?;
+                check_size(size_of_val(kept.as_slice()), REPORT_BYTES_MAX)?;
+                Command::Lrp(if state.allows(versions::UPDATES) {
+                    LrpCommand::AnnounceKept { announcement, kept }
+                } else {
+                    LrpCommand::AnnounceCell(announcement)
+                })
+            }
+            Self::Attach { key, instance_guid, attach } => {
+                check_size(attach.cell.len(), HOST_BYTES_MAX)?;
+                Command::Lrp(LrpCommand::Attach { instance: instance(&key, instance_guid)?, key, attach })
+            }
+            Self::Running { key, instance_guid, net } => {
+                check_value(&net)?;
+                check_size(net.address.len(), HOST_BYTES_MAX)?;
+                Command::Lrp(LrpCommand::Running { instance: instance(&key, instance_guid)?, key, net })
+            }
+            Self::Crashed { key, instance_guid, reason } => {
+                let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into();
+                Command::Lrp(LrpCommand::Crashed {
+                    instance: instance(&key, instance_guid)?,
+                    key,
+                    reason,
+                    draw,
+                })
+            }
+            Self::Stopped { key, instance_guid } => {
+                Command::Lrp(LrpCommand::Stopped { instance: instance(&key, instance_guid)?, key, draw })
+            }
+            Self::TaskEnded { guid, created_at, outcome } => {
+                check_value(&outcome)?;
+                let task = state.tasks.get(guid.as_str()).filter(|task| task.created_at == created_at);
+                let cell = sender(from, task.and_then(|task| task.cell()))?;
+                let created_at = state.allows(versions::BUDGETS).then_some(created_at);
+                Command::Task(TaskCommand::Ended { guid, cell, outcome, created_at })
+            }
+            Self::TryEnded { request, job, try_no, epoch, report } => {
+                try_ended(state, TryId { request, job, try_no, epoch, incarnation: from }, *report)?
+            }
+            Self::TryAccepted { request, job, try_no, epoch } => {
+                Command::AcceptTry(TryId { request, job, try_no, epoch, incarnation: from })
+            }
+            Self::VolumeUsed { name, revision } => {
+                Command::Volume(VolumeCommand::MarkUsed { name: volume(&name)?, revision })
+            }
+            Self::VolumeRemoved { name, revision } => {
+                Command::Volume(VolumeCommand::Removed { name: volume(&name)?, revision })
+            }
+            Self::Away => Command::Lrp(LrpCommand::CellAway { incarnation: from }),
+            Self::Leaving => Command::NodeLeaving { incarnation: from },
+        })
+    }
+}
+
+/// Cuts the output to the room that its request has left. Hosts do not know that room.
+fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Command, ForeignReport> {
+    check_size(report.error.len(), ERROR_BYTES_MAX)?;
+    check_size(json::size(&report.job_data), REPORT_BYTES_MAX)?;
+    let live = state.requests.get(&id.request);
+    let holder = live.and_then(|live| {
+        let is_this_try = |job: &Job| job.try_no == id.try_no && job.phase.runs();
+        live.runs_on(live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?)
+    });
+    id.incarnation = sender(id.incarnation, holder)?;
+    if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
+        // Later steps would take other keys for the outputs of other steps.
+        let own = step.output_key("");
+        report.job_data.retain(|key, _| key.starts_with(&*own));
+    }
+    let bytes_max = output::stream_bytes_max(live.map_or(0, |live| live.tally().output_bytes));
+    report.stdout.cut_to(bytes_max);
+    report.stderr.cut_to(bytes_max);
+    Ok(Command::FinishTry(Box::new(FinishTry { id, report })))
+}
+
+/// The sender, unless the work is on another node. An instance, a task and a try never change their node, so a
+/// state that lags refuses no honest report.
+fn sender(from: Incarnation, holder: Option<Incarnation>) -> Result<Incarnation, ForeignReport> {
+    match holder.filter(|holder| holder.node != from.node) {
+        Some(holder) if mutant!("report-sender-unchecked") => Ok(holder),
+        Some(_) => Err(ForeignReport::NotOwn),
+        None => Ok(from),
+    }
+}
+
+fn check_value(value: &impl Serialize) -> Result<(), ForeignReport> {
+    check_size(encoding::encode(value).len(), REPORTED_VALUE_BYTES_MAX)
+}
+
+fn check_size(bytes: usize, bytes_max: usize) -> Result<(), ForeignReport> {
+    if bytes > bytes_max {
+        return Err(ForeignReport::TooLarge { bytes: bytes as u64, bytes_max: bytes_max as u64 });
+    }
+    Ok(())
+}

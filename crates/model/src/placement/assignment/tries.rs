@@ -1,0 +1,122 @@
+//! The tries in an assignment. Each has only the values that it reads, and nothing of other jobs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    machine::{encoding::added, state::State},
+    requests::{
+        command::TryId,
+        job::CONTAINER_JOB,
+        json::{JsonMap, JsonText},
+        steps::{StepRun, StepTry, check_network},
+        trace::TraceParent,
+        view::RunningTry,
+    },
+    secrets::{JobSecrets, SecretRefs},
+};
+
+/// A try that a host has to run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GivenTry {
+    pub id: TryId,
+    pub stop_requested: bool,
+    pub job: Arc<GivenJob>,
+}
+
+/// Everything that a machine needs to start a try.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GivenJob {
+    pub name: Arc<str>,
+    pub job_type: Arc<str>,
+    /// That of its request.
+    pub trace_parent: Option<TraceParent>,
+    /// The network that its container joins.
+    pub network: Option<Arc<str>>,
+    pub input: JobInput,
+    /// Whether the machine has to [accept](crate::requests::placement::offers) the try first.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_offer: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobInput {
+    /// A job in Spin Cycle's format.
+    Job {
+        /// From the `create` of its type.
+        bytes: Bytes,
+        data: Arc<JsonMap>,
+        /// Empty unless it has secrets or an image. Others need only their bytes.
+        args: JsonMap,
+        secrets: Option<Arc<JobSecrets>>,
+    },
+    Step(Box<StepRun>),
+    /// A step that starts a child request. Only the owner runs it, and reads it from State.
+    Child,
+}
+
+impl GivenTry {
+    /// Reuses the input of the same try in an earlier assignment.
+    pub(super) fn refreshed(known: Option<&Arc<Self>>, state: &State, running: &RunningTry<'_>) -> Arc<Self> {
+        let RunningTry { id, stop_requested, .. } = *running;
+        match known.filter(|known| known.id == id && !known.job.may_change()) {
+            Some(known) if known.stop_requested == stop_requested => known.clone(),
+            Some(known) => Arc::new(Self { id, stop_requested, job: known.job.clone() }),
+            None => Arc::new(Self { id, stop_requested, job: Arc::new(GivenJob::of(state, running)) }),
+        }
+    }
+}
+
+impl GivenJob {
+    pub fn of(state: &State, running: &RunningTry<'_>) -> Self {
+        let spec = running.spec;
+        let input = match StepTry::of(state, running.live, running.place) {
+            Some(step) if step.is_child() => JobInput::Child,
+            Some(step) => JobInput::Step(Box::new(step.into_run())),
+            None => JobInput::of_job(running),
+        };
+        let network = match &input {
+            JobInput::Job { args, .. } if *spec.job_type == *CONTAINER_JOB => {
+                args.get("network").map(JsonText::to_plain)
+            }
+            JobInput::Step(step) => step.network(),
+            JobInput::Job { .. } | JobInput::Child => None,
+        };
+        Self {
+            name: spec.name.clone(),
+            job_type: spec.job_type.clone(),
+            trace_parent: running.trace_parent,
+            network: network.filter(|name| check_network(name).is_ok()).map(Arc::from),
+            input,
+            is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
+        }
+    }
+
+    pub fn secret_refs(&self) -> Option<&SecretRefs> {
+        match &self.input {
+            JobInput::Job { secrets, .. } => secrets.as_ref().map(|secrets| &secrets.refs),
+            JobInput::Step(step) => step.secret_refs(),
+            JobInput::Child => None,
+        }
+    }
+
+    /// Whether it may change while its try runs: `request.url` follows the available servers.
+    fn may_change(&self) -> bool {
+        matches!(&self.input, JobInput::Step(step) if step.reads_request())
+    }
+}
+
+impl JobInput {
+    fn of_job(RunningTry { live, place, spec, job, .. }: &RunningTry<'_>) -> Self {
+        let secrets = live.terms.jobs.get(place).and_then(|terms| terms.secrets.clone());
+        let needs_args = secrets.is_some() || *spec.job_type == *CONTAINER_JOB;
+        let mut args = if needs_args { spec.args.clone() } else { JsonMap::new() };
+        if mutant!("whole-chain-sent") {
+            let all = live.chain().jobs().iter().map(|other| (other.id, format!("{:?}", other.args)));
+            args.extend(all.map(|(id, args)| (id.to_string().into(), JsonText::string(&args))));
+        }
+        Self::Job { bytes: spec.bytes.clone(), data: job.data.to_arc(), args, secrets }
+    }
+}

@@ -1,0 +1,234 @@
+//! The cells of an auction. They stay from batch to batch, and follow the changes of State.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    bid::{Bidder, Standing},
+    pool::Pools,
+    score::load,
+    work::{Item, Work},
+};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::state::State,
+    processes::lrp::{
+        actual::{Actual, ActualKey},
+        crash::node_without_key,
+        guid::ProcessGuid,
+    },
+};
+
+/// All cells, and where the instances of the auction's LRPs are.
+#[derive(Debug, Clone, Default)]
+pub struct Auction {
+    /// The state that the cells show.
+    pub(super) state: State,
+    is_braked: bool,
+    pub(super) cells: BTreeMap<NodeId, Bidder>,
+    pub(super) pools: Pools,
+    /// The cells that plans have changed since the last call of [`Auction::follow`].
+    planned: BTreeSet<NodeId>,
+    /// By LRP; only instances on open cells.
+    pub(super) instances: BTreeMap<ProcessGuid, Spread>,
+    /// The indices whose last node lacked a key of their secrets, with that node.
+    pub(super) avoided: BTreeMap<ActualKey, NodeId>,
+    /// Work that found no cell since the last change, with the reason. Equal work needs no second search.
+    pub(super) refused: Vec<(Work, Arc<str>)>,
+}
+
+/// How the instances of an LRP are spread. An absent entry is zero.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Spread {
+    by_cell: BTreeMap<NodeId, u32>,
+    by_zone: BTreeMap<Arc<str>, u32>,
+    /// The indexes with any copy on a cell, for `per_cell`.
+    indexes: BTreeMap<NodeId, u32>,
+}
+
+/// The changes of cells that may give waiting work a place.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Openings {
+    /// A cell has opened, or has other labels.
+    pub has_new_cell: bool,
+    pub has_freed_room: bool,
+}
+
+impl Auction {
+    /// An auction among these cells, without labels and instances.
+    pub fn new(cells: impl IntoIterator<Item = Bidder>) -> Self {
+        Self {
+            cells: cells.into_iter().map(|cell| (cell.incarnation.node, cell)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// An auction among the cells of State.
+    pub fn of(state: &State) -> Self {
+        let mut auction = Self::default();
+        auction.follow(state, false);
+        auction
+    }
+
+    /// Forgets all plans, and shows another state. Reads only the cells that differ. While `is_braked`, workers get
+    /// no work.
+    pub fn follow(&mut self, state: &State, is_braked: bool) -> Openings {
+        let before = std::mem::replace(&mut self.state, state.clone());
+        let relabelled: BTreeSet<NodeId> = state.labels.changed_since(&before.labels).collect();
+        let mut changed = std::mem::take(&mut self.planned);
+        changed.extend(state.lrps.cells_changed_since(&before.lrps));
+        changed.extend(state.tasks.cells_changed_since(&before.tasks));
+        changed.extend(&relabelled);
+        if std::mem::replace(&mut self.is_braked, is_braked) != is_braked {
+            changed.extend(self.cells.keys());
+        }
+        let mut openings = Openings::default();
+        for node in changed {
+            let old = self.cells.remove(&node).filter(|old| old.standing == Standing::Open);
+            if let Some(old) = &old {
+                self.pools.remove(old);
+            }
+            let cell = state.lrps.cell_on(node).and_then(|cell| state.lrps.cell_of(cell.incarnation));
+            let Some(new) = cell.map(|cell| Bidder::of(state, cell, is_braked)) else { continue };
+            if new.standing == Standing::Open {
+                self.pools.add(state, &new);
+                match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
+                    Some(old) => openings.has_freed_room |= new.used.leaves_more_than(old.used),
+                    None => openings.has_new_cell = true,
+                }
+            }
+            self.cells.insert(node, new);
+        }
+        self.instances.clear();
+        self.avoided.clear();
+        self.refused.clear();
+        openings
+    }
+
+    /// The cells, including the work that this auction has given them.
+    pub fn cells(&self) -> impl Iterator<Item = &Bidder> {
+        self.cells.values()
+    }
+
+    /// Counts the instances of the work's LRP on open cells, including evacuating ones, but not the old copies that
+    /// an update replaces. A second call changes nothing.
+    pub(super) fn count(&mut self, work: &Work) {
+        let Item::Instance { key: ActualKey { guid, .. }, .. } = &work.item else { return };
+        // A system instance has no choice of cells.
+        if self.instances.contains_key(guid) || self.state.lrps.is_system(guid) {
+            return;
+        }
+        let mut spread = Spread::default();
+        for (key, group) in self.state.lrps.groups_of(guid) {
+            let avoided = group.instance.as_ref().and_then(|actual| node_without_key(&actual.crash_reason));
+            self.avoided.extend(avoided.map(|node| (key.clone(), node)));
+            let version = group.instance.as_ref().map(|actual| actual.version);
+            let stays = |actual: &Actual| version.is_none_or(|version| actual.version == version);
+            let mut counted = None;
+            for (_, actual) in group.records() {
+                let Some(cell) = actual.instance().and_then(|instance| open(&self.cells, instance.cell))
+                else {
+                    continue;
+                };
+                if stays(actual) {
+                    spread.add(cell);
+                }
+                if counted.replace(cell.incarnation) != Some(cell.incarnation) {
+                    spread.add_index(cell.incarnation.node);
+                }
+            }
+        }
+        self.instances.insert(guid.clone(), spread);
+    }
+
+    pub fn count_one(&mut self, guid: &ProcessGuid, incarnation: Incarnation) {
+        if let Some(cell) = open(&self.cells, incarnation) {
+            self.instances.entry(guid.clone()).or_default().add(cell);
+        }
+    }
+
+    /// `None` for a task.
+    pub(super) fn spread(&self, work: &Work) -> Option<&Spread> {
+        match &work.item {
+            Item::Instance { key, .. } => self.instances.get(&key.guid),
+            Item::Task { .. } => None,
+        }
+    }
+
+    /// The instances of the work's LRP on a cell; for a task, all its tasks.
+    pub(super) fn mates(cell: &Bidder, work: &Work, spread: Option<&Spread>) -> u32 {
+        match work.item {
+            Item::Instance { .. } => spread.map_or(0, |spread| spread.on_cell(cell.incarnation.node)),
+            Item::Task { .. } => cell.tasks,
+        }
+    }
+
+    /// Whether a cell has as many indexes of the work's LRP as `per_cell` allows.
+    pub(super) fn is_at_limit(&self, node: NodeId, work: &Work) -> bool {
+        let Some(limit) = &work.constraints.per_cell else {
+            return false;
+        };
+        let indexes = self.instances.get(&limit.guid).and_then(|spread| spread.indexes.get(&node));
+        indexes.is_some_and(|indexes| *indexes >= limit.indexes_max + u32::from(limit.own == Some(node)))
+    }
+
+    pub(super) fn give(&mut self, node: NodeId, work: &Work) {
+        self.change(node, |cell| {
+            cell.used.take(work.needs);
+            cell.ports.extend_from_slice(&work.constraints.ports);
+            cell.tasks += u32::from(matches!(work.item, Item::Task { .. }));
+        });
+        if let Item::Instance { key, .. } = &work.item {
+            let spread = self.instances.entry(key.guid.clone()).or_default();
+            spread.add(&self.cells[&node]);
+            if work.constraints.per_cell.as_ref().is_some_and(|limit| limit.own != Some(node)) {
+                spread.add_index(node);
+            }
+        }
+    }
+
+    /// Takes a running instance off its open cell, to compare that cell with others. Its ports stay taken.
+    pub(super) fn lift(&mut self, node: NodeId, guid: &ProcessGuid, work: &Work) {
+        self.change(node, |cell| cell.used.give_back(work.needs));
+        if let Some(spread) = self.instances.get_mut(guid) {
+            spread.by_cell.entry(node).and_modify(|count| *count -= 1);
+            spread.by_zone.entry(self.cells[&node].zone.clone()).and_modify(|count| *count -= 1);
+        }
+    }
+
+    fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Bidder)) {
+        let Some(cell) = self.cells.get_mut(&node) else { return };
+        let before = load(cell);
+        change(cell);
+        self.pools.reorder(cell, before);
+        self.planned.insert(node);
+        self.refused.clear();
+    }
+}
+
+fn open(cells: &BTreeMap<NodeId, Bidder>, incarnation: Incarnation) -> Option<&Bidder> {
+    cells
+        .get(&incarnation.node)
+        .filter(|cell| cell.incarnation == incarnation && cell.standing == Standing::Open)
+}
+
+impl Spread {
+    fn add(&mut self, cell: &Bidder) {
+        *self.by_cell.entry(cell.incarnation.node).or_default() += 1;
+        *self.by_zone.entry(cell.zone.clone()).or_default() += 1;
+    }
+
+    fn add_index(&mut self, node: NodeId) {
+        *self.indexes.entry(node).or_default() += 1;
+    }
+
+    fn on_cell(&self, node: NodeId) -> u32 {
+        self.by_cell.get(&node).copied().unwrap_or(0)
+    }
+
+    pub(super) fn in_zone(&self, zone: &str) -> u32 {
+        self.by_zone.get(zone).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,134 @@
+//! The cells that labels, pins and fixed ports leave to a piece of work. The auction and apply both use these
+//! rules.
+
+use std::sync::Arc;
+
+use crate::{
+    cluster::labels::Selector,
+    ids::NodeId,
+    machine::{rejection::Rejection, state::State, versions},
+    processes::{
+        lrp::{
+            actual::ActualKey, bindings::Bindings, definition::Definition, guid::ProcessGuid,
+            publish::Publish,
+        },
+        task::definition::TaskDefinition,
+        volumes,
+    },
+};
+
+/// [`Bindings`] with the present places of their volumes, and the fields `where` and `per_cell`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Constraints {
+    pub pin: Pin,
+    pub ports: Vec<Publish>,
+    pub selector: Selector,
+    pub per_cell: Option<PerCell>,
+    /// Whether the work has fields that a worker of 0.3.0 would ignore.
+    pub has_extras: bool,
+}
+
+/// The limit of an LRP's indexes on one cell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PerCell {
+    pub(super) guid: ProcessGuid,
+    pub(crate) indexes_max: u32,
+    /// The node that runs a copy of the index already. That copy does not count.
+    pub(super) own: Option<NodeId>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Pin {
+    #[default]
+    Anywhere,
+    To(NodeId),
+    /// No cell may run the work, for this reason.
+    Nowhere(Arc<str>),
+}
+
+impl Constraints {
+    pub fn of(state: &State, bindings: Option<&Bindings>) -> Self {
+        let Some(bindings) = bindings else { return Self::default() };
+        let pin = match volumes::pin(&state.volumes, bindings) {
+            Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
+            Err(rejection) => Pin::Nowhere(rejection.to_string().into()),
+        };
+        Self { pin, ports: bindings.ports.clone(), ..Self::default() }
+    }
+
+    pub fn of_task(state: &State, definition: &TaskDefinition) -> Self {
+        Self {
+            selector: definition.sandbox.selector.clone(),
+            has_extras: definition.sandbox.extras.is_some(),
+            ..Self::of(state, definition.bindings().as_deref())
+        }
+    }
+
+    /// `definition` is that of the index's version.
+    pub fn of_instance(state: &State, key: &ActualKey, definition: &Definition) -> Self {
+        let mut constraints = Self::of(state, definition.bindings().as_deref());
+        // Commands refuse more instances, but an update that has added some may fail, and return to a version with
+        // volumes.
+        if key.index > 0 && definition.sandbox.has_volumes() {
+            let reason = Rejection::OneInstanceOnly { guid: key.guid.clone() };
+            constraints.pin = Pin::Nowhere(reason.to_string().into());
+        }
+        constraints.selector = definition.selector().clone();
+        if let Some(target) =
+            definition.everywhere.as_ref().and_then(|_| state.lrps.desired(key.guid.as_str()))
+        {
+            constraints.pin = Pin::To(NodeId(key.index.into()));
+            constraints.selector = target.definition.selector().clone();
+        }
+        constraints.has_extras = definition.sandbox.extras.is_some();
+        // Neither a short silence nor a lack of room is a reason to leave the data behind.
+        if constraints.pin == Pin::Anywhere
+            && !definition.sandbox.kept_paths().is_empty()
+            && let Some((_, volume)) = volumes::instance::attached(&state.volumes, key)
+            && state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.evacuating)
+            && constraints.still_allow(state, volume.node)
+        {
+            constraints.pin = Pin::To(volume.node);
+        }
+        constraints.per_cell =
+            definition.per_cell.filter(|_| !mutant!("per-cell-ignored")).map(|indexes_max| {
+                let own = state
+                    .lrps
+                    .group(key)
+                    .and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
+                PerCell { guid: key.guid.clone(), indexes_max, own: own.map(|instance| instance.cell.node) }
+            });
+        constraints
+    }
+
+    /// Whether the pin and the selector allow a node that an auction has chosen.
+    pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
+        self.allow(node)
+            && !self.is_too_new_for(state, node)
+            && (state.matches(node, &self.selector) || mutant!("labels-not-rechecked"))
+    }
+
+    pub fn is_too_new_for(&self, state: &State, node: NodeId) -> bool {
+        self.has_extras && state.workers.get(node).is_some_and(|worker| worker.newest < versions::V5)
+    }
+
+    /// Whether the pin allows this node.
+    pub(super) fn allow(&self, node: NodeId) -> bool {
+        match self.pin {
+            Pin::Anywhere => true,
+            Pin::To(pinned) => pinned == node,
+            Pin::Nowhere(_) => false,
+        }
+    }
+
+    /// A port of the work that one of those on a cell rules out.
+    pub(crate) fn taken_port<'a>(&self, on_cell: impl IntoIterator<Item = &'a Publish>) -> Option<Publish> {
+        if self.ports.is_empty() || mutant!("port-given-twice") {
+            return None;
+        }
+        on_cell
+            .into_iter()
+            .find_map(|taken| self.ports.iter().find(|port| port.collides_with(taken)))
+            .copied()
+    }
+}

@@ -1,0 +1,26 @@
+//! Plans where the instances of a cell would go if its node were drained.
+
+use super::{
+    bid::Standing,
+    cells::Auction,
+    constraints::Pin,
+    plan::{Outcome, plan},
+    work::Work,
+};
+use crate::{ids::Incarnation, machine::state::State, processes::lrp::convergence};
+
+/// The place that each instance of a cell would get if its node were drained now. An instance without a place
+/// would stay until another cell has room.
+pub fn after_drain(state: &State, cell: Incarnation) -> Vec<Outcome> {
+    let to_move = convergence::to_move(&state.lrps, cell);
+    let mut work: Vec<Work> = to_move.filter_map(|record| Work::of_index(state, record.key)).collect();
+    // The volume of an instance holds it only while its cell is open.
+    for work in &mut work {
+        work.constraints.pin = Pin::Anywhere;
+    }
+    let mut auction = Auction::of(state);
+    if let Some(drained) = auction.cells.get_mut(&cell.node).filter(|bidder| bidder.incarnation == cell) {
+        drained.standing = Standing::Evacuating;
+    }
+    plan(&mut auction, work)
+}

@@ -1,0 +1,166 @@
+//! Chooses hosts for the waiting [parts](crate::requests::placement::parts) of requests, by a pure plan.
+//!
+//! Jobs go by priority, then by the age of their requests. Each gets the matching machine with the largest share
+//! of free slots. A plan reads the machines once for each queue, and leaves a queue at its first job without
+//! room. So a full pool blocks no other, and the jobs behind that one cost nothing. Only the queue of a lock
+//! has jobs for different machines: there the plan continues behind those that cannot run.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+};
+
+use crate::{
+    cluster::nodes::NodeRecord,
+    ids::{Incarnation, RequestId},
+    machine::{state::State, versions},
+    requests::{
+        WaitQueue, Waiter,
+        command::{PartPlacement, WaitingTry},
+        placement::{hosts::HostOf, parts::Needs},
+    },
+};
+
+/// The machines for one kind of needs, the least used first: the taken share of the slots, the machine, and its
+/// slots.
+type Bids = BinaryHeap<Reverse<(u64, Incarnation, u32)>>;
+
+struct Bidders<'a> {
+    state: &'a State,
+    is_late: &'a dyn Fn(Incarnation) -> bool,
+    by_needs: BTreeMap<&'a Needs, Bids>,
+    /// The slots that this plan has taken.
+    planned: BTreeMap<Incarnation, u32>,
+    /// The shared parts that this plan has placed.
+    parts: BTreeSet<(RequestId, HostOf)>,
+    /// The needs that a late machine with a free slot meets.
+    undecided: BTreeSet<&'a Needs>,
+}
+
+/// What a plan has for a waiter.
+enum Award {
+    /// Without a host, apply starts the job by itself: behind the first job of its part, or as the next one for its lock.
+    Start(Option<Incarnation>),
+    NoRoom,
+    /// It keeps its turn until a late machine is back or unreachable.
+    Undecided,
+}
+
+/// The hosts for all jobs that can start now, in the order in which they should. A machine gets none while its
+/// heartbeat `is_late`.
+pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPlacement> {
+    let (by_needs, planned, parts, undecided) = Default::default();
+    let mut bidders = Bidders { state, is_late, by_needs, planned, parts, undecided };
+    // Each with whether one of its waiters cannot run.
+    let mut queues: Vec<_> = state.requests.wait_queues().map(|queue| (queue, false)).collect();
+    let firsts = queues
+        .iter_mut()
+        .enumerate()
+        .filter_map(|(at, (queue, _))| Some(Reverse((queue.waiters.peek()?.turn, at))));
+    let mut firsts: BinaryHeap<_> = firsts.collect();
+    let may_overtake = state.allows(versions::V5) && !mutant!("lock-waits-for-first");
+    let mut placements = Vec::new();
+    while let Some(Reverse(((_, request, job), at))) = firsts.pop() {
+        let (WaitQueue { waiters, holders }, overtakes) = &mut queues[at];
+        let Some(waiter) = waiters.next().filter(|waiter| holders.is_none() || *holders < waiter.holders_max)
+        else {
+            continue;
+        };
+        match bidders.award(waiter, *overtakes) {
+            Award::Start(host) => {
+                placements.extend(host.map(|host| PartPlacement {
+                    request,
+                    job,
+                    host,
+                    overtakes: *overtakes,
+                }));
+                *holders = holders.map(|holders| holders + 1);
+            }
+            Award::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
+            Award::NoRoom | Award::Undecided => continue,
+        }
+        firsts.extend(waiters.peek().map(|next| Reverse((next.turn, at))));
+    }
+    placements
+}
+
+impl<'a> Bidders<'a> {
+    fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> Award {
+        let Some(needs) = needs else {
+            let runner = self.state.requests.free_runner(self.state, turn);
+            return runner.map_or(Award::NoRoom, |runner| Award::Start(overtakes.then_some(runner)));
+        };
+        if shared.is_some_and(|part| self.parts.contains(&part)) {
+            return Award::Start(None);
+        }
+        match self.take_slot(needs) {
+            Some(host) => {
+                self.parts.extend(shared);
+                Award::Start(Some(host))
+            }
+            None if self.undecided.contains(&**needs) => Award::Undecided,
+            None => Award::NoRoom,
+        }
+    }
+
+    fn take_slot(&mut self, needs: &'a Needs) -> Option<Incarnation> {
+        let (state, is_late, planned) = (self.state, self.is_late, &mut self.planned);
+        let bid = |planned: &BTreeMap<Incarnation, u32>, host: Incarnation, slots: u32| {
+            let taken = state.requests.slots_taken(host) + planned.get(&host).copied().unwrap_or(0);
+            (taken < slots).then(|| Reverse(((u64::from(taken) << 32) / u64::from(slots), host, slots)))
+        };
+        let bids = self.by_needs.entry(needs).or_insert_with(|| {
+            let bids =
+                candidates(state, needs).filter_map(|record| bid(planned, record.incarnation, record.slots));
+            let (late, punctual): (Vec<_>, Vec<_>) = bids.partition(|Reverse((_, host, _))| is_late(*host));
+            self.undecided.extend(late.first().map(|_| needs));
+            punctual.into()
+        });
+        loop {
+            let best @ Reverse((_, host, slots)) = bids.pop()?;
+            // Jobs with other needs may have taken slots since this bid.
+            let is_valid = bid(planned, host, slots) == Some(best);
+            *planned.entry(host).or_insert(0) += u32::from(is_valid);
+            bids.extend(bid(planned, host, slots));
+            if is_valid {
+                return Some(host);
+            }
+        }
+    }
+}
+
+/// Jobs fail fast on an impaired machine, so it would always have free slots. It counts only if no other matches.
+fn candidates<'a>(state: &'a State, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
+    let are_all_impaired = state.hosts_for(needs).all(|record| record.is_impaired);
+    state.hosts_for(needs).filter(move |record| are_all_impaired || !record.is_impaired)
+}
+
+/// The waiting jobs that no available machine can host, however many slots are free.
+pub fn unmatched(state: &State) -> impl Iterator<Item = WaitingTry> {
+    let jobs = state.requests.wait_queues().flat_map(|queue| unmatched_in(state, queue));
+    jobs.map(|Waiter { turn: (_, request, job), try_no, .. }| WaitingTry { request, job, after: try_no })
+}
+
+fn unmatched_in<'a>(
+    state: &'a State,
+    WaitQueue { waiters, holders }: WaitQueue<'a>,
+) -> impl Iterator<Item = Waiter<'a>> {
+    let mut known = BTreeMap::new();
+    let mut lacks_host = move |needs: &'a Needs| {
+        *known.entry(needs).or_insert_with(|| state.hosts_for(needs).next().is_none())
+    };
+    let judged =
+        waiters.map(move |waiter| waiter.needs.is_some_and(|needs| lacks_host(needs)).then_some(waiter));
+    judged.take_while(move |unmatched| holders.is_some() || unmatched.is_some()).flatten()
+}
+
+impl State {
+    /// For each queue of jobs that no available machine can host: the root request of its first job, and the
+    /// reason.
+    pub fn unmatched_parts(&self) -> impl Iterator<Item = (RequestId, String)> {
+        self.requests.wait_queues().filter_map(|queue| {
+            let first = unmatched_in(self, queue).next()?;
+            Some((self.requests.get(&first.turn.1)?.root(), self.why_no_host(first.needs?)?))
+        })
+    }
+}

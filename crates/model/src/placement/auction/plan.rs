@@ -1,0 +1,233 @@
+//! The plan: the cell for each piece of work, or the reason why there is none.
+
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+
+use super::{
+    bid::{Bidder, Resource, Standing},
+    cells::{Auction, Spread},
+    constraints::Pin,
+    explain::Reason,
+    pool::ByLoad,
+    score::score,
+    work::{Item, Work},
+};
+use crate::{
+    cluster::labels::Selector,
+    ids::{Incarnation, NodeId},
+    processes::lrp::cell::cell_id,
+};
+
+/// The longest reason why work has no cell, in bytes. Only lists of labels come near it.
+pub(crate) const ERROR_BYTES_MAX: usize = 1_024;
+/// The number of cells with room that compete for a piece of work. In a larger cluster, the emptiest ones do.
+const CANDIDATES: usize = 64;
+
+/// No cell takes new work.
+const NO_CELL: &str = "found no compatible cell";
+/// No cell provides the rootfs.
+const NO_ROOTFS: &str = "found no compatible cell for required rootfs";
+const TOO_OLD: &str = "runs Capstan 0.3.0, and needs an upgrade for this manifest";
+/// Cells provide the rootfs, but none has room. The resources that all of them lack follow.
+pub(crate) const NO_ROOM: &str = "insufficient resources";
+
+/// The result for a piece of work.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome {
+    pub item: Item,
+    /// The cell that gets it, or a readable reason why none does.
+    pub result: Result<Incarnation, Arc<str>>,
+}
+
+/// Gives each piece of work to the cell that suits it best, one after the other: index 0 of every LRP, then
+/// tasks, then index 1 and so on; within the same index, the work with the largest memory first. Duplicates
+/// count once.
+pub fn plan(auction: &mut Auction, work: Vec<Work>) -> Vec<Outcome> {
+    let outcomes = in_order(work).into_iter().map(|work| {
+        let result = auction.choose(&work).map(|node| {
+            auction.give(node, &work);
+            auction.cells[&node].incarnation
+        });
+        Outcome { item: work.item, result }
+    });
+    outcomes.collect()
+}
+
+fn in_order(mut work: Vec<Work>) -> Vec<Work> {
+    work.sort_by_cached_key(|work| (rank(&work.item), Reverse(work.needs.memory_mb), work.item.clone()));
+    let mut seen = BTreeSet::new();
+    work.retain(|work| {
+        seen.insert(match &work.item {
+            Item::Instance { key, .. } => (key.guid.clone(), Some(key.index)),
+            Item::Task { guid, .. } => (guid.clone(), None),
+        })
+    });
+    work
+}
+
+/// Index 0 comes first, tasks next, then the other indices.
+fn rank(item: &Item) -> u64 {
+    match item {
+        Item::Instance { key, .. } if key.index == 0 => 0,
+        Item::Task { .. } => 1,
+        Item::Instance { key, .. } => u64::from(key.index) + 1,
+    }
+}
+
+impl Auction {
+    /// The cell that suits the work best, or the reason why none takes it.
+    pub(super) fn choose(&mut self, work: &Work) -> Result<NodeId, Arc<str>> {
+        self.count(work);
+        match &work.constraints.pin {
+            Pin::Nowhere(reason) => return Err(reason.clone()),
+            Pin::To(node) => {
+                let pinned = |obstacle| Err(format!("pinned to {}, which {obstacle}", cell_id(*node)).into());
+                return self.obstacle_on(*node, work).map_or(Ok(*node), pinned);
+            }
+            Pin::Anywhere => {}
+        }
+        let is_alike = |other: &Work| {
+            other.needs == work.needs && other.rootfs == work.rootfs && other.constraints == work.constraints
+        };
+        if let Some((_, reason)) = self.refused.iter().find(|(other, _)| is_alike(other)) {
+            return Err(reason.clone());
+        }
+        self.pools.select(&self.state, &self.cells, work);
+        self.best(work).ok_or_else(|| {
+            let reason: Arc<str> = self.why_not(work).into();
+            self.refused.push((work.clone(), reason.clone()));
+            reason
+        })
+    }
+
+    /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
+    /// and for a task, all their cells compete.
+    fn best(&self, work: &Work) -> Option<NodeId> {
+        let spread = self.spread(work).filter(|_| !mutant!("instances-not-spread"));
+        let in_zone = |zone: &str| spread.map_or(0, |spread| spread.in_zone(zone));
+        let mut zones: Vec<(u32, &ByLoad)> =
+            self.pools.zones().map(|(zone, nodes)| (in_zone(zone), nodes)).collect();
+        zones.sort_by_key(|(count, _)| *count);
+        let best_without = |avoided: Option<NodeId>| {
+            zones.chunk_by(|left, right| left.0 == right.0).find_map(|tied| {
+                let enough = if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
+                tied.iter().filter_map(|zone| self.best_in(*zone, work, spread, avoided, enough)).min()
+            })
+        };
+        let avoided = match &work.item {
+            Item::Instance { key, .. } => self.avoided.get(key),
+            Item::Task { .. } => None,
+        };
+        avoided
+            .and_then(|node| best_without(Some(*node)))
+            .or_else(|| best_without(None))
+            .map(|(_, node)| node)
+    }
+
+    /// The lowest score in a zone, and the first cell with it. Compares `enough` cells with room, and more until one
+    /// has no more instances of the LRP than the zone's average.
+    fn best_in(
+        &self,
+        (in_zone, nodes): (u32, &ByLoad),
+        work: &Work,
+        spread: Option<&Spread>,
+        avoided: Option<NodeId>,
+        enough: usize,
+    ) -> Option<(u64, NodeId)> {
+        let cells =
+            nodes.iter().filter(|(_, node)| avoided != Some(*node)).map(|(_, node)| &self.cells[node]);
+        let with_room = cells.filter(|cell| self.obstacle(cell, work).is_none());
+        let (mut best, mut is_fair) = (None, spread.is_none());
+        for (compared, cell) in (1..).zip(with_room) {
+            let mates = Self::mates(cell, work, spread);
+            let bid = (score(cell, work.needs, mates), cell.incarnation.node);
+            best = Some(bid.min(best.unwrap_or(bid)));
+            is_fair |= mates as usize * nodes.len() <= in_zone as usize;
+            if is_fair && compared >= enough {
+                break;
+            }
+        }
+        best
+    }
+
+    /// Why no cell of the current pool takes the work.
+    fn why_not(&self, work: &Work) -> String {
+        let cells = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
+        if cells().next().is_none() {
+            return self.why_no_pool(&work.constraints.selector);
+        }
+        let cells =
+            || cells().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
+        if cells().next().is_none() {
+            return format!("{NO_CELL}: each {TOO_OLD}");
+        }
+        let below_limit = || cells().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
+        if let Some(limit) = work.constraints.per_cell.as_ref().filter(|_| below_limit().next().is_none()) {
+            return format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max);
+        }
+        let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());
+        if let Some(port) = with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
+            return format!("no cell with room has port {} free", port.host_side());
+        }
+        // Diego's reason has the resources that all cells lack.
+        let mut lacked = vec![Resource::Containers, Resource::Disk, Resource::Memory];
+        lacked.retain(|resource| {
+            below_limit().all(|cell| cell.lacks(work.needs).any(|lacks| lacks == *resource))
+        });
+        shortage(&lacked)
+    }
+
+    fn why_no_pool(&self, selector: &Selector) -> String {
+        let open = || self.cells().filter(|cell| cell.standing == Standing::Open);
+        let matches = |cell: &Bidder| self.state.matches(cell.incarnation.node, selector);
+        let mut reason = match selector.is_empty() {
+            _ if open().any(matches) => NO_ROOTFS.to_owned(),
+            true if open().next().is_none() => NO_CELL.to_owned(),
+            true => format!("{NO_CELL}: all open cells are reserved"),
+            false if self.state.matching(selector).next().is_none() => {
+                format!("{NO_CELL}: {}", self.state.why_unmatched(selector))
+            }
+            false => format!("{NO_CELL}: no machine that matches {selector} has an open cell"),
+        };
+        while reason.len() > ERROR_BYTES_MAX {
+            reason.pop();
+        }
+        reason
+    }
+
+    /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.
+    fn obstacle_on(&self, node: NodeId, work: &Work) -> Option<String> {
+        let Some(cell) = self.cells.get(&node) else { return Some("is down".to_owned()) };
+        Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
+            (Reason::Fits { .. } | Reason::Pinned, _) => return None,
+            (Reason::Silent, _) => "is unreachable".to_owned(),
+            (Reason::Evacuating, _) => "is drained".to_owned(),
+            (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
+            (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => TOO_OLD.to_owned(),
+            (Reason::Rootfs, _) => "does not provide the rootfs".to_owned(),
+            (Reason::PerCell, _) => "has the limit of per_cell".to_owned(),
+            (Reason::Port(port), _) | (_, Some(port)) => {
+                format!("has given port {} to another instance", port.host_side())
+            }
+            (Reason::Lacks(lacked), None) => format!("has {}", shortage(&lacked)),
+        })
+    }
+
+    /// Why an open cell with the rootfs and the labels has no place for the work.
+    pub(super) fn obstacle(&self, cell: &Bidder, work: &Work) -> Option<Reason> {
+        if work.constraints.is_too_new_for(&self.state, cell.incarnation.node) {
+            return Some(Reason::Rootfs);
+        }
+        if self.is_at_limit(cell.incarnation.node, work) {
+            return Some(Reason::PerCell);
+        }
+        if cell.lacks(work.needs).next().is_some() {
+            return Some(Reason::Lacks(cell.lacks(work.needs).collect()));
+        }
+        work.constraints.taken_port(&cell.ports).map(Reason::Port)
+    }
+}
+
+fn shortage(lacked: &[Resource]) -> String {
+    let names: Vec<&str> = lacked.iter().map(|resource| resource.name()).collect();
+    if names.is_empty() { NO_ROOM.to_owned() } else { format!("{NO_ROOM}: {}", names.join(", ")) }
+}

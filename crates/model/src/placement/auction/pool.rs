@@ -1,0 +1,105 @@
+//! The open cells that suit one rootfs and selector, ordered by load. So a search reads only the emptiest cells.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    bid::{Bidder, Standing},
+    score::load,
+    work::Work,
+};
+use crate::{cluster::labels::Selector, ids::NodeId, machine::state::State};
+
+/// The number of pools that are kept up to date. Each change of a cell visits all of them.
+const POOLS_KEPT: usize = 32;
+
+/// Nodes with their loads, the lowest first.
+pub(super) type ByLoad = BTreeSet<(u64, NodeId)>;
+
+/// The pools of recent work, the most recently used one last.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Pools(Vec<Pool>);
+
+#[derive(Debug, Clone)]
+struct Pool {
+    /// See [`kind_of`].
+    rootfs: Arc<str>,
+    selector: Selector,
+    /// No set is empty.
+    zones: BTreeMap<Arc<str>, ByLoad>,
+}
+
+impl Pools {
+    /// Makes the pool of this work the current one. Builds it if it is not kept.
+    pub(super) fn select(&mut self, state: &State, cells: &BTreeMap<NodeId, Bidder>, work: &Work) {
+        let (rootfs, selector) = (kind_of(&work.rootfs), &work.constraints.selector);
+        if let Some(place) =
+            self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector)
+        {
+            return self.0[place..].rotate_left(1);
+        }
+        let mut pool = Pool { rootfs: rootfs.into(), selector: selector.clone(), zones: BTreeMap::new() };
+        if selector.is_empty() {
+            cells.values().for_each(|cell| pool.add(state, cell));
+        } else {
+            state
+                .matching(selector)
+                .filter_map(|node| cells.get(&node))
+                .for_each(|cell| pool.add(state, cell));
+        }
+        if self.0.len() == POOLS_KEPT {
+            self.0.remove(0);
+        }
+        self.0.push(pool);
+    }
+
+    /// The cells of the current pool, by zone.
+    pub(super) fn zones(&self) -> impl Iterator<Item = (&Arc<str>, &ByLoad)> {
+        self.0.last().into_iter().flat_map(|pool| &pool.zones)
+    }
+
+    pub(super) fn add(&mut self, state: &State, cell: &Bidder) {
+        self.0.iter_mut().for_each(|pool| pool.add(state, cell));
+    }
+
+    pub(super) fn remove(&mut self, cell: &Bidder) {
+        let entry = (load(cell), cell.incarnation.node);
+        for Pool { zones, .. } in &mut self.0 {
+            if zones.get_mut(&cell.zone).is_some_and(|nodes| nodes.remove(&entry) && nodes.is_empty()) {
+                zones.remove(&cell.zone);
+            }
+        }
+    }
+
+    /// Follows a change of a cell's load.
+    pub(super) fn reorder(&mut self, cell: &Bidder, before: u64) {
+        let (node, now) = (cell.incarnation.node, load(cell));
+        for nodes in self.0.iter_mut().filter_map(|pool| pool.zones.get_mut(&cell.zone)) {
+            if nodes.remove(&(before, node)) {
+                nodes.insert((now, node));
+            }
+        }
+    }
+}
+
+impl Pool {
+    fn add(&mut self, state: &State, cell: &Bidder) {
+        let node = cell.incarnation.node;
+        if cell.standing == Standing::Open
+            && cell.rootfs.provide(&self.rootfs)
+            && state.matches(node, &self.selector)
+        {
+            self.zones.entry(cell.zone.clone()).or_default().insert((load(cell), node));
+        }
+    }
+}
+
+/// The part of a rootfs that decides which cells provide it. All images share one pool.
+fn kind_of(rootfs: &str) -> &str {
+    match rootfs.split_once(':') {
+        Some((scheme, _)) if scheme != "preloaded" => &rootfs[..=scheme.len()],
+        _ => rootfs,
+    }
+}

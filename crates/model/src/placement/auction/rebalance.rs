@@ -1,0 +1,82 @@
+//! Plans the moves that spread running instances as an auction would place them now.
+//!
+//! Each move improves the first goal of the auction that it changes, so repeated plans come to an end.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use super::{cells::Auction, score::score, work::Work};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::state::State,
+    processes::lrp::{
+        actual::{ActualKey, Presence},
+        command::PLACED_MAX,
+        guid::ProcessGuid,
+        tag::ModificationTag,
+    },
+};
+
+/// A move for load alone needs a cell that stays below this share of the old cell's load. A smaller gain is not worth
+/// a restart.
+const LOAD_PERCENT: u64 = 90;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    pub key: ActualKey,
+    /// The tag of the record that the plan saw.
+    pub tag: ModificationTag,
+    pub from: NodeId,
+    pub to: Incarnation,
+}
+
+/// At most [`PLACED_MAX`] moves, of one LRP or of all. An LRP that is being updated or moved has none.
+pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
+    let (mut auction, mut is_moving) = (Auction::of(state), BTreeMap::new());
+    let has_old_copy = |guid| state.lrps.groups_of(guid).any(|(_, group)| group.evacuating.is_some());
+    let moves = candidates(state, only).into_iter().filter_map(|(key, tag, from)| {
+        if *is_moving.entry(&key.guid).or_insert_with(|| has_old_copy(&key.guid)) {
+            return None;
+        }
+        let work = Work::of_index(state, key)?;
+        auction.count(&work);
+        auction.lift(from, &key.guid, &work);
+        let to = auction.choose(&work).ok().filter(|to| auction.is_better(*to, from, &work));
+        auction.give(to.unwrap_or(from), &work);
+        Some(Move { key: key.clone(), tag, from, to: auction.cells[&to?].incarnation })
+    });
+    moves.take(PLACED_MAX).collect()
+}
+
+/// The instances that may move. Those on the most crowded cells come first, which keeps the moves few.
+fn candidates<'a>(
+    state: &'a State,
+    only: Option<&ProcessGuid>,
+) -> Vec<(&'a ActualKey, ModificationTag, NodeId)> {
+    let mut found = vec![];
+    for (node, cell) in state.lrps.cells().filter(|(_, cell)| cell.is_available()) {
+        let records: Vec<_> = state.lrps.on_cell(cell.incarnation).collect();
+        let by_lrp = records.chunk_by(|left, right| left.key.guid == right.key.guid);
+        for (others, (mates, record)) in by_lrp.flat_map(|records| records.iter().enumerate()).enumerate() {
+            let is_named =
+                record.presence == Presence::Ordinary && only.is_none_or(|guid| *guid == record.key.guid);
+            if is_named && state.lrps.may_rebalance(record.key) {
+                found.push((Reverse((mates, others)), (record.key, record.actual.tag, node)));
+            }
+        }
+    }
+    found.sort_by_key(|(crowding, _)| *crowding);
+    found.into_iter().map(|(_, candidate)| candidate).collect()
+}
+
+impl Auction {
+    /// Compares two cells for an instance that neither has.
+    fn is_better(&self, to: NodeId, from: NodeId, work: &Work) -> bool {
+        let spread = self.spread(work);
+        let rank = |node: NodeId, percent: u64| {
+            let cell = &self.cells[&node];
+            let in_zone = spread.map_or(0, |spread| spread.in_zone(&cell.zone));
+            (in_zone, Self::mates(cell, work, spread), score(cell, work.needs, 0) * percent)
+        };
+        rank(to, 100) < rank(from, LOAD_PERCENT)
+    }
+}

@@ -1,0 +1,376 @@
+//! The records of one index of an LRP, their legal changes, and the choice of the record that clients see.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    addresses::Attachment, bindings::Bindings, guid::ProcessGuid, publish::Publish, tag::ModificationTag,
+    version,
+};
+use crate::{ids::Incarnation, machine::encoding::added, processes::volumes::VolumeName, time::Timestamp};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ActualKey {
+    pub guid: ProcessGuid,
+    /// Counts from 0.
+    pub index: u32,
+}
+
+/// An index has at most one record of each kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Presence {
+    /// The record that is placed, started and restarted.
+    Ordinary,
+    /// An instance on a cell that is being drained, or the old copy during an update. It runs until the
+    /// ordinary one is healthy, and in an update for a little longer.
+    Evacuating,
+}
+
+/// The record of one instance, or of an index that has none yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actual {
+    /// The domain of the LRP. The record may outlive that LRP.
+    pub domain: Arc<str>,
+    pub needs: Needs,
+    pub phase: Phase,
+    /// Crashes in a row.
+    pub crash_count: u32,
+    /// Of the last crash; empty if there was none, or no error.
+    pub crash_reason: Arc<str>,
+    /// The time at which the index last got a record, became healthy, crashed, lost its cell or could not be
+    /// placed. A claim does not change it.
+    pub since: Timestamp,
+    /// Counts the public changes.
+    pub tag: ModificationTag,
+    /// The version of the LRP that the instance runs or will run. [`ActualRow`] stores it; events do not.
+    #[serde(skip, default = "first_version")]
+    pub version: u32,
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub bindings: Option<Arc<Bindings>>,
+    /// No reader may see it. Since version 5.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub attachment: Option<Arc<Attachment>>,
+}
+
+fn first_version() -> u32 {
+    version::FIRST
+}
+
+/// The forms of a record on disk. A released one never changes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ActualRow<A> {
+    /// A record of the first version.
+    V1(A),
+    V2 {
+        actual: A,
+        version: u32,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The index waits for a cell.
+    Unclaimed {
+        /// Why the last auction found no cell; empty before the first one.
+        placement_error: Arc<str>,
+    },
+    /// A cell starts the instance, or stops one that no longer gets traffic.
+    Claimed {
+        instance: InstanceKey,
+        /// Set when the cell has to stop the instance. This is not public.
+        stopping: Option<StopCause>,
+    },
+    /// The instance is healthy.
+    Running {
+        instance: InstanceKey,
+        net: Arc<NetInfo>,
+        /// Set when the cell has to stop the instance. This is not public.
+        stopping: Option<StopCause>,
+    },
+    /// The instance has crashed so often that its restart waits.
+    Crashed,
+}
+
+/// Why a cell has to stop an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StopCause {
+    /// The index is no longer desired.
+    Retired,
+    /// The owner wants another instance in its place.
+    Killed,
+    /// An update replaces it, and the new instance may start only after its end.
+    Renewed,
+}
+
+/// Identifies one instance of an index. Every report has it, so that a late one changes nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct InstanceKey {
+    /// Drawn when the index was placed; shown as a UUID.
+    pub instance_guid: u128,
+    /// The incarnation of the cell that received the instance.
+    pub cell: Incarnation,
+}
+
+/// The resources that an instance or a task takes of a cell, beside one container. Zero means unlimited, and
+/// takes no room.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Needs {
+    pub memory_mb: u32,
+    pub disk_mb: u32,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetInfo {
+    /// The address at which other machines reach the cell.
+    pub address: Arc<str>,
+    /// In the order of the ports in the definition.
+    pub ports: Vec<PortMapping>,
+    /// Only for the member of a [network](super::network). No reader may see it.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub door: Option<Door>,
+    /// The instance has exited with 0, and its [policy](super::definition::RestartPolicy) wants no restart. It
+    /// has no process, ports or door. Its record stays until it is stopped or loses its cell.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_idle: bool,
+}
+
+/// A port of the cell that leads into a container, for callers with the ticket.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Door {
+    pub port: u16,
+    pub ticket: [u8; 16],
+}
+
+/// Keeps the ticket out of logs.
+impl std::fmt::Debug for Door {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Door").field("port", &self.port).finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortMapping {
+    /// The port that the instance listens on.
+    pub container_port: u16,
+    /// The port of the cell that leads there.
+    pub host_port: u16,
+}
+
+/// The records of one index. There is at least one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Group {
+    /// A desired index always has this one.
+    pub instance: Option<Arc<Actual>>,
+    pub evacuating: Option<Arc<Actual>>,
+}
+
+impl<'a> From<&'a Actual> for ActualRow<&'a Actual> {
+    fn from(actual: &'a Actual) -> Self {
+        match actual.version {
+            version::FIRST => Self::V1(actual),
+            version => Self::V2 { actual, version },
+        }
+    }
+}
+
+impl From<ActualRow<Self>> for Actual {
+    fn from(row: ActualRow<Self>) -> Self {
+        match row {
+            ActualRow::V1(actual) => actual,
+            ActualRow::V2 { actual, version } => Self { version, ..actual },
+        }
+    }
+}
+
+impl ActualKey {
+    pub fn new(guid: &ProcessGuid, index: u32) -> Self {
+        Self { guid: guid.clone(), index }
+    }
+}
+
+impl Actual {
+    /// `None` while the index waits for a cell.
+    pub fn instance(&self) -> Option<InstanceKey> {
+        match self.phase {
+            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => Some(instance),
+            Phase::Unclaimed { .. } | Phase::Crashed => None,
+        }
+    }
+
+    pub fn stopping(&self) -> Option<StopCause> {
+        match self.phase {
+            Phase::Claimed { stopping, .. } | Phase::Running { stopping, .. } => stopping,
+            Phase::Unclaimed { .. } | Phase::Crashed => None,
+        }
+    }
+
+    pub fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running { .. })
+    }
+
+    /// See [`NetInfo::is_idle`].
+    pub fn is_idle(&self) -> bool {
+        matches!(&self.phase, Phase::Running { net, .. } if net.is_idle)
+    }
+
+    /// Whether only one cell may run the instance.
+    pub fn is_pinned(&self) -> bool {
+        self.bindings.as_ref().is_some_and(|bindings| bindings.is_pinned())
+    }
+
+    pub fn volumes(&self) -> &[VolumeName] {
+        self.bindings.as_ref().map_or(&[], |bindings| &bindings.volumes)
+    }
+
+    pub fn fixed_ports(&self) -> &[Publish] {
+        self.bindings.as_ref().map_or(&[], |bindings| &bindings.ports)
+    }
+
+    /// The record after its cell was asked to stop the instance.
+    pub(super) fn asked_to_stop(&self, cause: StopCause) -> Self {
+        let mut asked = self.clone();
+        match &mut asked.phase {
+            Phase::Claimed { stopping, .. } | Phase::Running { stopping, .. } => *stopping = Some(cause),
+            Phase::Unclaimed { .. } | Phase::Crashed => panic!("only an instance on a cell can be stopped"),
+        }
+        asked
+    }
+
+    /// The record after its node has restarted and kept the instance.
+    pub(super) fn adopted_by(&self, cell: Incarnation) -> Self {
+        let mut adopted = self.clone();
+        match &mut adopted.phase {
+            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => instance.cell = cell,
+            Phase::Unclaimed { .. } | Phase::Crashed => panic!("only an instance on a cell can be adopted"),
+        }
+        adopted
+    }
+}
+
+impl Phase {
+    /// The phase of an index that was in no auction yet.
+    pub(super) fn unclaimed() -> Self {
+        Self::Unclaimed { placement_error: "".into() }
+    }
+
+    /// Whether a record in this phase may enter the next one.
+    pub fn may_become(&self, next: &Self) -> bool {
+        match (self, next) {
+            // Placed; could not be placed.
+            (Self::Unclaimed { .. }, Self::Claimed { .. } | Self::Unclaimed { .. }) => true,
+            // Healthy; or reachable in another way.
+            (
+                Self::Claimed { instance, .. } | Self::Running { instance, .. },
+                Self::Running { instance: same, .. },
+            ) => instance == same,
+            // Withdrawn from routers before its stop.
+            (Self::Running { instance, .. }, Self::Claimed { instance: same, stopping: Some(_) }) => {
+                instance == same
+            }
+            // Crashed; or taken back from a cell that is drained.
+            (Self::Claimed { .. } | Self::Running { .. }, Self::Unclaimed { .. } | Self::Crashed) => true,
+            // The wait is over.
+            (Self::Crashed, Self::Unclaimed { .. }) => true,
+            (Self::Unclaimed { .. }, Self::Running { .. } | Self::Crashed)
+            | (Self::Claimed { .. } | Self::Running { .. } | Self::Crashed, Self::Claimed { .. })
+            | (Self::Crashed, Self::Running { .. } | Self::Crashed) => false,
+        }
+    }
+}
+
+impl Group {
+    pub fn get(&self, presence: Presence) -> Option<&Arc<Actual>> {
+        match presence {
+            Presence::Ordinary => self.instance.as_ref(),
+            Presence::Evacuating => self.evacuating.as_ref(),
+        }
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = (Presence, &Arc<Actual>)> {
+        let with = |presence| self.get(presence).map(|actual| (presence, actual));
+        [with(Presence::Ordinary), with(Presence::Evacuating)].into_iter().flatten()
+    }
+
+    /// The kind of the record about this instance; `None` if the instance is not current.
+    pub fn presence_of(&self, instance: InstanceKey) -> Option<Presence> {
+        self.records().find(|(_, actual)| actual.instance() == Some(instance)).map(|(presence, _)| presence)
+    }
+
+    /// The record that clients see for the index. If there are two, it is the evacuating one, which is
+    /// healthy, until the ordinary one is healthy too. Diego also shows an ordinary one that has crashed,
+    /// because it ends the evacuating instance then. Here that instance still runs, and routers can reach it.
+    /// An instance that stops gives way to a healthy copy too. If `domain` is given, records of other domains
+    /// do not count.
+    pub fn resolved(&self, domain: Option<&str>) -> Option<(Presence, &Arc<Actual>)> {
+        let mut found = self.records().filter(|(_, actual)| domain.is_none_or(|d| *actual.domain == *d));
+        let first = found.next()?;
+        let Some(second) = found.next() else { return Some(first) };
+        let is_chosen =
+            first.1.is_running() && (first.1.stopping().is_none() || second.1.stopping().is_some());
+        Some(if is_chosen { first } else { second })
+    }
+
+    pub(super) fn slot(&mut self, presence: Presence) -> &mut Option<Arc<Actual>> {
+        match presence {
+            Presence::Ordinary => &mut self.instance,
+            Presence::Evacuating => &mut self.evacuating,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.instance.is_none() && self.evacuating.is_none()
+    }
+}
+
+impl std::fmt::Display for ActualKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.guid, self.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::NodeId;
+
+    fn record(phase: Phase) -> Arc<Actual> {
+        Arc::new(Actual {
+            domain: "d".into(),
+            needs: Needs::default(),
+            phase,
+            crash_count: 0,
+            crash_reason: "".into(),
+            since: Timestamp(1),
+            tag: ModificationTag { epoch: 1, index: 0 },
+            version: version::FIRST,
+            bindings: None,
+            attachment: None,
+        })
+    }
+
+    #[test]
+    fn the_evacuating_record_stands_for_an_index_until_the_other_runs() {
+        let instance =
+            InstanceKey { instance_guid: 1, cell: Incarnation { node: NodeId(1), boot: 1, nonce: 0 } };
+        let net = Arc::new(NetInfo { address: "10.0.0.1".into(), ..NetInfo::default() });
+        let running = Phase::Running { instance, net, stopping: None };
+        let cases = [
+            (Phase::unclaimed(), Presence::Evacuating),
+            (Phase::Claimed { instance, stopping: None }, Presence::Evacuating),
+            (running.clone(), Presence::Ordinary),
+            (Phase::Crashed, Presence::Evacuating),
+        ];
+        for (phase, expected) in cases {
+            let instance = Some(record(phase));
+            let alone = Group { instance: instance.clone(), evacuating: None };
+            assert_eq!(alone.resolved(None).map(|found| found.0), Some(Presence::Ordinary));
+            let both = Group { instance, evacuating: Some(record(running.clone())) };
+            assert_eq!(both.resolved(None).map(|found| found.0), Some(expected), "{both:?}");
+            assert_eq!(both.resolved(Some("d")), both.resolved(None));
+            assert_eq!(both.resolved(Some("other")), None);
+        }
+        let evacuating = Group { instance: None, evacuating: Some(record(running)) };
+        assert_eq!(evacuating.resolved(None).map(|found| found.0), Some(Presence::Evacuating));
+    }
+}

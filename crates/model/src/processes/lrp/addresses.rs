@@ -1,0 +1,95 @@
+//! The addresses of the instances in [networks](super::network). Each is unique in the cluster.
+//!
+//! A cell asks for one before it starts an instance. The search begins at a hash of the index, so an index gets the
+//! same address again unless another instance has it, such as its old copy.
+
+use std::{net::Ipv4Addr, ops::Range, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    Lrps,
+    actual::{ActualKey, Door, InstanceKey, Phase, Presence},
+    event::LrpEvent,
+    handle::Decision,
+    report,
+};
+use crate::{
+    ids::NodeId,
+    machine::{rejection::Rejection, state::State, versions},
+};
+
+/// What a cell offers for an instance that it is about to start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attach {
+    /// The address of the cell.
+    pub cell: Arc<str>,
+    pub door: Door,
+    /// The IPv4 addresses to choose from. Only private ones count, because each hides a host from other members.
+    pub pool: Range<u32>,
+}
+
+/// The place of an instance in all its networks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// The address of its cell.
+    pub cell: Arc<str>,
+    pub door: Door,
+    /// Its own IPv4 address.
+    pub address: u32,
+}
+
+/// Whether the instances on a machine get addresses, and learn those of others.
+pub(crate) fn are_known_to(state: &State, node: NodeId) -> bool {
+    state.allows(versions::V5) && state.workers.get(node).is_none_or(|worker| worker.newest >= versions::V5)
+}
+
+/// Nothing changes if the instance has an address, already runs, or has to stop.
+pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, attach: &Attach) -> Decision {
+    let (_, actual) = report::find(state, key, instance)?;
+    if actual.attachment.is_some() || !matches!(actual.phase, Phase::Claimed { stopping: None, .. }) {
+        return Ok(vec![]);
+    }
+    let Attach { cell, door, pool } = attach.clone();
+    let address = find_free(&state.lrps, key, &pool).ok_or_else(|| Rejection::TooMany {
+        what: "instances in cell.container_range".to_owned(),
+        count_max: pool.len() as u64,
+    })?;
+    Ok(vec![LrpEvent::Attached {
+        key: key.clone(),
+        attachment: Arc::new(Attachment { cell, door, address }),
+    }])
+}
+
+fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
+    let hash = xxh3_64_with_seed(key.guid.as_str().as_bytes(), key.index.into());
+    let first = pool.start + hash.checked_rem(pool.len() as u64)? as u32;
+    let is_taken = |address: u32| {
+        let is_held = |presence| lrps.indexes.addresses.contains(&(address, presence));
+        (is_held(Presence::Ordinary) || is_held(Presence::Evacuating)) && !mutant!("address-given-twice")
+    };
+    sometimes!("the usual address of an index is taken", is_taken(first));
+    // Some programs take these for the address of a network, or for its broadcast.
+    let is_plain = |address: &u32| !matches!(address % 256, 0 | 255);
+    let free =
+        (first..pool.end).chain(pool.start..first).filter(is_plain).find(|address| !is_taken(*address));
+    free.filter(|address| Ipv4Addr::from_bits(*address).is_private())
+}
+
+/// Only instances have addresses, and no two have the same.
+pub(super) fn check(lrps: &Lrps) -> Result<(), String> {
+    let mut seen = std::collections::BTreeSet::new();
+    for (key, group) in lrps.groups() {
+        for (_, actual) in group.records() {
+            let Some(attachment) = &actual.attachment else { continue };
+            if actual.instance().is_none() || !seen.insert(attachment.address) {
+                return Err(format!(
+                    "{key} must not have the address {}",
+                    Ipv4Addr::from_bits(attachment.address)
+                ));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! Invariants of LRPs, cells and domains.
+
+use super::{
+    Lrps,
+    actual::{Actual, ActualKey, Group, Phase, Presence},
+    addresses, crash,
+    restart::Restart,
+    rollout,
+};
+use crate::{cluster::members::Member, ids::NodeId, machine::state::State};
+
+/// Returns the first invariant that does not hold.
+pub(crate) fn check(state: &State) -> Result<(), String> {
+    let lrps = &state.lrps;
+    if lrps.indexes != lrps.rebuild_indexes() {
+        return Err("the indexes do not follow from the records".into());
+    }
+    if !lrps.domains.index_matches() {
+        return Err("the index of domains by time does not follow from the domains".into());
+    }
+    for desired in lrps.all_desired() {
+        let recorded = lrps.desired_groups(desired);
+        let instances = recorded.filter(|(_, group)| group.instance.is_some()).count();
+        if instances != desired.instances() as usize {
+            return Err(format!("{}: {instances} of {} indices", desired.guid, desired.instances()));
+        }
+    }
+    rollout::check(lrps)?;
+    addresses::check(lrps)?;
+    for (key, group) in lrps.groups() {
+        check_group(lrps, key, group).map_err(|reason| format!("{key}: {reason}"))?;
+    }
+    for (id, cell) in lrps.cells() {
+        let node = state.record(id).ok_or_else(|| format!("cell {id} has no node"))?;
+        if node.incarnation != cell.incarnation || node.lost {
+            return Err(format!("cell {id} belongs to an incarnation that has ended"));
+        }
+        if cell.evacuating != (node.draining || node.leaving) {
+            return Err(format!("cell {id} does not follow its node"));
+        }
+        if !state.used(cell.incarnation).is_within(cell.capacity) {
+            return Err(format!("cell {id} has more work than it has room for"));
+        }
+        let ports: Vec<_> = lrps.fixed_ports(id).collect();
+        for (place, port) in ports.iter().enumerate() {
+            if ports[..place].iter().any(|other| other.collides_with(port)) {
+                return Err(format!("cell {id} has given port {} twice", port.host_side()));
+            }
+        }
+    }
+    for (node, restart) in &lrps.restarts {
+        check_restart(state, *node, restart).map_err(|reason| format!("restart of node {node}: {reason}"))?;
+    }
+    Ok(())
+}
+
+fn check_restart(state: &State, node: NodeId, restart: &Restart) -> Result<(), &'static str> {
+    let record = state.record(node).ok_or("there is no such node")?;
+    if matches!(state.members.get(node), Some(Member::Removed(_))) {
+        return Err("the node was removed");
+    }
+    let incarnation = match restart {
+        Restart::Away { .. } if state.lrps.cells.contains_key(&node) => {
+            return Err("the node is away, and has a cell");
+        }
+        Restart::Away { cell, .. } => cell.incarnation,
+        Restart::Over { incarnation, .. } => *incarnation,
+    };
+    if incarnation.node != node || incarnation.boot > record.incarnation.boot {
+        return Err("it is about an incarnation that the node never had");
+    }
+    Ok(())
+}
+
+fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String> {
+    if group.is_empty() {
+        return Err("it has no record".into());
+    }
+    for (presence, actual) in group.records() {
+        check_phase(actual).map_err(|reason| format!("{presence:?}: {reason}"))?;
+        if !lrps.is_desired(key) && actual.stopping().is_none() {
+            return Err(format!("{presence:?}: it is neither desired nor being stopped"));
+        }
+        let is_first = (key.index, presence) == (0, Presence::Ordinary);
+        if !is_first && actual.instance().is_some() && !actual.volumes().is_empty() {
+            return Err(format!("{presence:?}: it is a second instance with volumes"));
+        }
+    }
+    let Some(evacuating) = &group.evacuating else { return Ok(()) };
+    if !evacuating.is_running() {
+        return Err(format!("the evacuating instance does not run: {evacuating:?}"));
+    }
+    match &group.instance {
+        Some(instance)
+            if instance.is_running() && !rollout::may_both_run(lrps, key, instance, evacuating) =>
+        {
+            Err("two instances run".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_phase(actual: &Actual) -> Result<(), String> {
+    match actual.phase {
+        Phase::Crashed if crash::Restarts::of(actual).are_used_up(actual.crash_count) => Ok(()),
+        Phase::Crashed if actual.crash_count < crash::WAITS_FROM => {
+            Err(format!("it waits after crash {}", actual.crash_count))
+        }
+        _ => Ok(()),
+    }
+}

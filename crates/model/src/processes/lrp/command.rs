@@ -1,0 +1,249 @@
+//! Commands about LRPs and cells. The log stores them, so a released version must never change.
+//!
+//! A command that may create records has one random number, `draw`. The epochs of the new records are made
+//! from it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    actual::{ActualKey, InstanceKey, NetInfo},
+    addresses::Attach,
+    cell::Announcement,
+    definition::{Changeable, Definition, Update},
+    guid::ProcessGuid,
+    rollout::Rules,
+    tag::ModificationTag,
+    version::Health,
+};
+use crate::{
+    ids::Incarnation,
+    machine::{encoding::added, versions},
+};
+
+/// The most placements and failures in one command, together.
+pub const PLACED_MAX: usize = 256;
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LrpCommand {
+    /// Creates a desired LRP, and the records of its indices.
+    Desire(Arc<Desire>),
+    /// Changes a desired LRP, and creates or retires indices with it.
+    Update(Box<UpdateDesired>),
+    /// Removes a desired LRP, and retires its indices.
+    Remove {
+        guid: ProcessGuid,
+        /// Refused if the LRP has another tag.
+        if_tag: Option<ModificationTag>,
+    },
+    /// Stops the instance of an index. If the index is desired, another instance takes its place.
+    Kill { key: ActualKey, draw: u128 },
+    UpsertDomain {
+        domain: Arc<str>,
+        /// In log time; `None` is for ever.
+        ttl_secs: Option<u64>,
+    },
+    /// Each incarnation of a cell announces itself once. A repeat changes nothing.
+    AnnounceCell(Box<Announcement>),
+    /// The leader has received no heartbeat from a cell for too long, and places its instances elsewhere. A
+    /// repeat changes nothing.
+    CellSilent {
+        incarnation: Incarnation,
+        /// The term of the leader. The command is refused in another one.
+        term: u64,
+    },
+    /// The leader receives heartbeats of a silent cell again. A repeat changes nothing.
+    CellHeard { incarnation: Incarnation },
+    /// The result of an auction. Indices that have changed since the auction are left out.
+    Place(Box<AuctionResults>),
+    /// An instance is healthy. A repeat changes nothing.
+    Running { key: ActualKey, instance: InstanceKey, net: Arc<NetInfo> },
+    /// An instance has ended by itself, or could not be started.
+    Crashed {
+        key: ActualKey,
+        instance: InstanceKey,
+        /// Empty if the instance ended without an error.
+        reason: Arc<str>,
+        draw: u128,
+    },
+    /// An instance was stopped, or its cell does not have it.
+    Stopped { key: ActualKey, instance: InstanceKey, draw: u128 },
+    /// Does the first of the steps that [`super::convergence::steps`] lists. The leader proposes it as long
+    /// as there are any.
+    Converge { draw: u128 },
+    /// Creates an LRP with versions, or updates one to a new version if the manifest differs.
+    Apply(Arc<Apply>),
+    /// Replaces all instances by a new version that is equal to the present one.
+    RestartAll(OfVersion),
+    /// Continues an update after its canaries.
+    Promote(OfVersion),
+    /// Returns to an earlier version.
+    Revert {
+        of: OfVersion,
+        /// `None` returns to the good version during an update and after a failure. Otherwise it returns to
+        /// the last complete version before the present one that differs from it.
+        to: Option<u32>,
+    },
+    /// A node restarts, and its guardian keeps the instances and tasks of this incarnation. A repeat changes
+    /// nothing.
+    CellAway { incarnation: Incarnation },
+    /// As `AnnounceCell`, for a node whose guardian has kept instances or tasks.
+    AnnounceKept {
+        announcement: Box<Announcement>,
+        /// The guids of the instances, and [`crate::processes::task::Task::instance_guid`] of the tasks.
+        kept: Vec<u128>,
+    },
+    /// Moves running instances to other cells, as a drain would. Leaves out those that have changed since the
+    /// plan, and those that no longer fit.
+    Rebalance {
+        /// At most [`PLACED_MAX`].
+        moves: Vec<Placement>,
+        draw: u128,
+    },
+    /// Gives an instance its [address](super::addresses).
+    Attach { key: ActualKey, instance: InstanceKey, attach: Box<Attach> },
+}
+
+/// The manifest of an LRP with versions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Apply {
+    pub guid: ProcessGuid,
+    pub definition: Arc<Definition>,
+    pub health: Option<Health>,
+    /// `None` members keep their values. A new LRP gets one instance.
+    pub changeable: Update,
+    pub rules: Rules,
+    /// The command is refused if the LRP's wanted version is another one.
+    pub if_version: Option<u32>,
+    /// The caller; empty without authentication.
+    pub by: Arc<str>,
+    pub draw: u128,
+    /// See [`super::version::LrpVersion::label`].
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub label: Arc<str>,
+}
+
+/// The parts that all commands about the update of an LRP have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfVersion {
+    pub guid: ProcessGuid,
+    /// The command is refused if the LRP's wanted version is another one.
+    pub if_version: Option<u32>,
+    /// The caller; empty without authentication.
+    pub by: Arc<str>,
+    pub draw: u128,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Desire {
+    /// Refused if another LRP has it.
+    pub guid: ProcessGuid,
+    pub definition: Arc<Definition>,
+    pub changeable: Changeable,
+    pub draw: u128,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateDesired {
+    pub guid: ProcessGuid,
+    pub update: Update,
+    pub draw: u128,
+    /// Refused if the LRP has another tag.
+    pub if_tag: Option<ModificationTag>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuctionResults {
+    /// Together with the failures at most [`PLACED_MAX`].
+    pub placements: Vec<Placement>,
+    pub failures: Vec<PlacementFailure>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    pub key: ActualKey,
+    /// The tag of the record that the auction saw.
+    pub tag: ModificationTag,
+    /// The new instance, and its cell.
+    pub instance: InstanceKey,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacementFailure {
+    pub key: ActualKey,
+    /// The tag of the record that the auction saw.
+    pub tag: ModificationTag,
+    /// For people to read.
+    pub error: Arc<str>,
+}
+
+impl LrpCommand {
+    /// Whether it has a natural key that makes repeats harmless, so that it needs no session.
+    pub fn has_natural_key(&self) -> bool {
+        match self {
+            Self::AnnounceCell(_)
+            | Self::CellSilent { .. }
+            | Self::CellHeard { .. }
+            | Self::Place(_)
+            | Self::Attach { .. }
+            | Self::Running { .. }
+            | Self::Crashed { .. }
+            | Self::Stopped { .. }
+            | Self::Converge { .. }
+            | Self::CellAway { .. }
+            | Self::AnnounceKept { .. } => true,
+            Self::Desire(_)
+            | Self::Update(_)
+            | Self::Remove { .. }
+            | Self::Kill { .. }
+            | Self::UpsertDomain { .. }
+            | Self::Apply(_)
+            | Self::RestartAll(_)
+            | Self::Promote(_)
+            | Self::Revert { .. }
+            | Self::Rebalance { .. } => false,
+        }
+    }
+
+    /// See [`crate::machine::command::Command::since`].
+    pub(crate) fn since(&self) -> u32 {
+        match self {
+            Self::Attach { .. } => versions::V5,
+            Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
+            Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => versions::V5,
+            Self::Rebalance { .. } => versions::BUDGETS,
+            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
+            Self::Apply(apply)
+                if apply.definition.action.is_image_command()
+                    || matches!(apply.health, Some(Health::Command { .. })) =>
+            {
+                versions::BUDGETS
+            }
+            Self::Desire(_)
+            | Self::Update(_)
+            | Self::Remove { .. }
+            | Self::Kill { .. }
+            | Self::UpsertDomain { .. }
+            | Self::AnnounceCell(_)
+            | Self::CellSilent { .. }
+            | Self::CellHeard { .. }
+            | Self::Place(_)
+            | Self::Running { .. }
+            | Self::Crashed { .. }
+            | Self::Stopped { .. }
+            | Self::Converge { .. } => versions::FIRST,
+            Self::Apply(_)
+            | Self::RestartAll(_)
+            | Self::Promote(_)
+            | Self::Revert { .. }
+            | Self::CellAway { .. }
+            | Self::AnnounceKept { .. } => versions::UPDATES,
+        }
+    }
+}
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::AuctionResults as Place;

@@ -1,0 +1,111 @@
+//! Lets instances follow changes of cells and labels, in the entry of the change. So convergence never has to
+//! compare all LRPs with all cells.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Lrps,
+    actual::{Actual, ActualKey, Presence},
+    convergence,
+    draft::Draft,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    system,
+};
+use crate::{ids::NodeId, machine::state::State, time::Timestamp};
+
+/// The places that the events of a command may have put out of step.
+#[derive(Default, PartialEq)]
+struct Affected {
+    /// System LRPs that are new, or have another selector.
+    selectors: BTreeSet<ProcessGuid>,
+    /// System LRPs, each with the nodes whose index needs a check.
+    indexes: BTreeMap<ProcessGuid, BTreeSet<NodeId>>,
+    /// Nodes that may run instances whose selector they do not match.
+    unmatched: BTreeSet<NodeId>,
+}
+
+/// Appends their consequences to the events of a command. `state` does not include the events yet.
+pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
+    let mut affected = Affected::default();
+    events.iter().for_each(|event| affected.note(&state.lrps, event));
+    if affected == Affected::default() {
+        return events;
+    }
+    let mut draft = Draft::new(state, at);
+    events.into_iter().for_each(|event| draft.record(event));
+    affected.settle(state, draft)
+}
+
+/// The consequences of a node's new labels, which `state` includes.
+pub(super) fn of_labels(state: &State, node: NodeId) -> Vec<LrpEvent> {
+    let mut affected = Affected::default();
+    affected.note_cell(&state.lrps, node);
+    if !mutant!("relabelled-not-evacuated") {
+        affected.unmatched.insert(node);
+    }
+    affected.settle(state, Draft::new(state, state.log_time()))
+}
+
+impl Affected {
+    fn note(&mut self, lrps: &Lrps, event: &LrpEvent) {
+        match event {
+            LrpEvent::DesiredCreated(desired) if desired.is_system() => {
+                self.selectors.insert(desired.guid.clone());
+            }
+            LrpEvent::DesiredChanged { before, after }
+                if before.definition.everywhere != after.definition.everywhere =>
+            {
+                self.selectors.insert(after.guid.clone());
+            }
+            LrpEvent::CellChanged(cell) => self.note_cell(lrps, cell.incarnation.node),
+            LrpEvent::CellEnded { incarnation } => self.note_cell(lrps, incarnation.node),
+            LrpEvent::Restarted { node, .. } => self.note_cell(lrps, *node),
+            LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, .. } => self.note_index(lrps, key),
+            LrpEvent::ActualChanged { key, after, .. } if after.instance().is_none() => {
+                self.note_index(lrps, key);
+            }
+            // An update has taken back an old copy, whose cell may have other labels by now.
+            LrpEvent::ActualCreated { presence: Presence::Ordinary, actual, .. } => {
+                self.unmatched.extend(actual.instance().map(|instance| instance.cell.node));
+            }
+            _ => {}
+        }
+    }
+
+    fn note_cell(&mut self, lrps: &Lrps, node: NodeId) {
+        for guid in &lrps.indexes.system {
+            self.indexes.entry(guid.clone()).or_default().insert(node);
+        }
+    }
+
+    fn note_index(&mut self, lrps: &Lrps, key: &ActualKey) {
+        if lrps.is_system(&key.guid) {
+            self.indexes.entry(key.guid.clone()).or_default().insert(NodeId(key.index.into()));
+        }
+    }
+
+    fn settle(self, state: &State, mut draft: Draft) -> Vec<LrpEvent> {
+        self.selectors.iter().for_each(|guid| system::follow_all(state, &mut draft, guid));
+        for (guid, nodes) in self.indexes {
+            system::follow(state, &mut draft, &guid, nodes.into_iter());
+        }
+        self.unmatched.into_iter().for_each(|node| evacuate_unmatched(state, &mut draft, node));
+        draft.into_events()
+    }
+}
+
+/// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay.
+fn evacuate_unmatched(state: &State, draft: &mut Draft, node: NodeId) {
+    let lrps = draft.lrps.clone();
+    let Some(cell) = lrps.cell_on(node) else { return };
+    for record in convergence::to_move(&lrps, cell.incarnation) {
+        let Actual { version, tag, .. } = **record.actual;
+        let Some(program) = lrps.program(&record.key.guid, version) else { continue };
+        if !state.matches(node, program.definition.selector()) {
+            sometimes!("an instance leaves a cell whose labels have changed");
+            // The evacuation raises the tag, so this number is new.
+            convergence::evacuate(draft, record.key, tag.epoch.wrapping_add(tag.index.into()));
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Steps that are due without a command: replace lost instances, evacuate cells, restart after a wait,
+//! continue updates.
+//!
+//! The leader proposes `Converge` as long as there is a step. Apply lists the steps again, and does the first
+//! [`STEPS_MAX`]. Placing instances is not among them: auctions do that. Updates continue when nothing more
+//! urgent is due, so that each of their steps finds the state from which it was planned.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    Lrps,
+    actual::{ActualKey, InstanceKey, Phase, Presence, StopCause},
+    consequences,
+    crash::Restarts,
+    desired::Desired,
+    draft::Draft,
+    event::LrpEvent,
+    live::Record,
+    restart,
+    rollout::{self, Rollout, Stage},
+    tag::{ModificationTag, Purpose},
+};
+use crate::{
+    cluster::new_cluster::RAISED_BY,
+    ids::{Incarnation, NodeId},
+    machine::state::State,
+    time::Timestamp,
+};
+
+/// The most steps of one command.
+pub const STEPS_MAX: usize = 256;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConvergenceStep {
+    /// The cell of a record is gone, or silent and not its pin. The record is removed, and a desired index
+    /// gets a new one.
+    Replace { key: ActualKey, presence: Presence },
+    /// The cell of an instance is drained. The index is placed elsewhere, and a running instance stays until
+    /// the new one runs. A pinned instance has this step only if its node leaves the cluster, and stops. A
+    /// system instance stops too.
+    Evacuate { key: ActualKey },
+    /// The wait after a crash is over.
+    Restart { key: ActualKey },
+    /// A node that restarts did not return in time, so its instances are lost.
+    GiveUp { node: NodeId },
+    /// An update continues.
+    Update(rollout::RolloutStep),
+}
+
+/// The steps that are due, most urgent first.
+pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    let is_calm = urgent(state, at).next().is_none();
+    let updates = is_calm.then(|| rollout::steps::due(state, at).map(ConvergenceStep::Update));
+    urgent(state, at).chain(updates.into_iter().flatten())
+}
+
+fn urgent(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    let lrps = &state.lrps;
+    let given_up = restart::overdue(lrps, at).map(|node| ConvergenceStep::GiveUp { node });
+    given_up.chain(lost(lrps)).chain(to_evacuate(state)).chain(to_restart(lrps, at))
+}
+
+/// The next time at which a step is due, if nothing else happens.
+pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
+    let lrps = &state.lrps;
+    let crashed = lrps.indexes.restarts.get_min().map(|(at, _)| *at);
+    [crashed, restart::next_due(lrps), rollout::steps::next_due(state, at)].into_iter().flatten().min()
+}
+
+fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
+    let gone = lrps.indexes.closed.iter().filter(move |cell| is_gone(lrps, **cell));
+    let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
+    records.map(|Record { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
+}
+
+fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
+    if mutant!("lost-cells-kept") {
+        return false;
+    }
+    !lrps.is_present(cell)
+}
+
+fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
+    let lrps = &state.lrps;
+    let closed = lrps.indexes.closed.iter().filter_map(|cell| lrps.cell_of(*cell));
+    let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
+    drained.flat_map(move |cell| {
+        // System instances stop last, because they may collect the logs and metrics of the others.
+        let is_other = |record: Record<'_>| !record.actual.is_pinned() && !lrps.is_system(&record.key.guid);
+        let is_busy = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(is_other);
+        let records = lrps.on_cell(cell).filter(move |record| !is_busy || !lrps.is_system(&record.key.guid));
+        records.filter_map(move |record| leave(state, &record))
+    })
+}
+
+/// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
+/// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
+fn leave(state: &State, record: &Record<'_>) -> Option<ConvergenceStep> {
+    let (lrps, key) = (&state.lrps, record.key);
+    let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == Stage::Canaries;
+    if mutant!("canary-blocks-drain") && lrps.rollout(key.guid.as_str()).is_some_and(has_canaries) {
+        return None;
+    }
+    let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
+    let stays = record.actual.is_pinned() && !record.actual.instance().is_some_and(is_leaving);
+    if is_active(record) && !stays {
+        return Some(ConvergenceStep::Evacuate { key: key.clone() });
+    }
+    let is_over = record.presence == Presence::Evacuating
+        && rollout::is_replaced(lrps, key)
+        && !rollout::wants_old_copy(lrps, key);
+    is_over.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
+}
+
+/// The instances of a cell that get another place when the cell is drained.
+pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
+    lrps.on_cell(cell).filter(|record| is_movable(lrps, record))
+}
+
+pub(super) fn is_movable(lrps: &Lrps, record: &Record<'_>) -> bool {
+    is_active(record) && !record.actual.is_pinned() && !lrps.is_system(&record.key.guid)
+}
+
+fn is_active(record: &Record<'_>) -> bool {
+    record.presence == Presence::Ordinary && record.actual.stopping().is_none()
+}
+
+fn to_restart(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+    let at = if mutant!("restart-before-its-time") { at.after(Duration::from_secs(20)) } else { at };
+    let due = lrps.indexes.restarts.iter().take_while(move |(due, _)| *due <= at);
+    due.map(|(_, key)| ConvergenceStep::Restart { key: key.clone() })
+}
+
+pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
+    let mut draft = Draft::new(state, at);
+    // A command without a session may be executed twice. The records of the second time need other epochs.
+    let draw = draw ^ u128::from(state.index());
+    for step in steps(state, at).take(STEPS_MAX) {
+        match step {
+            ConvergenceStep::Replace { key, presence } => {
+                sometimes!("a lost cell's instance is replaced", presence == Presence::Ordinary);
+                sometimes!("an evacuating instance is lost with its cell", presence == Presence::Evacuating);
+                without_second_run(&mut draft, &key, |draft| draft.replace(&key, presence, draw));
+            }
+            ConvergenceStep::Evacuate { key } => {
+                without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));
+            }
+            ConvergenceStep::Restart { key } => {
+                sometimes!("an instance is started again after its wait");
+                draft.unclaim(&key);
+            }
+            ConvergenceStep::GiveUp { node } => draft.record(LrpEvent::Restarted { node, now: None }),
+            ConvergenceStep::Update(step) => rollout::steps::execute(state, &mut draft, &step, draw),
+        }
+    }
+    draft.into_events()
+}
+
+/// Takes an index from its cell. If it runs only once and has done so, its next record says that.
+fn without_second_run(draft: &mut Draft, key: &ActualKey, take: impl FnOnce(&mut Draft)) {
+    let done = draft.actual(key, Presence::Ordinary).filter(|actual| {
+        let Restarts { count_max, has_run, .. } = Restarts::of(actual);
+        count_max == Some(0) && (has_run || actual.is_idle()) && actual.stopping().is_none()
+    });
+    take(draft);
+    if let Some((done, next)) = done.zip(draft.actual(key, Presence::Ordinary))
+        && matches!(next.phase, Phase::Unclaimed { .. })
+        && next.version == done.version
+        && !Restarts::of(&next).has_run
+    {
+        draft.change(key, |next| {
+            Arc::make_mut(next.bindings.get_or_insert_default()).restarts.get_or_insert_default().has_run =
+                true;
+        });
+    }
+}
+
+/// Places an index elsewhere. Its running instance stays until the new one runs, without a time limit; Diego
+/// ends it when the new one cannot be placed. An instance that does not run yet is not kept. During an
+/// update, an index may have an old copy too. If the cell of that copy stays, or if its version is wanted
+/// again, the old copy continues instead.
+pub(super) fn evacuate(draft: &mut Draft, key: &ActualKey, draw: u128) {
+    let actual = draft.actual(key, Presence::Ordinary).expect("an instance on a cell has a record");
+    if actual.is_pinned() || draft.lrps.is_system(&key.guid) {
+        return draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
+    }
+    sometimes!("an instance is evacuated while it runs", actual.is_running());
+    sometimes!("an instance is evacuated before it runs", !actual.is_running());
+    if mutant!("evacuated-before-another-runs") {
+        return draft.unclaim(key);
+    }
+    let keeps_old_copy =
+        rollout::has_safe_old_copy(&draft.lrps, key) || rollout::wants_old_copy(&draft.lrps, key);
+    if actual.is_running() && !keeps_old_copy {
+        draft.remove(key, Presence::Evacuating);
+        draft.keep_evacuating(key, &actual, draft.at, draw);
+    }
+    draft.unclaim(key);
+}
+
+/// Begins every index of every LRP anew, because the cells belong to another cluster. All tags get other
+/// epochs, so readers replace their copies, even those that the other cluster has changed since. `draw` is
+/// random.
+pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
+    let mut draft = Draft::new(state, at);
+    for before in state.lrps.all_desired() {
+        let drawn = ModificationTag::drawn(draw, &before.guid, Purpose::Desired);
+        let tag = ModificationTag { index: before.tag.index + RAISED_BY, ..drawn };
+        let after = Arc::new(Desired { tag, ..(**before).clone() });
+        draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
+    }
+    for (key, group) in state.lrps.groups() {
+        group.records().for_each(|(presence, _)| draft.replace(key, presence, draw));
+    }
+    consequences::after(state, at, draft.into_events())
+}
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::ConvergenceStep as Step;

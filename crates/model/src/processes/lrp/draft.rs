@@ -1,0 +1,224 @@
+//! Collects the events of one command, and applies them to a copy of the LRPs, so that later steps see the
+//! earlier ones.
+
+use std::sync::Arc;
+
+use super::{
+    Lrps,
+    actual::{Actual, ActualKey, InstanceKey, Needs, NetInfo, Phase, Presence, StopCause},
+    definition::Definition,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    rollout,
+    tag::{ModificationTag, Purpose},
+};
+use crate::{
+    machine::{state::State, versions},
+    time::Timestamp,
+};
+
+pub(super) struct Draft {
+    pub(super) lrps: Lrps,
+    pub(super) at: Timestamp,
+    cluster_version: u32,
+    events: Vec<LrpEvent>,
+}
+
+impl Draft {
+    pub(super) fn new(state: &State, at: Timestamp) -> Self {
+        Self { lrps: state.lrps.clone(), at, cluster_version: state.version(), events: vec![] }
+    }
+
+    /// See [`State::allows`].
+    pub(super) fn allows(&self, version: u32) -> bool {
+        self.cluster_version >= version
+    }
+
+    pub(super) fn into_events(self) -> Vec<LrpEvent> {
+        self.events
+    }
+
+    pub(super) fn record(&mut self, event: LrpEvent) {
+        self.lrps.apply_to_copy(&event);
+        self.events.push(event);
+    }
+
+    pub(super) fn actual(&self, key: &ActualKey, presence: Presence) -> Option<Arc<Actual>> {
+        self.lrps.group(key)?.get(presence).cloned()
+    }
+
+    /// Creates the ordinary records that these indices of a desired LRP lack.
+    pub(super) fn create_missing(&mut self, guid: &ProcessGuid, indices: std::ops::Range<u32>, draw: u128) {
+        for index in indices {
+            let key = ActualKey::new(guid, index);
+            if self.actual(&key, Presence::Ordinary).is_none() {
+                self.create_if_desired(&key, None, draw);
+            }
+        }
+    }
+
+    /// `before` is the last ordinary record of the index.
+    fn create_if_desired(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
+        let is_desired = if self.lrps.is_system(&key.guid) {
+            before.is_some_and(|before| before.stopping() != Some(StopCause::Retired))
+        } else {
+            key.index < self.lrps.instances(&key.guid)
+        };
+        if is_desired {
+            self.create(key, before, draw);
+        }
+    }
+
+    /// Creates the ordinary record of an index, which waits for a cell.
+    pub(super) fn create(&mut self, key: &ActualKey, before: Option<&Actual>, draw: u128) {
+        let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
+        let version = rollout::next_version(&self.lrps, desired, before);
+        let definition = self.lrps.definition_of(desired, version);
+        let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
+        let tag = ModificationTag::drawn(draw, &key.guid, purpose);
+        let actual = Arc::new(waiting(&definition, version, self.at, tag));
+        self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
+    }
+
+    /// Keeps a running instance in an evacuating record. Its tag begins at 1, because the record has a
+    /// history.
+    pub(super) fn keep_evacuating(
+        &mut self,
+        key: &ActualKey,
+        running: &Actual,
+        since: Timestamp,
+        draw: u128,
+    ) {
+        let purpose = Purpose::Record { index: key.index, presence: Presence::Evacuating };
+        let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
+        let actual = Arc::new(Actual { since, tag, ..running.clone() });
+        self.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Evacuating, actual });
+    }
+
+    pub(super) fn change(&mut self, key: &ActualKey, change: impl FnOnce(&mut Actual)) {
+        let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
+        let mut after = Actual { tag: before.tag.next(), ..(*before).clone() };
+        change(&mut after);
+        if after.instance().is_none() || after.is_idle() {
+            after.attachment = None;
+        }
+        let after = Arc::new(after);
+        self.record(LrpEvent::ActualChanged {
+            key: key.clone(),
+            presence: Presence::Ordinary,
+            before,
+            after,
+        });
+    }
+
+    /// Puts an index back among those that wait for a cell.
+    pub(super) fn unclaim(&mut self, key: &ActualKey) {
+        let at = self.at;
+        self.change(key, |actual| {
+            actual.phase = Phase::unclaimed();
+            actual.since = at;
+        });
+    }
+
+    /// Puts an index among those that wait for a cell, with another version and without its earlier crashes.
+    pub(super) fn renew(&mut self, key: &ActualKey, version: u32) {
+        let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
+        let definition = self.lrps.definition_of(desired, version);
+        let at = self.at;
+        self.change(key, |actual| *actual = waiting(&definition, version, at, actual.tag));
+    }
+
+    pub(super) fn claim(&mut self, key: &ActualKey, instance: InstanceKey) {
+        self.change(key, |actual| actual.phase = Phase::Claimed { instance, stopping: None });
+    }
+
+    /// Records that an instance is healthy. The evacuating one is no longer needed, unless an update keeps it
+    /// for a while.
+    pub(super) fn start(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
+        let at = self.at;
+        self.change(key, |actual| {
+            actual.phase = Phase::Running { instance, net: net.clone(), stopping: None };
+            actual.since = at;
+        });
+        rollout::note_health(self, &key.guid);
+        if rollout::keeps_old_copy(&self.lrps, key) {
+            sometimes!("an old copy stays for a while beside the new one");
+            return;
+        }
+        if let Some(instance) = self.actual(key, Presence::Evacuating).and_then(|actual| actual.instance()) {
+            sometimes!("an evacuating copy goes when another one runs");
+            let is_drained = self.lrps.cell_of(instance.cell).is_some_and(|cell| cell.evacuating);
+            sometimes!("an evacuating copy outlives its cell's drain", !is_drained);
+        }
+        if mutant!("evacuating-never-reaped") {
+            return;
+        }
+        self.remove(key, Presence::Evacuating);
+    }
+
+    pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence) {
+        if let Some(actual) = self.actual(key, presence) {
+            self.record(LrpEvent::ActualRemoved { key: key.clone(), presence, actual });
+        }
+    }
+
+    /// Removes a record without a running instance. A desired index gets a new one.
+    pub(super) fn replace(&mut self, key: &ActualKey, presence: Presence, draw: u128) {
+        let before = self.actual(key, presence);
+        self.remove(key, presence);
+        if mutant!("index-not-begun-anew") {
+            return;
+        }
+        if presence == Presence::Ordinary {
+            self.create_if_desired(key, before.as_deref(), draw);
+        }
+    }
+
+    /// Asks the cell to stop the instance. If there is no instance or no cell, the record is replaced at
+    /// once.
+    pub(super) fn stop(&mut self, key: &ActualKey, presence: Presence, cause: StopCause, draw: u128) {
+        let Some(actual) = self.actual(key, presence) else { return };
+        match actual.instance() {
+            Some(instance) if self.lrps.is_hosted(&actual) => {
+                if actual.stopping().is_none() {
+                    self.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
+                    if presence == Presence::Ordinary && actual.is_running() {
+                        self.withdraw(key, instance, cause);
+                    }
+                }
+            }
+            _ => {
+                sometimes!("an index is stopped that runs nowhere");
+                self.replace(key, presence, draw);
+            }
+        }
+    }
+
+    /// Takes an instance that has to stop out of RUNNING. Diego's routers send traffic to every RUNNING
+    /// record, and must drop this one during `stop.after`. Only LRPs with versions have that delay.
+    fn withdraw(&mut self, key: &ActualKey, instance: InstanceKey, cause: StopCause) {
+        if self.allows(versions::BUDGETS) && self.lrps.rollout(key.guid.as_str()).is_some() {
+            let at = self.at;
+            self.change(key, |actual| {
+                actual.phase = Phase::Claimed { instance, stopping: Some(cause) };
+                actual.since = at;
+            });
+        }
+    }
+}
+
+/// The record of an index that waits for its first cell.
+fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: ModificationTag) -> Actual {
+    Actual {
+        domain: definition.domain.clone(),
+        needs: Needs { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },
+        phase: Phase::unclaimed(),
+        crash_count: 0,
+        crash_reason: "".into(),
+        since: at,
+        tag,
+        version,
+        bindings: definition.bindings(),
+        attachment: None,
+    }
+}

@@ -1,0 +1,322 @@
+//! The healthy endpoints of LRPs, by name.
+//!
+//! Each node has one [`Table`] for its HTTP API and its DNS server. [`Endpoints`] brings it up to date with a
+//! state. It looks only at the LRPs and instances that differ from the state before, so a change costs the
+//! same in a cluster of any size.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::{OrdMap, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Lrps,
+    actual::{ActualKey, NetInfo, Phase, PortMapping},
+    desired::Desired,
+    guid::ProcessGuid,
+};
+use crate::{ids::NodeId, machine::state::State};
+
+/// The member of `routes` that has the names of an LRP.
+pub(super) const NAMES: &str = "names";
+/// The longest label in DNS.
+const LABEL_BYTES_MAX: usize = 63;
+
+/// A table, and the LRPs that it shows.
+#[derive(Debug, Clone, Default)]
+pub struct Endpoints {
+    seen: Lrps,
+    table: Table,
+}
+
+/// All lists at one moment. A clone shares everything with its original.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Table {
+    index: u64,
+    /// By name in lower case, because DNS ignores case.
+    lists: OrdMap<Arc<str>, List>,
+    /// By the name of the list. A map for each list would take several times the memory, because most LRPs
+    /// have one or two instances.
+    instances: OrdMap<(Arc<str>, ActualKey), Instance>,
+    /// The zone of each node, as its last cell announced it. While a node restarts, it has no cell.
+    zones: OrdMap<NodeId, Arc<str>>,
+}
+
+/// The list of healthy instances under a name. [`Table::endpoints`] has its content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct List {
+    name: Arc<str>,
+    index: u64,
+    /// The number of LRPs with this name. Without any, the table has no such list.
+    lrps: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Instance {
+    net: Arc<NetInfo>,
+    node: NodeId,
+}
+
+/// A port of a healthy instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Endpoint<'a> {
+    pub key: &'a ActualKey,
+    /// The address of its cell.
+    pub address: &'a str,
+    pub port: PortMapping,
+    /// Whether this is the first port in the definition.
+    pub is_first: bool,
+    /// The zone of its cell. If only the zone changes, the list keeps its index.
+    pub zone: &'a str,
+}
+
+/// The changes between two states.
+struct Changes<'a> {
+    table: &'a mut Table,
+    /// The LRPs of the newer state.
+    lrps: &'a Lrps,
+    /// The log index of the newer state.
+    index: u64,
+}
+
+/// The names of an LRP in lower case: those in `routes.names`, or else its guid. An LRP with an empty list
+/// has no name. Other values belong to other routers, and do not count.
+pub fn names_of(desired: &Desired) -> BTreeSet<Arc<str>> {
+    let lower = |name: &str| Arc::from(name.to_ascii_lowercase());
+    match desired.changeable.routes.get(NAMES).and_then(|value| names_in(value)) {
+        Some(names) => names.iter().filter(|name| !name.is_empty()).map(|name| lower(name)).collect(),
+        None => {
+            let guid = Arc::<str>::from(desired.guid.clone());
+            // Usually the table and the state share the text.
+            let is_lower = !guid.bytes().any(|byte| byte.is_ascii_uppercase());
+            BTreeSet::from([if is_lower { guid } else { lower(&guid) }])
+        }
+    }
+}
+
+/// The names in a value of `routes.names`. `None` if it is no list of texts.
+pub(super) fn names_in(value: &str) -> Option<Vec<String>> {
+    serde_json::from_str(value).ok()
+}
+
+/// Whether DNS can express a name. Other names work only over HTTP.
+pub fn is_label(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal)
+}
+
+/// The place of an instance in [`Table::instances`].
+fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
+    (list.name.clone(), key.clone())
+}
+
+/// The instance of an index, if callers may use it: the copy that clients see is healthy, has a port, and
+/// does not have to stop.
+fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
+    let (_, actual) = lrps.group(key).filter(|_| lrps.is_desired(key))?.resolved(None)?;
+    let Phase::Running { instance, net, stopping: None } = &actual.phase else { return None };
+    let mut net = net.clone();
+    for fixed in actual.bindings.iter().flat_map(|bindings| &bindings.ports) {
+        // A proxy would give an instance with two ways to one port twice its share.
+        if fixed.is_endpoint() && net.ports.iter().all(|port| port.container_port != fixed.port) {
+            let port = PortMapping { container_port: fixed.port, host_port: fixed.host_port };
+            Arc::make_mut(&mut net).ports.push(port);
+        }
+    }
+    (!net.is_idle && !net.ports.is_empty()).then_some(Instance { net, node: instance.cell.node })
+}
+
+impl Endpoints {
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Whether the table may differ from that of `state`. Compares only pointers.
+    pub fn may_differ(&self, state: &State) -> bool {
+        self.table.index == 0 || !state.lrps.is_unchanged(&self.seen)
+    }
+
+    /// Brings the table up to date with a newer state. Returns whether a list has changed; a new table counts
+    /// as a change, because its readers may know other lists from another node.
+    pub fn follow(&mut self, state: &State) -> bool {
+        let seen = std::mem::replace(&mut self.seen, state.lrps.clone());
+        for item in seen.cells.diff(&state.lrps.cells) {
+            if let DiffItem::Add(node, cell) | DiffItem::Update { new: (node, cell), .. } = item {
+                self.table.zones.insert(*node, cell.zone.clone());
+            }
+        }
+        let before = self.table.index;
+        if before == 0 {
+            self.table.index = state.index();
+        }
+        let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
+        for item in seen.desired.diff(&state.lrps.desired) {
+            match item {
+                DiffItem::Add(guid, now) => changes.lrp(guid, None, Some(now)),
+                DiffItem::Update { old: (_, before), new: (guid, now) } => {
+                    changes.lrp(guid, Some(before), Some(now));
+                }
+                DiffItem::Remove(guid, before) => changes.lrp(guid, Some(before), None),
+            }
+        }
+        for item in seen.actual.diff(&state.lrps.actual) {
+            match item {
+                DiffItem::Add(key, _) => changes.instance(key),
+                DiffItem::Update { new: (key, _), .. } => changes.instance(key),
+                DiffItem::Remove(key, _) => changes.instance(key),
+            }
+        }
+        self.table.index != before
+    }
+}
+
+impl Changes<'_> {
+    /// Follows a change of an LRP: its names, and the number of its instances. Changes of the instances
+    /// themselves come afterwards.
+    fn lrp(&mut self, guid: &ProcessGuid, before: Option<&Arc<Desired>>, now: Option<&Arc<Desired>>) {
+        let names =
+            |desired: Option<&Arc<Desired>>| desired.map(|desired| names_of(desired)).unwrap_or_default();
+        let (had, has) = (names(before), names(now));
+        had.difference(&has).for_each(|name| self.leave(name, guid));
+        has.difference(&had).for_each(|name| self.join(name, guid));
+        let count = |desired: Option<&Arc<Desired>>| desired.map_or(0, |desired| desired.instances());
+        let (had, has) = (count(before), count(now));
+        // The records of a system LRP change whenever its number does.
+        if had != has && !self.lrps.is_system(guid) {
+            let (lrps, from) = (self.lrps, ActualKey::new(guid, had.min(has)));
+            lrps.groups_from(from).for_each(|(key, _)| self.instance(key));
+        }
+    }
+
+    fn join(&mut self, name: &Arc<str>, guid: &ProcessGuid) {
+        let empty = || List { name: name.clone(), index: 0, lrps: 0 };
+        self.table.lists.entry(name.clone()).or_insert_with(empty).lrps += 1;
+        self.note(name);
+        let lrps = self.lrps;
+        lrps.groups_of(guid).for_each(|(key, _)| self.set(name, key, listed(lrps, key).as_ref()));
+    }
+
+    fn leave(&mut self, name: &str, guid: &ProcessGuid) {
+        let Some(list) = self.table.lists.get_mut(name) else { return };
+        list.lrps -= 1;
+        let (is_over, first) = (list.lrps == 0, place(list, &ActualKey::new(guid, 0)));
+        let from = self.table.instances.range(first..).map(|(place, _)| place);
+        let own = from.take_while(|(of, key)| **of == *name && key.guid == *guid);
+        for place in own.cloned().collect::<Vec<_>>() {
+            self.table.instances.remove(&place);
+        }
+        self.note(name);
+        if is_over {
+            self.table.lists.remove(name);
+        }
+    }
+
+    /// Puts an instance on the lists of its LRP, or takes it off.
+    fn instance(&mut self, key: &ActualKey) {
+        // An LRP that is gone has left its lists.
+        let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
+        let now = listed(self.lrps, key);
+        names_of(desired).iter().for_each(|name| self.set(name, key, now.as_ref()));
+    }
+
+    fn set(&mut self, name: &str, key: &ActualKey, now: Option<&Instance>) {
+        let Some(place) = self.table.lists.get(name).map(|list| place(list, key)) else { return };
+        if self.table.instances.get(&place) == now {
+            return;
+        }
+        match now {
+            Some(now) => self.table.instances.insert(place, now.clone()),
+            None => self.table.instances.remove(&place),
+        };
+        self.note(name);
+    }
+
+    /// Records that a list has changed.
+    fn note(&mut self, name: &str) {
+        self.table.index = self.index;
+        if let Some(list) = self.table.lists.get_mut(name) {
+            list.index = self.index;
+        }
+    }
+}
+
+impl Table {
+    /// The log index of the first state with these lists that this node has seen. It never falls, even if the
+    /// cluster is restored from a backup.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The list of a name in any case. `None` if no LRP has the name.
+    pub fn list(&self, name: &str) -> Option<&List> {
+        self.lists.get(&*name.to_ascii_lowercase())
+    }
+
+    /// All lists, ordered by name.
+    pub fn lists(&self) -> impl Iterator<Item = (&str, &List)> {
+        self.lists.iter().map(|(name, list)| (&**name, list))
+    }
+
+    /// A table for a worker, with only one name and at most `count_max` of its instances. Equal `seed`s get the
+    /// same ones, and all seeds together spread over all. The cost does not follow the length of the list.
+    pub fn window(&self, name: &str, seed: u64, count_max: usize) -> Self {
+        let mut window = Self { index: self.index, ..Self::default() };
+        let Some(list) = self.list(name) else { return window };
+        window.lists.insert(list.name.clone(), list.clone());
+        let is_own = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
+        let from = |key: &ActualKey| self.instances.range(place(list, key)..).take_while(is_own);
+        let lowest = ActualKey::new(&ProcessGuid::lowest(), 0);
+        // The range of indexes of each LRP with this name.
+        let mut spans = Vec::new();
+        let mut next = from(&lowest).next();
+        while let Some(((_, first), _)) = next {
+            let end = ActualKey::new(&first.guid, u32::MAX);
+            let last =
+                self.instances.get_prev(&place(list, &end)).map_or(first.index, |((_, key), _)| key.index);
+            spans.push((first, u64::from(last - first.index) + 1));
+            next = from(&end).find(|((_, key), _)| key.guid != first.guid);
+        }
+        let mut offset = seed % spans.iter().map(|(_, len)| len).sum::<u64>().max(1);
+        let start = spans.into_iter().find_map(|(first, len)| match offset.checked_sub(len) {
+            Some(rest) => {
+                offset = rest;
+                None
+            }
+            None => Some(ActualKey::new(&first.guid, first.index + offset as u32)),
+        });
+        let Some(start) = start else { return window };
+        let before = from(&lowest).take_while(|((_, key), _)| *key < start);
+        for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
+            // The ticket of a door is only for the members of its network.
+            let net = Arc::new(NetInfo { door: None, ..NetInfo::clone(net) });
+            window.instances.insert(place.clone(), Instance { net, node: *node });
+        }
+        window
+    }
+
+    /// The endpoints of a list, ordered by guid, index, and place in the definition.
+    pub fn endpoints<'a>(&'a self, list: &'a List) -> impl Iterator<Item = Endpoint<'a>> {
+        let first = place(list, &ActualKey::new(&ProcessGuid::lowest(), 0));
+        let own = self.instances.range(first..).take_while(move |((name, _), _)| *name == list.name);
+        own.flat_map(move |((_, key), Instance { net, node })| {
+            let zone = self.zones.get(node).map_or("", |zone| &**zone);
+            net.ports.iter().enumerate().map(move |(place, port)| Endpoint {
+                key,
+                address: &net.address,
+                port: *port,
+                is_first: place == 0,
+                zone,
+            })
+        })
+    }
+}
+
+impl List {
+    /// As [`Table::index`], for this list alone.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+}

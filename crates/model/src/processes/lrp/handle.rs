@@ -1,0 +1,249 @@
+//! Decides on commands about LRPs: a refusal, or events. The commands of owners are here, the others in files
+//! of their own.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    actual::{ActualKey, Presence, StopCause},
+    addresses, cell,
+    command::{Desire, LrpCommand, UpdateDesired},
+    consequences, convergence,
+    definition::Definition,
+    desired::{DESIRED_MAX, Desired, INSTANCES_MAX, RECORDS_MAX},
+    domain,
+    draft::Draft,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    network, placement, report, restart, rollout,
+    system::SYSTEM_LRPS_MAX,
+    tag::{ModificationTag, Purpose},
+};
+use crate::{
+    machine::{event::Event, rejection::Rejection, state::State},
+    processes::volumes,
+    time::Timestamp,
+};
+
+pub(super) type Decision = Result<Vec<LrpEvent>, Rejection>;
+
+pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
+    decide(state, at, command).map(|events| consequences::after(state, at, events))
+}
+
+fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> Decision {
+    match command {
+        LrpCommand::Desire(desire) => self::desire(state, at, desire),
+        LrpCommand::Update(update) => self::update(state, at, update),
+        LrpCommand::Remove { guid, if_tag } => remove(state, at, guid, *if_tag),
+        LrpCommand::Kill { key, draw } => kill(state, at, key, *draw),
+        LrpCommand::UpsertDomain { domain, ttl_secs } => {
+            domain::upsert(&state.lrps, at, domain, ttl_secs.map(Duration::from_secs))
+        }
+        LrpCommand::AnnounceCell(announcement) => restart::announce_kept(state, at, announcement, &[]),
+        LrpCommand::CellSilent { incarnation, term } => cell::silent(state, *incarnation, *term),
+        LrpCommand::CellHeard { incarnation } => Ok(cell::heard(state, *incarnation)),
+        LrpCommand::Place(place) => placement::place(state, at, place),
+        LrpCommand::Attach { key, instance, attach } => addresses::attach(state, key, *instance, attach),
+        LrpCommand::Running { key, instance, net } => report::running(state, at, key, *instance, net),
+        LrpCommand::Crashed { key, instance, reason, draw } => {
+            report::crashed(state, at, report::End { key, instance: *instance, draw: *draw }, reason)
+        }
+        LrpCommand::Stopped { key, instance, draw } => {
+            report::stopped(state, at, report::End { key, instance: *instance, draw: *draw })
+        }
+        LrpCommand::Converge { draw } => Ok(convergence::converge(state, at, *draw)),
+        LrpCommand::Apply(apply) => rollout::apply(state, at, apply),
+        LrpCommand::RestartAll(of) => rollout::restart_all(state, at, of),
+        LrpCommand::Promote(of) => rollout::promote(state, at, of),
+        LrpCommand::Revert { of, to } => rollout::revert(state, at, of, *to),
+        LrpCommand::CellAway { incarnation } => restart::away(state, at, *incarnation),
+        LrpCommand::AnnounceKept { announcement, kept } => {
+            restart::announce_kept(state, at, announcement, kept)
+        }
+        LrpCommand::Rebalance { moves, draw } => placement::rebalance(state, at, moves, *draw),
+    }
+}
+
+/// The changes of cells that follow from events of their nodes.
+pub(crate) fn follow(state: &State, event: &Event) -> Vec<LrpEvent> {
+    let events = match event {
+        Event::LabelsChanged { node, .. } => return consequences::of_labels(state, *node),
+        Event::NodeJoined(joined) => restart::joined(state, joined.node()),
+        Event::NodeLost { incarnation } => cell::ended(&state.lrps, incarnation.node),
+        Event::NodeLeaving { incarnation: crate::ids::Incarnation { node, .. } }
+        | Event::NodeDrained { node, .. } => {
+            state.record(*node).map(|node| cell::follow_node(&state.lrps, node)).unwrap_or_default()
+        }
+        Event::Members(crate::cluster::members::MembersEvent::Changed { node, member }) => {
+            restart::member_changed(&state.lrps, *node, member)
+        }
+        _ => return vec![],
+    };
+    consequences::after(state, state.log_time(), events)
+}
+
+/// The domains that expire with an entry.
+pub(crate) fn expire_domains(state: &State, at: Timestamp) -> Vec<LrpEvent> {
+    if mutant!("domain-outlives-its-time") {
+        return vec![];
+    }
+    let expired = state.lrps.domains.expired(at);
+    let events: Vec<LrpEvent> =
+        expired.map(|domain| LrpEvent::DomainExpired { domain: domain.clone() }).collect();
+    sometimes!("a domain expires", !events.is_empty());
+    events
+}
+
+fn desire(state: &State, at: Timestamp, desire: &Desire) -> Decision {
+    let Desire { guid, changeable, draw, .. } = desire;
+    if state.lrps.desired(guid.as_str()).is_some() {
+        return Err(Rejection::LrpExists { guid: guid.clone() });
+    }
+    let mut draft = add(state, at, desire)?;
+    draft.create_missing(guid, 0..changeable.instances, *draw);
+    Ok(draft.into_events())
+}
+
+/// Adds a desired LRP that does not exist. The caller creates its records.
+pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<Draft, Rejection> {
+    let Desire { guid, definition, changeable, draw } = desire;
+    if state.lrps.desired.len() >= DESIRED_MAX {
+        return Err(too_many("desired LRPs", DESIRED_MAX as u64));
+    }
+    if definition.everywhere.is_some() && state.lrps.indexes.system.len() >= SYSTEM_LRPS_MAX {
+        return Err(too_many("LRPs with everywhere", SYSTEM_LRPS_MAX as u64));
+    }
+    check_instances(state, guid, definition, 0, changeable.instances)?;
+    check_definition(state, guid, definition, changeable.instances)?;
+    let mut draft = Draft::new(state, at);
+    draft.record(LrpEvent::DesiredCreated(Arc::new(Desired {
+        guid: guid.clone(),
+        definition: definition.clone(),
+        changeable: changeable.clone(),
+        tag: ModificationTag::drawn(*draw, guid, Purpose::Desired),
+    })));
+    Ok(draft)
+}
+
+fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> Decision {
+    let UpdateDesired { guid, update, draw, if_tag } = update;
+    let before = find(state, guid, *if_tag)?;
+    let after = Arc::new(before.updated(update));
+    let (had, has) = (before.instances(), after.instances());
+    check_instances(state, guid, &after.definition, had, has)?;
+    if has > had {
+        check_single(guid, &after.definition, has)?;
+    }
+    let mut draft = Draft::new(state, at);
+    draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
+    scale(&mut draft, guid, had, has, *draw);
+    Ok(draft.into_events())
+}
+
+/// Creates or retires indices after the number of instances has changed.
+pub(super) fn scale(draft: &mut Draft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
+    if draft.lrps.is_system(guid) {
+        return;
+    }
+    let first = if mutant!("first-missing-not-created") { had + 1 } else { had };
+    draft.create_missing(guid, first..has, draw);
+    if had != has {
+        rollout::scaled(draft, guid);
+    }
+    if !mutant!("surplus-not-retired") {
+        retire_from(draft, ActualKey::new(guid, has));
+    }
+}
+
+fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> Decision {
+    let desired = find(state, guid, if_tag)?;
+    let mut draft = Draft::new(state, at);
+    let mut groups = state.lrps.groups_of(guid);
+    sometimes!(
+        "an LRP is removed while an index evacuates",
+        groups.any(|(_, group)| group.evacuating.is_some())
+    );
+    draft.record(LrpEvent::DesiredRemoved(desired.clone()));
+    retire_from(&mut draft, ActualKey::new(guid, 0));
+    rollout::forget(&mut draft, guid);
+    Ok(draft.into_events())
+}
+
+/// Retires every index from `first` on. None of them is desired, so no new record needs an epoch.
+fn retire_from(draft: &mut Draft, first: ActualKey) {
+    let keys: Vec<ActualKey> = draft.lrps.groups_from(first).map(|(key, _)| key.clone()).collect();
+    for key in keys {
+        for presence in [Presence::Ordinary, Presence::Evacuating] {
+            draft.stop(&key, presence, StopCause::Retired, 0);
+        }
+    }
+}
+
+/// Stops the ordinary instance of an index. An evacuating one ends when the next one runs.
+fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> Decision {
+    if state.lrps.group(key).is_none() {
+        return Err(Rejection::NoSuchIndex { guid: key.guid.clone(), index: key.index });
+    }
+    let mut draft = Draft::new(state, at);
+    draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
+    Ok(draft.into_events())
+}
+
+fn find<'a>(
+    state: &'a State,
+    guid: &ProcessGuid,
+    if_tag: Option<ModificationTag>,
+) -> Result<&'a Arc<Desired>, Rejection> {
+    let found = state.lrps.desired(guid.as_str());
+    let desired = found.ok_or_else(|| Rejection::NoSuchLrp { guid: guid.clone() })?;
+    if mutant!("lrp-tag-ignored") {
+        return Ok(desired);
+    }
+    if if_tag.is_some_and(|tag| tag != desired.tag) {
+        sometimes!("an LRP has another tag than its owner asks for");
+        return Err(Rejection::LrpTagMismatch { guid: guid.clone(), current: desired.tag });
+    }
+    Ok(desired)
+}
+
+pub(super) fn check_instances(
+    state: &State,
+    guid: &ProcessGuid,
+    definition: &Definition,
+    had: u32,
+    has: u32,
+) -> Result<(), Rejection> {
+    if definition.everywhere.is_some() {
+        return if had == has { Ok(()) } else { Err(Rejection::SystemLrpScaled { guid: guid.clone() }) };
+    }
+    if has > INSTANCES_MAX {
+        return Err(too_many("instances of an LRP", u64::from(INSTANCES_MAX)));
+    }
+    let more = has.saturating_sub(had) as usize;
+    if more > 0 && state.lrps.actual.len() + more > RECORDS_MAX {
+        return Err(too_many("instances in all", RECORDS_MAX as u64));
+    }
+    Ok(())
+}
+
+/// Refuses a definition that this State cannot run with this number of instances.
+pub(super) fn check_definition(
+    state: &State,
+    guid: &ProcessGuid,
+    definition: &Definition,
+    instances: u32,
+) -> Result<(), Rejection> {
+    state.secrets.require(&definition.secret_refs())?;
+    volumes::require(state, definition.bindings().as_deref())?;
+    check_single(guid, definition, instances)?;
+    network::check_names(&state.lrps, guid, definition)
+}
+
+fn check_single(guid: &ProcessGuid, definition: &Definition, instances: u32) -> Result<(), Rejection> {
+    let is_shared = instances > 1 && definition.sandbox.has_volumes();
+    if is_shared { Err(Rejection::OneInstanceOnly { guid: guid.clone() }) } else { Ok(()) }
+}
+
+fn too_many(what: &str, count_max: u64) -> Rejection {
+    Rejection::TooMany { what: what.to_owned(), count_max }
+}

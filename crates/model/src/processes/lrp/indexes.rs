@@ -1,0 +1,172 @@
+//! Lookups over the records of LRPs, for auctions and cells.
+//!
+//! They follow from the records and are not stored.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{
+    actual::{Actual, ActualKey, Phase, Presence},
+    cell::{Cell, Used},
+    counts::Counts,
+    crash,
+    desired::Desired,
+    guid::{Guid, ProcessGuid},
+    restart::Restart,
+    rollout::Progress,
+};
+use crate::{
+    ids::{Incarnation, NodeId},
+    processes::volumes::VolumeName,
+    time::Timestamp,
+};
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Indexes {
+    pub(super) by_cell: OrdSet<(Incarnation, ActualKey, Presence)>,
+    /// The resources that the records of a cell take; absent without records.
+    pub(super) used: OrdMap<Incarnation, Used>,
+    /// Indices that were in no auction yet, oldest first.
+    pub(super) waiting: OrdSet<(Timestamp, ActualKey)>,
+    /// Indices that found no cell, oldest first.
+    pub(super) unplaced: OrdSet<(Timestamp, ActualKey)>,
+    /// Crashed indices, by the time of their restart.
+    pub(super) restarts: OrdSet<(Timestamp, ActualKey)>,
+    /// The number of ordinary records that do not run, by LRP; absent if there are none.
+    pub(super) down: OrdMap<ProcessGuid, u32>,
+    /// The indexes of each LRP that is being updated.
+    pub(super) updates: OrdMap<ProcessGuid, Progress>,
+    pub(super) counts: Counts,
+    /// The records on a cell that have bindings.
+    pub(super) bound: OrdSet<(NodeId, ActualKey, Presence)>,
+    /// Desired LRPs by the names of their networks.
+    pub(super) networks: OrdSet<(Arc<str>, ProcessGuid)>,
+    /// The addresses of instances. Within a command, both records of an index may have the same.
+    pub(super) addresses: OrdSet<(u32, Presence)>,
+    /// Desired LRPs by their volumes.
+    pub(super) mounts: OrdSet<(VolumeName, ProcessGuid)>,
+    /// The desired system LRPs.
+    pub(super) system: OrdSet<ProcessGuid>,
+    /// The incarnations with records that take no work: drained, unreachable, restarting or ended ones.
+    pub(super) closed: OrdSet<Incarnation>,
+    /// The nodes whose cells are unreachable or drained.
+    pub(super) unavailable: OrdSet<NodeId>,
+    /// The nodes that restart, and the ends of the waits for them.
+    pub(super) awaited: OrdMap<NodeId, Timestamp>,
+}
+
+impl Indexes {
+    pub(super) fn add_desired(&mut self, desired: &Desired) {
+        let Desired { guid, definition, .. } = desired;
+        self.counts.desired_instances += u64::from(desired.instances());
+        if desired.is_system() {
+            self.system.insert(guid.clone());
+        }
+        for (network, _) in definition.sandbox.networks() {
+            self.networks.insert((network.into(), guid.clone()));
+        }
+        self.mounts.extend(definition.sandbox.volume_names().map(|name| (name.clone(), guid.clone())));
+    }
+
+    pub(super) fn remove_desired(&mut self, desired: &Desired) {
+        let Desired { guid, definition, .. } = desired;
+        self.counts.desired_instances -= u64::from(desired.instances());
+        if desired.is_system() {
+            self.system.remove(guid);
+        }
+        for (network, _) in definition.sandbox.networks() {
+            self.networks.remove(&(network.into(), guid.clone()));
+        }
+        for name in definition.sandbox.volume_names() {
+            self.mounts.remove(&(name.clone(), guid.clone()));
+        }
+    }
+
+    pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
+        *self.counts.of(presence, &actual.phase) += 1;
+        self.addresses.extend(actual.attachment.as_ref().map(|attachment| (attachment.address, presence)));
+        if let Some(instance) = actual.instance() {
+            self.by_cell.insert((instance.cell, key.clone(), presence));
+            self.used.entry(instance.cell).or_default().take(actual.needs);
+            if actual.bindings.is_some() {
+                self.bound.insert((instance.cell.node, key.clone(), presence));
+            }
+        }
+        if let Some((set, at)) = self.by_time(actual) {
+            set.insert((at, key.clone()));
+        }
+        if is_down(presence, actual) {
+            *self.down.entry(key.guid.clone()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &Actual) {
+        *self.counts.of(presence, &actual.phase) -= 1;
+        if let Some(attachment) = &actual.attachment {
+            self.addresses.remove(&(attachment.address, presence));
+        }
+        if let Some(instance) = actual.instance() {
+            self.by_cell.remove(&(instance.cell, key.clone(), presence));
+            if actual.bindings.is_some() {
+                self.bound.remove(&(instance.cell.node, key.clone(), presence));
+            }
+            let used = self.used.get_mut(&instance.cell).expect("each instance on a cell was counted");
+            used.give_back(actual.needs);
+            if used.containers == 0 {
+                self.used.remove(&instance.cell);
+            }
+        }
+        if let Some((set, at)) = self.by_time(actual) {
+            set.remove(&(at, key.clone()));
+        }
+        if is_down(presence, actual) {
+            let count = self.down.get_mut(&key.guid).expect("each record that does not run was counted");
+            *count -= 1;
+            if *count == 0 {
+                self.down.remove(&key.guid);
+            }
+        }
+    }
+
+    /// Follows a change of an incarnation's records, or of `cell`, the present cell of its node.
+    pub(super) fn note_cell(&mut self, incarnation: Incarnation, cell: Option<&Arc<Cell>>) {
+        let is_open = cell.is_some_and(|cell| cell.incarnation == incarnation && cell.is_available());
+        if !is_open && self.used.contains_key(&incarnation) {
+            self.closed.insert(incarnation);
+        } else {
+            self.closed.remove(&incarnation);
+        }
+    }
+
+    pub(super) fn note_restart(&mut self, node: NodeId, restart: Option<&Restart>) {
+        match restart {
+            Some(Restart::Away { until, .. }) => self.awaited.insert(node, *until),
+            Some(Restart::Over { .. }) | None => self.awaited.remove(&node),
+        };
+    }
+
+    pub(super) fn on_cell(
+        &self,
+        cell: Incarnation,
+    ) -> impl Iterator<Item = &(Incarnation, ActualKey, Presence)> {
+        let from = (cell, ActualKey { guid: Guid::lowest(), index: 0 }, Presence::Ordinary);
+        self.by_cell.range(from..).take_while(move |(on, _, _)| *on == cell)
+    }
+
+    /// The set that holds a record, and the time under which it does.
+    fn by_time(&mut self, actual: &Actual) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
+        match &actual.phase {
+            Phase::Unclaimed { placement_error } if placement_error.is_empty() => {
+                Some((&mut self.waiting, actual.since))
+            }
+            Phase::Unclaimed { .. } => Some((&mut self.unplaced, actual.since)),
+            Phase::Crashed => crash::restart_at(actual).map(|at| (&mut self.restarts, at)),
+            Phase::Claimed { .. } | Phase::Running { .. } => None,
+        }
+    }
+}
+
+fn is_down(presence: Presence, actual: &Actual) -> bool {
+    presence == Presence::Ordinary && !actual.is_running()
+}

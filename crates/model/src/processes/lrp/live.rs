@@ -1,0 +1,497 @@
+//! All LRPs in State. Events change them, their rows and their indexes together.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use imbl::OrdMap;
+
+use super::{
+    actual::{Actual, ActualKey, ActualRow, Group, InstanceKey, Presence},
+    cell::{Cell, Used},
+    counts::Counts,
+    definition::Definition,
+    desired::Desired,
+    domain::Domains,
+    event::LrpEvent,
+    guid::{Guid, ProcessGuid},
+    indexes::Indexes,
+    live_rows::{
+        actual_key, cell_key, changeable_key, definition_key, domain_key, restart_key, rollout_key,
+        version_key,
+    },
+    publish::Publish,
+    restart::Restart,
+    rollout::{Progress, Rollout},
+    version::{self, LrpVersion, Program},
+};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::rows::RowSink,
+    processes::volumes::VolumeName,
+    time::Timestamp,
+};
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Lrps {
+    pub(super) desired: OrdMap<ProcessGuid, Arc<Desired>>,
+    pub(super) actual: OrdMap<ActualKey, Group>,
+    pub domains: Domains,
+    pub(super) cells: OrdMap<NodeId, Arc<Cell>>,
+    pub(super) versions: OrdMap<(ProcessGuid, u32), Arc<LrpVersion>>,
+    pub(super) rollouts: OrdMap<ProcessGuid, Arc<Rollout>>,
+    /// The last restart of each node that kept instances or tasks.
+    pub(super) restarts: OrdMap<NodeId, Restart>,
+    pub(super) indexes: Indexes,
+    /// Definitions whose second row is still to come; empty outside a load.
+    pub(super) loading: BTreeMap<ProcessGuid, Definition>,
+}
+
+/// A record with its key.
+#[derive(Debug, Clone, Copy)]
+pub struct Record<'a> {
+    pub key: &'a ActualKey,
+    pub presence: Presence,
+    pub actual: &'a Arc<Actual>,
+}
+
+impl Lrps {
+    pub fn desired(&self, guid: &str) -> Option<&Arc<Desired>> {
+        self.desired.get(guid)
+    }
+
+    /// Whether no LRP, record, cell, update or restart has changed between two states. Compares only
+    /// pointers, so it also returns `false` after a change that was undone.
+    pub fn is_unchanged(&self, before: &Self) -> bool {
+        let is_same = self.desired.ptr_eq(&before.desired) && self.actual.ptr_eq(&before.actual);
+        let is_same = is_same && self.cells.ptr_eq(&before.cells) && self.rollouts.ptr_eq(&before.rollouts);
+        is_same && self.restarts.ptr_eq(&before.restarts)
+    }
+
+    /// Ordered by guid.
+    pub fn all_desired(&self) -> impl Iterator<Item = &Arc<Desired>> {
+        self.desired.values()
+    }
+
+    /// The desired LRPs after this guid, which need not be a legal one; without it all of them.
+    pub fn desired_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<Desired>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.desired.range::<_, str>((from, Bound::Unbounded)).map(|(_, desired)| desired)
+    }
+
+    /// As [`Lrps::desired_after`], but only those of which an ordinary instance does not run.
+    pub fn down_after(&self, after: Option<&str>) -> impl Iterator<Item = &Arc<Desired>> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let guids = self.indexes.down.range::<_, str>((from, Bound::Unbounded));
+        guids.filter_map(|(guid, _)| self.desired.get(guid))
+    }
+
+    pub fn desired_len(&self) -> usize {
+        self.desired.len()
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.indexes.counts
+    }
+
+    pub fn group(&self, key: &ActualKey) -> Option<&Group> {
+        self.actual.get(key)
+    }
+
+    /// Ordered by index.
+    pub fn groups_of(&self, guid: &ProcessGuid) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        self.groups_from(ActualKey::new(guid, 0))
+    }
+
+    pub(super) fn groups_from(&self, from: ActualKey) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        let guid = from.guid.clone();
+        self.actual.range(from..).take_while(move |(key, _)| key.guid == guid)
+    }
+
+    /// Ordered by guid and index.
+    pub fn groups(&self) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        self.actual.iter()
+    }
+
+    /// The records after this index, ordered by guid and index; without it all of them.
+    pub fn groups_after(&self, after: Option<&ActualKey>) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        let from = after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.clone()));
+        self.actual.range((from, Bound::Unbounded))
+    }
+
+    /// The records on a cell, ordered by guid and index: its instances, which run or have to stop.
+    pub fn on_cell(&self, cell: Incarnation) -> impl Iterator<Item = Record<'_>> {
+        self.indexes.on_cell(cell).filter_map(|(_, key, presence)| self.record(key, *presence))
+    }
+
+    /// The records with bindings on any incarnation of a node, ordered by guid and index.
+    pub fn bound_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+        let from = (node, ActualKey::new(&Guid::lowest(), 0), Presence::Ordinary);
+        let bound = self.indexes.bound.range(from..).take_while(move |(on, ..)| *on == node);
+        bound.filter_map(|(_, key, presence)| self.record(key, *presence))
+    }
+
+    /// The pinned instances of a node. A drain leaves them where they are.
+    pub fn pinned_to(&self, node: NodeId) -> impl Iterator<Item = Record<'_>> {
+        self.bound_to(node).filter(|record| record.actual.is_pinned())
+    }
+
+    /// The fixed ports that instances hold on a node, also those that are stopping.
+    pub fn fixed_ports(&self, node: NodeId) -> impl Iterator<Item = &Publish> {
+        self.bound_to(node).flat_map(|record| record.actual.fixed_ports())
+    }
+
+    /// The LRPs whose target version mounts a volume, or whose update may return to one that does.
+    pub(crate) fn mounting<'a>(&'a self, volume: &'a VolumeName) -> impl Iterator<Item = &'a ProcessGuid> {
+        let from = self.indexes.mounts.range((volume.clone(), Guid::lowest())..);
+        let desired = from.take_while(move |(name, _)| name == volume).map(|(_, guid)| guid);
+        desired.chain(self.indexes.updates.keys().filter(move |guid| {
+            let good = self.rollout(guid.as_str()).and_then(|rollout| self.program(guid, rollout.good?));
+            good.is_some_and(|good| good.definition.sandbox.mounts(volume))
+        }))
+    }
+
+    /// The indices that wait for a cell, oldest first: those that were in no auction yet, then those that
+    /// found no cell before `failed_before`.
+    pub fn unclaimed(&self, failed_before: Timestamp) -> impl Iterator<Item = Record<'_>> {
+        let again = self.indexes.unplaced.iter().take_while(move |(since, _)| *since < failed_before);
+        let keys = self.indexes.waiting.iter().chain(again).map(|(_, key)| key);
+        keys.filter_map(|key| self.record(key, Presence::Ordinary))
+    }
+
+    /// The indices that found no cell, oldest first.
+    pub fn unplaced(&self) -> impl Iterator<Item = Record<'_>> {
+        self.indexes.unplaced.iter().filter_map(|(_, key)| self.record(key, Presence::Ordinary))
+    }
+
+    /// The time since which the oldest unplaced index waits.
+    pub fn first_unplaced(&self) -> Option<Timestamp> {
+        self.indexes.unplaced.get_min().map(|(since, _)| *since)
+    }
+
+    /// The resources that instances take of a cell, without those of tasks.
+    pub fn used(&self, cell: Incarnation) -> Used {
+        self.indexes.used.get(&cell).copied().unwrap_or_default()
+    }
+
+    /// The cells of current incarnations, ordered by node.
+    pub fn cells(&self) -> impl Iterator<Item = (NodeId, &Cell)> {
+        self.cells.iter().map(|(node, cell)| (*node, &**cell))
+    }
+
+    /// `None` if the incarnation is over, or has not announced a cell.
+    pub fn cell_of(&self, incarnation: Incarnation) -> Option<&Cell> {
+        self.cells.get(&incarnation.node).map(|cell| &**cell).filter(|cell| cell.incarnation == incarnation)
+    }
+
+    /// Whether a cell still runs the instances it received, or its guardian does while its node restarts.
+    pub fn is_present(&self, incarnation: Incarnation) -> bool {
+        self.cell_of(incarnation).is_some_and(|cell| !cell.silent) || self.is_away(incarnation)
+    }
+
+    /// Whether the instance of a record still counts, so that only its cell can end it. A pinned one also
+    /// counts while its cell is silent, because no other cell could take its place.
+    pub(super) fn is_hosted(&self, actual: &Actual) -> bool {
+        let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
+        let stays =
+            actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()) && !mutant!("pinned-replaced");
+        self.is_present(cell) || (stays && self.cell_of(cell).is_some())
+    }
+
+    /// Whether the guardian of a node keeps the instances and tasks of this incarnation while the node
+    /// restarts.
+    pub fn is_away(&self, incarnation: Incarnation) -> bool {
+        let restart = self.restart_of(incarnation.node);
+        matches!(restart, Some(Restart::Away { cell, .. }) if cell.incarnation == incarnation)
+    }
+
+    /// The last restart of a node that kept instances or tasks.
+    pub fn restart_of(&self, node: NodeId) -> Option<&Restart> {
+        self.restarts.get(&node)
+    }
+
+    /// The last update of an LRP. `None` if its owner never applied a manifest.
+    pub fn rollout(&self, guid: &str) -> Option<&Arc<Rollout>> {
+        self.rollouts.get(guid)
+    }
+
+    /// The last updates of all LRPs with versions, ordered by guid.
+    pub fn rollouts(&self) -> impl Iterator<Item = (&ProcessGuid, &Arc<Rollout>)> {
+        self.rollouts.iter()
+    }
+
+    /// The stored versions of an LRP, oldest first.
+    pub fn versions_of(&self, guid: &ProcessGuid) -> impl Iterator<Item = (u32, &Arc<LrpVersion>)> {
+        let guid = guid.clone();
+        let versions = self.versions.range((guid.clone(), 0)..);
+        versions.take_while(move |((of, _), _)| *of == guid).map(|((_, number), version)| (*number, version))
+    }
+
+    /// The parts of a version that a cell needs to run an instance. `None` if the version is gone.
+    pub fn program(&self, guid: &ProcessGuid, version: u32) -> Option<Program> {
+        if let Some(stored) = self.versions.get(&(guid.clone(), version)) {
+            return Some(Program { definition: stored.definition.clone(), health: stored.health.clone() });
+        }
+        // An LRP without updates has only its first version, which is not stored.
+        let is_only = version == version::FIRST && self.rollout(guid.as_str()).is_none();
+        let desired = self.desired(guid.as_str()).filter(|_| is_only)?;
+        Some(Program { definition: desired.definition.clone(), health: None })
+    }
+
+    /// The label of a version; empty if it has none.
+    pub fn label(&self, guid: &ProcessGuid, version: u32) -> Arc<str> {
+        self.versions.get(&(guid.clone(), version)).map(|stored| stored.label.clone()).unwrap_or_default()
+    }
+
+    /// The definition of a version, for its records.
+    pub(crate) fn definition_of(&self, desired: &Desired, version: u32) -> Arc<Definition> {
+        let program = self.program(&desired.guid, version);
+        program.map_or_else(|| desired.definition.clone(), |program| program.definition)
+    }
+
+    /// Zero if the LRP is not desired.
+    pub(super) fn instances(&self, guid: &ProcessGuid) -> u32 {
+        self.desired(guid.as_str()).map_or(0, |desired| desired.instances())
+    }
+
+    pub fn is_desired(&self, key: &ActualKey) -> bool {
+        self.desired(key.guid.as_str()).is_some_and(|desired| desired.wants(key.index, self.group(key)))
+    }
+
+    /// The records of the desired indexes of an LRP, in order.
+    pub fn desired_groups(&self, desired: &Desired) -> impl Iterator<Item = (&ActualKey, &Group)> {
+        self.groups_of(&desired.guid).filter(move |(key, group)| desired.wants(key.index, Some(*group)))
+    }
+
+    /// Whether a guid is that of a desired [system LRP](super::system).
+    pub fn is_system(&self, guid: &ProcessGuid) -> bool {
+        self.indexes.system.contains(guid)
+    }
+
+    /// The incarnations that have records and take no work: drained, unreachable, restarting or ended ones.
+    pub fn closed_cells(&self) -> impl Iterator<Item = Incarnation> {
+        self.indexes.closed.iter().copied()
+    }
+
+    /// The number of cells that take work.
+    pub fn open_cells(&self) -> usize {
+        self.cells.len() - self.indexes.unavailable.len()
+    }
+
+    /// The number of other indexes of the same LRP that have an instance on a cell.
+    pub(super) fn mates_on(&self, cell: Incarnation, key: &ActualKey) -> usize {
+        let first = (cell, ActualKey::new(&key.guid, 0), Presence::Ordinary);
+        let records =
+            self.indexes.by_cell.range(first..).take_while(|(on, of, _)| *on == cell && of.guid == key.guid);
+        let indexes: BTreeSet<u32> =
+            records.map(|(_, of, _)| of.index).filter(|index| *index != key.index).collect();
+        indexes.len()
+    }
+
+    pub(super) fn record<'a>(&'a self, key: &'a ActualKey, presence: Presence) -> Option<Record<'a>> {
+        let actual = self.actual.get(key)?.get(presence)?;
+        Some(Record { key, presence, actual })
+    }
+
+    pub(crate) fn evolve(&mut self, event: &LrpEvent, sink: &mut RowSink) {
+        self.evolve_into(event, Some(sink));
+    }
+
+    /// Applies an event to a copy that has no rows.
+    pub(super) fn apply_to_copy(&mut self, event: &LrpEvent) {
+        self.evolve_into(event, None);
+    }
+
+    fn evolve_into(&mut self, event: &LrpEvent, sink: Option<&mut RowSink>) {
+        match event {
+            LrpEvent::DesiredCreated(desired) => self.set_desired(&desired.guid, Some(desired), sink),
+            LrpEvent::DesiredChanged { after, .. } => self.set_desired(&after.guid, Some(after), sink),
+            LrpEvent::DesiredRemoved(desired) => self.set_desired(&desired.guid, None, sink),
+            LrpEvent::ActualCreated { key, presence, actual } => {
+                self.set_actual(key, *presence, Some(actual), sink);
+            }
+            LrpEvent::ActualChanged { key, presence, before, after } => {
+                let (from, to) = (&before.phase, &after.phase);
+                assert!(from.may_become(to), "record {key} went from {from:?} to {to:?}");
+                self.set_actual(key, *presence, Some(after), sink);
+            }
+            LrpEvent::ActualRemoved { key, presence, .. } => self.set_actual(key, *presence, None, sink),
+            LrpEvent::StopAsked { key, presence, cause } => {
+                let record = self.record(key, *presence).expect("only an instance that exists is stopped");
+                let asked = Arc::new(record.actual.asked_to_stop(*cause));
+                self.set_actual(key, *presence, Some(&asked), sink);
+            }
+            LrpEvent::Attached { key, attachment } => {
+                let record = self.record(key, Presence::Ordinary).expect("only an instance gets an address");
+                let attached =
+                    Actual { attachment: Some(attachment.clone()), ..Actual::clone(record.actual) };
+                self.set_actual(key, Presence::Ordinary, Some(&Arc::new(attached)), sink);
+            }
+            LrpEvent::DomainFresh { domain, until } => {
+                let before = self.domains.set(domain, *until);
+                if let Some(sink) = sink {
+                    sink.replace(&domain_key(domain), before.as_ref(), Some(until));
+                }
+            }
+            LrpEvent::DomainExpired { domain } => {
+                let before = self.domains.remove(domain);
+                if let Some(sink) = sink {
+                    sink.replace(&domain_key(domain), before.as_ref(), None);
+                }
+            }
+            LrpEvent::CellChanged(cell) => self.set_cell(cell.incarnation.node, Some(cell), sink),
+            LrpEvent::CellEnded { incarnation } => self.set_cell(incarnation.node, None, sink),
+            LrpEvent::VersionChanged { guid, number, now } => {
+                let key = (guid.clone(), *number);
+                let before = set(&mut self.versions, key, now.clone());
+                if let Some(sink) = sink {
+                    sink.replace(&version_key(guid, *number), before.as_deref(), now.as_deref());
+                }
+            }
+            LrpEvent::RolloutChanged { guid, now } => {
+                let before = set(&mut self.rollouts, guid.clone(), now.clone());
+                self.index_update(guid);
+                if let Some(sink) = sink {
+                    sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
+                }
+            }
+            LrpEvent::Updated(_) | LrpEvent::CrashedAgain { .. } => {}
+            LrpEvent::Adopted { key, presence, cell } => {
+                let record = self.record(key, *presence).expect("only an instance that exists is adopted");
+                let adopted = Arc::new(record.actual.adopted_by(*cell));
+                self.set_actual(key, *presence, Some(&adopted), sink);
+            }
+            LrpEvent::Restarted { node, now } => {
+                let before = set(&mut self.restarts, *node, now.clone());
+                self.indexes.note_restart(*node, now.as_ref());
+                if let Some(sink) = sink {
+                    sink.replace(&restart_key(*node), before.as_ref(), now.as_ref());
+                }
+            }
+        }
+    }
+
+    fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<Desired>>, sink: Option<&mut RowSink>) {
+        let before = match now {
+            Some(desired) => self.desired.insert(guid.clone(), desired.clone()),
+            None => self.desired.remove(guid),
+        };
+        if let Some(before) = &before {
+            self.indexes.remove_desired(before);
+        }
+        if let Some(now) = now {
+            self.indexes.add_desired(now);
+        }
+        let Some(sink) = sink else { return };
+        let definition = |desired: &Arc<Desired>| desired.definition.clone();
+        let (old, new) = (before.as_ref().map(definition), now.map(definition));
+        // The definition may be large, so it is encoded again only when an update has replaced it.
+        let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
+        if !is_same {
+            sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
+        }
+        let row = |desired: &Arc<Desired>| desired.row();
+        sink.replace(&changeable_key(guid), before.as_ref().map(row).as_ref(), now.map(row).as_ref());
+    }
+
+    fn set_actual(
+        &mut self,
+        key: &ActualKey,
+        presence: Presence,
+        now: Option<&Arc<Actual>>,
+        sink: Option<&mut RowSink>,
+    ) {
+        let is_updated = self.indexes.updates.contains_key(&key.guid);
+        if is_updated {
+            self.index_in_update(key, Progress::remove);
+        }
+        let group = self.actual.entry(key.clone()).or_default();
+        let before = std::mem::replace(group.slot(presence), now.cloned());
+        if group.is_empty() {
+            self.actual.remove(key);
+        }
+        if is_updated {
+            self.index_in_update(key, Progress::add);
+        }
+        if let Some(before) = &before {
+            self.indexes.remove(key, presence, before);
+        }
+        if let Some(now) = now {
+            self.indexes.add(key, presence, now);
+        }
+        let [left, entered] = [before.as_ref(), now].map(|actual| Some(actual?.instance()?.cell));
+        for cell in left.into_iter().chain(entered).filter(|_| left != entered) {
+            self.indexes.note_cell(cell, self.cells.get(&cell.node));
+        }
+        if let Some(sink) = sink {
+            let (old, new) = (before.as_deref().map(ActualRow::from), now.map(|now| ActualRow::from(&**now)));
+            sink.replace_form(&actual_key(key, presence), old.as_ref(), new.as_ref());
+        }
+    }
+
+    fn set_cell(&mut self, node: NodeId, now: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
+        let before = match now {
+            Some(cell) => self.cells.insert(node, cell.clone()),
+            None => self.cells.remove(&node),
+        };
+        if now.is_some_and(|cell| !cell.is_available()) {
+            self.indexes.unavailable.insert(node);
+        } else {
+            self.indexes.unavailable.remove(&node);
+        }
+        for cell in before.iter().chain(now) {
+            self.indexes.note_cell(cell.incarnation, now);
+        }
+        if let Some(sink) = sink {
+            sink.replace(&cell_key(node), before.as_deref(), now.map(|now| &**now));
+        }
+    }
+
+    /// Follows an update that has begun, ended, or leads to another version.
+    fn index_update(&mut self, guid: &ProcessGuid) {
+        let active = self.rollouts.get(guid).filter(|rollout| rollout.is_active());
+        let wanted = active.map(|rollout| rollout.wanted);
+        if self.indexes.updates.get(guid).map(Progress::wanted) == wanted {
+            return;
+        }
+        let progress = wanted.map(|wanted| Progress::of(wanted, self.groups_of(guid)));
+        set(&mut self.indexes.updates, guid.clone(), progress);
+    }
+
+    fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut Progress, u32, &Group)) {
+        let progress = self.indexes.updates.get_mut(&key.guid);
+        if let (Some(progress), Some(group)) = (progress, self.actual.get(key)) {
+            change(progress, key.index, group);
+        }
+    }
+
+    /// Builds the indexes again from the records.
+    pub(super) fn rebuild_indexes(&self) -> Indexes {
+        let mut indexes = Indexes::default();
+        self.desired.values().for_each(|desired| indexes.add_desired(desired));
+        for (key, group) in &self.actual {
+            group.records().for_each(|(presence, actual)| indexes.add(key, presence, actual));
+        }
+        for (guid, rollout) in self.rollouts.iter().filter(|(_, rollout)| rollout.is_active()) {
+            let progress = Progress::of(rollout.wanted, self.groups_of(guid));
+            indexes.updates.insert(guid.clone(), progress);
+        }
+        for cell in indexes.used.clone().keys() {
+            indexes.note_cell(*cell, self.cells.get(&cell.node));
+        }
+        indexes.unavailable =
+            self.cells().filter(|(_, cell)| !cell.is_available()).map(|(node, _)| node).collect();
+        self.restarts.iter().for_each(|(node, restart)| indexes.note_restart(*node, Some(restart)));
+        indexes
+    }
+}
+
+/// Puts or removes a value, and returns the one before.
+fn set<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, now: Option<V>) -> Option<V> {
+    match now {
+        Some(now) => map.insert(key, now),
+        None => map.remove(&key),
+    }
+}

@@ -1,0 +1,233 @@
+//! Networks: groups of containers that reach each other by name. A network exists as long as it has members.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    Lrps,
+    actual::{Actual, ActualKey, Door, Group, Phase, Presence},
+    addresses,
+    definition::Definition,
+    desired::Desired,
+    guid::{Guid, ProcessGuid},
+    sandbox::Sandbox,
+};
+use crate::{
+    ids::NodeId,
+    machine::{encoding::added, rejection::Rejection, state::State},
+    placement::assignment::diff,
+};
+
+/// The most host names in a network. Each gets an address of a /24 inside the containers.
+pub const NAMES_MAX: usize = 254;
+/// The most instances of one name that a worker gets.
+pub const PEERS_MAX: usize = 100;
+
+/// All host names of a network, each with the instances behind it. Several LRPs may share a name.
+pub type Members = BTreeMap<Arc<str>, Vec<Peer>>;
+
+/// An instance in a network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// The address of its cell.
+    pub address: Arc<str>,
+    pub door: Door,
+    /// `None` for an instance without an [address](addresses). It is a peer only while it serves.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub host: Option<Arc<Host>>,
+}
+
+/// An instance as a host of its network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    pub address: u32,
+    /// The name of its index, such as `web-1`.
+    pub name: String,
+    /// The name that the container itself sees, in lower case.
+    pub alias: String,
+    /// Whether it is the healthy copy of its index, which callers of its LRP should use.
+    pub is_serving: bool,
+    /// Whether the names of its LRP resolve to the addresses of the instances.
+    pub is_listed: bool,
+}
+
+impl Peer {
+    pub fn is_serving(&self) -> bool {
+        self.host.as_ref().is_none_or(|host| host.is_serving)
+    }
+}
+
+impl Sandbox {
+    /// Each network, with the further names that the LRP has there.
+    pub fn networks(&self) -> impl Iterator<Item = (&str, Vec<&str>)> {
+        let first = self.network.iter().map(|it| (&*it.name, it.names.iter().map(|name| &**name).collect()));
+        let further = self.extras.iter().flat_map(|extras| &extras.networks);
+        first.chain(further.map(|it| (&*it.name, it.names.iter().map(|name| &**name).collect())))
+    }
+
+    fn lists_instances(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.endpoint_mode == "dnsrr")
+    }
+}
+
+/// The name of one index in its networks: `web-1` for the first of `web`, as in Docker Compose.
+fn instance_name(key: &ActualKey) -> String {
+    format!("{}-{}", key.guid.as_str().to_ascii_lowercase(), u64::from(key.index) + 1)
+}
+
+/// The default host name of an instance with an address. The first index keeps the name of its LRP where data may
+/// depend on it, as that of RabbitMQ does.
+pub fn hostname(key: &ActualKey, sandbox: &Sandbox) -> String {
+    let may_have_data = !sandbox.lists_instances()
+        || sandbox.volumes.iter().any(|mount| !mount.read_only)
+        || !sandbox.kept_paths().is_empty();
+    if key.index == 0 && may_have_data { key.guid.to_string() } else { instance_name(key) }
+}
+
+/// The host names of an LRP in one of its networks, in lower case: its guid, and those in `names`.
+fn host_names(guid: &ProcessGuid, definition: &Definition, network: &str) -> BTreeSet<Arc<str>> {
+    let names =
+        definition.sandbox.networks().filter(|(name, _)| *name == network).flat_map(|(_, names)| names);
+    names.chain([guid.as_str()]).map(|name| name.to_ascii_lowercase().into()).collect()
+}
+
+/// Reads only the LRPs of this network. The result stays the same while [`Lrps::is_unchanged`].
+pub fn members(lrps: &Lrps, network: &str) -> Members {
+    by_name(lrps, network, |guid| {
+        lrps.groups_of(guid).flat_map(|(key, group)| peers(lrps, network, key, group)).collect()
+    })
+}
+
+/// The members of all networks, ordered by name.
+pub fn all(lrps: &Lrps) -> impl Iterator<Item = (Arc<str>, Members)> {
+    let names: BTreeSet<&Arc<str>> = lrps.indexes.networks.iter().map(|(name, _)| name).collect();
+    names.into_iter().map(|name| (name.clone(), members(lrps, name)))
+}
+
+/// As [`members`], with at most [`PEERS_MAX`] instances of each name. Each worker gets another window of them, so
+/// that calls reach all.
+pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Members {
+    let (lrps, has_addresses) = (&state.lrps, addresses::are_known_to(state, worker));
+    let as_known = |peer: Peer| {
+        if has_addresses { Some(peer) } else { peer.is_serving().then_some(Peer { host: None, ..peer }) }
+    };
+    let offset = xxh3_64(&worker.0.to_le_bytes());
+    let mut members = by_name(lrps, network, |guid| {
+        let last = lrps.actual.get_prev(&ActualKey::new(guid, u32::MAX)).filter(|(key, _)| key.guid == *guid);
+        let first = (offset % last.map_or(1, |(key, _)| u64::from(key.index) + 1)) as u32;
+        let wrapped = lrps.groups_of(guid).take_while(|(key, _)| key.index < first);
+        let groups = lrps.groups_from(ActualKey::new(guid, first)).chain(wrapped);
+        let (mut window, mut others) = (Vec::new(), Vec::new());
+        for peer in groups.flat_map(|(key, group)| peers(lrps, network, key, group)).filter_map(as_known) {
+            if peer.is_serving() { &mut window } else { &mut others }.push(peer);
+            if window.len() == PEERS_MAX {
+                break;
+            }
+        }
+        window.into_iter().chain(others).take(PEERS_MAX).collect()
+    });
+    for peers in members.values_mut().filter(|peers| peers.len() > PEERS_MAX) {
+        let first = (offset % peers.len() as u64) as usize;
+        peers.rotate_left(first);
+        peers.sort_by_key(|peer| !peer.is_serving());
+        peers.truncate(PEERS_MAX);
+    }
+    members
+}
+
+fn by_name(lrps: &Lrps, network: &str, peers_of: impl Fn(&ProcessGuid) -> Vec<Peer>) -> Members {
+    let mut members = Members::new();
+    for desired in desired_in(lrps, network) {
+        let peers = peers_of(&desired.guid);
+        for name in host_names(&desired.guid, &desired.definition, network) {
+            members.entry(name).or_default().extend_from_slice(&peers);
+        }
+    }
+    members
+}
+
+/// At least the networks whose members differ for any worker.
+pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
+    if before.indexes.networks.is_empty() && after.indexes.networks.is_empty() {
+        return BTreeSet::new();
+    }
+    let networks_of = |lrps: &Lrps, guid: &ProcessGuid| -> Vec<Arc<str>> {
+        let networks =
+            lrps.desired(guid.as_str()).into_iter().flat_map(|it| it.definition.sandbox.networks());
+        networks.map(|(name, _)| name.into()).collect()
+    };
+    let guids =
+        diff(&before.desired, &after.desired).map(|(guid, ..)| guid).chain(after.redefined_since(before));
+    let of_lrps = guids.flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
+    let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
+        networks_of(after, &key.guid).into_iter().filter(move |network| {
+            // An index that comes or goes may move the windows.
+            then.zip(now).is_none_or(|(then, now)| {
+                peers(before, network, key, then) != peers(after, network, key, now)
+            })
+        })
+    });
+    of_lrps.chain(of_instances).collect()
+}
+
+/// The copies of an index that need not stop. During an update, one may still be in another network.
+fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer> {
+    let chosen = group.resolved(None).map(|(presence, _)| presence);
+    let peer = |(presence, actual): (Presence, &Arc<Actual>)| {
+        let program = lrps.program(&key.guid, actual.version).filter(|_| actual.stopping().is_none())?;
+        let sandbox = &program.definition.sandbox;
+        sandbox.networks().find(|(name, _)| *name == network && lrps.is_desired(key))?;
+        let is_serving = chosen == Some(presence) && actual.is_running();
+        match (&actual.attachment, &actual.phase) {
+            (Some(attachment), _) => {
+                let alias = sandbox
+                    .container
+                    .as_ref()
+                    .map(|container| container.hostname.clone())
+                    .filter(|name| !name.is_empty());
+                let host = Host {
+                    address: attachment.address,
+                    name: instance_name(key),
+                    alias: alias.unwrap_or_else(|| hostname(key, sandbox)).to_ascii_lowercase(),
+                    is_serving,
+                    is_listed: sandbox.lists_instances(),
+                };
+                Some(Peer {
+                    address: attachment.cell.clone(),
+                    door: attachment.door,
+                    host: Some(Arc::new(host)),
+                })
+            }
+            (None, Phase::Running { net, .. }) if is_serving => {
+                Some(Peer { address: net.address.clone(), door: net.door?, host: None })
+            }
+            (None, _) => None,
+        }
+    };
+    group.records().filter_map(peer).collect()
+}
+
+fn desired_in<'a>(lrps: &'a Lrps, network: &'a str) -> impl Iterator<Item = &'a Arc<Desired>> {
+    let from = lrps.indexes.networks.range((Arc::from(network), Guid::lowest())..);
+    from.take_while(move |(name, _)| **name == *network).filter_map(|(_, guid)| lrps.desired.get(guid))
+}
+
+/// Refuses a definition that would give a network more than [`NAMES_MAX`] names.
+pub(super) fn check_names(lrps: &Lrps, guid: &ProcessGuid, definition: &Definition) -> Result<(), Rejection> {
+    for (network, _) in definition.sandbox.networks() {
+        let mut names = host_names(guid, definition, network);
+        for other in desired_in(lrps, network).filter(|other| other.guid != *guid) {
+            names.append(&mut host_names(&other.guid, &other.definition, network));
+        }
+        if names.len() > NAMES_MAX {
+            let what = format!("host names in network {network}");
+            return Err(Rejection::TooMany { what, count_max: NAMES_MAX as u64 });
+        }
+    }
+    Ok(())
+}

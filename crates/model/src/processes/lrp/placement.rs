@@ -1,0 +1,144 @@
+//! Applies the result of an auction, and checks it again: State may have changed since the auction.
+
+use std::sync::Arc;
+
+use super::{
+    Lrps,
+    actual::{Actual, ActualKey, Phase, Presence},
+    command::{AuctionResults, PLACED_MAX, Placement},
+    convergence,
+    draft::Draft,
+    handle::Decision,
+    live::Record,
+    tag::ModificationTag,
+};
+use crate::{
+    ids::Incarnation,
+    machine::{
+        rejection::{Rejection, check_size},
+        state::State,
+    },
+    placement::auction::{Constraints, plan::ERROR_BYTES_MAX},
+    time::Timestamp,
+};
+
+/// Leaves out indices that have changed since the auction, and those that no longer fit. The next auction
+/// takes them.
+pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Decision {
+    check_count(place.placements.len() + place.failures.len())?;
+    for failure in &place.failures {
+        check_size("the error of a placement", &failure.error, ERROR_BYTES_MAX)?;
+    }
+    let mut draft = Draft::new(state, at);
+    for placement in &place.placements {
+        let Some(actual) = seen(&draft, &placement.key, placement.tag) else {
+            sometimes!("a placement comes too late for its index");
+            continue;
+        };
+        let fits = fits(state, &draft, placement.instance.cell, &actual)
+            && is_allowed(state, &draft, &placement.key, placement.instance.cell, &actual);
+        sometimes!("a placement finds its cell full or gone", !fits);
+        if fits {
+            draft.claim(&placement.key, placement.instance);
+            make_way(&mut draft, placement, &actual);
+        }
+    }
+    for failure in &place.failures {
+        if seen(&draft, &failure.key, failure.tag).is_some() && !failure.error.is_empty() {
+            sometimes!("an index finds no cell");
+            draft.change(&failure.key, |actual| {
+                actual.phase = Phase::Unclaimed { placement_error: failure.error.clone() };
+                actual.since = at;
+            });
+        }
+    }
+    Ok(draft.into_events())
+}
+
+/// After an undrain, an index may return to the cell of its evacuating copy. If they share data, the new instance
+/// waits for the end of that copy, which therefore cannot wait for the new one.
+fn make_way(draft: &mut Draft, placement: &Placement, new: &Actual) {
+    let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
+    let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data());
+    if shares_data && copy.instance().is_some_and(|old| old.cell.node == placement.instance.cell.node) {
+        draft.remove(&placement.key, Presence::Evacuating);
+    }
+}
+
+/// Evacuates running instances to the cells that a [rebalance](crate::placement::auction::rebalance()) has chosen.
+pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw: u128) -> Decision {
+    check_count(moves.len())?;
+    let mut draft = Draft::new(state, at);
+    for Placement { key, tag, instance } in moves {
+        let Some(actual) = draft.actual(key, Presence::Ordinary).filter(|actual| actual.tag == *tag) else {
+            continue;
+        };
+        let has_room = fits(state, &draft, instance.cell, &actual)
+            && is_allowed(state, &draft, key, instance.cell, &actual);
+        if has_room && draft.lrps.may_rebalance(key) {
+            sometimes!("a rebalance moves an instance");
+            convergence::evacuate(&mut draft, key, draw);
+            draft.claim(key, *instance);
+        }
+    }
+    Ok(draft.into_events())
+}
+
+impl Lrps {
+    /// Whether an index has one healthy instance that another cell could run, and no update is replacing it.
+    pub(crate) fn may_rebalance(&self, key: &ActualKey) -> bool {
+        let is_steady = |record: Record<'_>| {
+            let has_data = record.actual.bindings.as_ref().is_some_and(|bindings| bindings.has_local_data());
+            !has_data
+                && record.actual.is_running()
+                && !record.actual.is_idle()
+                && convergence::is_movable(self, &record)
+        };
+        self.record(key, Presence::Ordinary).is_some_and(is_steady)
+            && self.record(key, Presence::Evacuating).is_none()
+            && !self.indexes.updates.contains_key(&key.guid)
+    }
+}
+
+fn check_count(count: usize) -> Result<(), Rejection> {
+    if count <= PLACED_MAX {
+        return Ok(());
+    }
+    Err(Rejection::TooMany {
+        what: "placements and failures in one command".to_owned(),
+        count_max: PLACED_MAX as u64,
+    })
+}
+
+/// The record of a waiting index, unless it has changed since the auction.
+fn seen(draft: &Draft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<Actual>> {
+    let actual = draft.actual(key, Presence::Ordinary)?;
+    let waits = matches!(actual.phase, Phase::Unclaimed { .. });
+    if mutant!("stale-placement-accepted") {
+        return waits.then_some(actual);
+    }
+    (waits && actual.tag == tag).then_some(actual)
+}
+
+/// Whether a cell takes new work and has room for an instance.
+fn fits(state: &State, draft: &Draft, cell: Incarnation, actual: &Actual) -> bool {
+    let Some(host) = draft.lrps.cell_of(cell).filter(|host| host.is_available()) else { return false };
+    if mutant!("place-not-checked") {
+        return true;
+    }
+    let mut used = draft.lrps.used(cell) + state.tasks.used(cell);
+    used.take(actual.needs);
+    used.is_within(host.capacity)
+}
+
+/// Whether the constraints of an instance allow a cell. Labels and volumes may have changed since the auction.
+fn is_allowed(state: &State, draft: &Draft, key: &ActualKey, cell: Incarnation, actual: &Actual) -> bool {
+    let Some(desired) = draft.lrps.desired(key.guid.as_str()) else { return false };
+    let definition = draft.lrps.definition_of(desired, actual.version);
+    let constraints = Constraints::of_instance(state, key, &definition);
+    constraints.still_allow(state, cell.node)
+        && constraints.taken_port(draft.lrps.fixed_ports(cell.node)).is_none()
+        && constraints
+            .per_cell
+            .is_none_or(|limit| draft.lrps.mates_on(cell, key) < limit.indexes_max as usize)
+}

@@ -1,0 +1,103 @@
+//! Reports of cells about their instances. If the instance is not current, the report is refused, and the
+//! cell has to stop the instance.
+
+use std::sync::Arc;
+
+use super::{
+    actual::{Actual, ActualKey, InstanceKey, NetInfo, Phase, Presence},
+    crash,
+    draft::Draft,
+    event::LrpEvent,
+    handle::Decision,
+};
+use crate::{
+    machine::{
+        rejection::{Rejection, check_size},
+        state::State,
+        versions,
+    },
+    time::Timestamp,
+};
+
+/// In bytes. The reporting cell cuts longer ones.
+pub const REASON_BYTES_MAX: usize = 10_240;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct End<'a> {
+    pub(super) key: &'a ActualKey,
+    pub(super) instance: InstanceKey,
+    pub(super) draw: u128,
+}
+
+/// Nothing changes if the instance is known to run, or has to stop.
+pub(super) fn running(
+    state: &State,
+    at: Timestamp,
+    key: &ActualKey,
+    instance: InstanceKey,
+    net: &Arc<NetInfo>,
+) -> Decision {
+    let (presence, actual) = find(state, key, instance)?;
+    let is_known = match &actual.phase {
+        Phase::Running { net: known, .. } => known == net,
+        Phase::Claimed { .. } | Phase::Unclaimed { .. } | Phase::Crashed => false,
+    };
+    if presence == Presence::Evacuating || is_known || actual.stopping().is_some() {
+        return Ok(vec![]);
+    }
+    let mut draft = Draft::new(state, at);
+    draft.start(key, instance, net);
+    Ok(draft.into_events())
+}
+
+/// An instance that had to stop counts as stopped, even if it crashed. The same holds for an evacuating one,
+/// since another record has its place already.
+pub(super) fn crashed(state: &State, at: Timestamp, end: End<'_>, reason: &Arc<str>) -> Decision {
+    let (presence, actual) = find(state, end.key, end.instance)?;
+    sometimes!("an instance ends by itself just before its stop", actual.stopping().is_some());
+    sometimes!("an evacuating copy crashes", presence == Presence::Evacuating);
+    if presence == Presence::Evacuating || actual.stopping().is_some() {
+        return stopped(state, at, end);
+    }
+    check_size("the reason of a crash", reason, REASON_BYTES_MAX)?;
+    let count = crash::count_after(actual, at);
+    sometimes!("an instance waits after a crash", count >= crash::WAITS_FROM);
+    let mut draft = Draft::new(state, at);
+    if count == actual.crash_count && state.allows(versions::V5) {
+        draft.record(LrpEvent::CrashedAgain { key: end.key.clone(), reason: reason.clone(), at });
+    }
+    draft.change(end.key, |actual| {
+        actual.phase = crash::Restarts::of(actual).phase_after(count);
+        actual.crash_count = count;
+        actual.crash_reason = reason.clone();
+        actual.since = at;
+    });
+    Ok(draft.into_events())
+}
+
+pub(super) fn stopped(state: &State, at: Timestamp, end: End<'_>) -> Decision {
+    let (presence, _) = find(state, end.key, end.instance)?;
+    let mut draft = Draft::new(state, at);
+    draft.replace(end.key, presence, end.draw);
+    Ok(draft.into_events())
+}
+
+pub(super) fn find<'a>(
+    state: &'a State,
+    key: &ActualKey,
+    instance: InstanceKey,
+) -> Result<(Presence, &'a Actual), Rejection> {
+    let group = state.lrps.group(key);
+    if mutant!("stale-instance-accepted")
+        && let Some(group) = group.filter(|group| group.presence_of(instance).is_none())
+        && let Some(actual) = group.instance.as_deref().filter(|actual| actual.instance().is_some())
+    {
+        return Ok((Presence::Ordinary, actual));
+    }
+    let found = group.and_then(|group| {
+        let presence = group.presence_of(instance)?;
+        group.get(presence).map(|actual| (presence, &**actual))
+    });
+    sometimes!("a report names an instance that is not current", found.is_none());
+    found.ok_or_else(|| Rejection::StaleInstance { guid: key.guid.clone(), index: key.index })
+}

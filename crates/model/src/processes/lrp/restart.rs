@@ -1,0 +1,224 @@
+//! Nodes that restart while their guardians keep the instances and tasks of their cells.
+//!
+//! 1. The node announces its restart (`CellAway`). Its cell takes no more work, but keeps what it has. A
+//!    crash leaves this step out.
+//! 2. The next incarnation joins.
+//! 3. It announces its cell, with the work that the guardian has kept (`AnnounceKept`). This work continues.
+//!
+//! Convergence replaces the rest, and everything if the node does not return in time.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Lrps,
+    actual::Needs,
+    cell::{self, Announcement, Cell, Used},
+    command::LrpCommand,
+    event::LrpEvent,
+    handle::Decision,
+    live::Record,
+};
+use crate::{
+    cluster::members::Member,
+    ids::{Incarnation, NodeId},
+    machine::{state::State, versions},
+    processes::task::{Task, TaskEvent},
+    time::Timestamp,
+};
+
+/// The longest duration of an announced restart. The node hands over its requests for at most 14 s, and needs
+/// 2 s more to end. Its guardian ends all instances and tasks 60 s later. So no index runs twice.
+const RETURNS_WITHIN: Duration = Duration::from_secs(80);
+/// The longest time from the join of a node to the announcement of its cell.
+const ANNOUNCES_WITHIN: Duration = Duration::from_secs(10);
+
+/// The last restart of a node that kept instances or tasks. Stored by node id: new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restart {
+    /// The node is away, or its next incarnation has not announced a cell yet.
+    Away {
+        /// The cell before the restart. Its instances and tasks still belong to its incarnation.
+        cell: Arc<Cell>,
+        /// The log time at which the cluster replaces them.
+        until: Timestamp,
+    },
+    /// The next incarnation has the instances and tasks now.
+    Over {
+        incarnation: Incarnation,
+        at: Timestamp,
+        /// The number of instances and tasks that it kept.
+        kept: u32,
+        /// The number of instances and tasks that it did not keep.
+        lost: u32,
+    },
+}
+
+impl Lrps {
+    /// The cell of a node, also while the node restarts.
+    pub fn cell_on(&self, node: NodeId) -> Option<&Cell> {
+        let away = || match self.restart_of(node) {
+            Some(Restart::Away { cell, .. }) => Some(cell),
+            Some(Restart::Over { .. }) | None => None,
+        };
+        self.cells.get(&node).or_else(away).map(|cell| &**cell)
+    }
+
+    /// As [`Lrps::cell_of`], also while the node restarts.
+    pub fn host_of(&self, incarnation: Incarnation) -> Option<&Cell> {
+        self.cell_on(incarnation.node).filter(|cell| cell.incarnation == incarnation)
+    }
+}
+
+/// The nodes for which the cluster waits, and the end of each wait.
+fn awaited(lrps: &Lrps) -> impl Iterator<Item = (NodeId, Timestamp)> {
+    lrps.indexes.awaited.iter().filter(|_| !mutant!("away-for-ever")).map(|(node, until)| (*node, *until))
+}
+
+/// The nodes that did not return in time.
+pub(super) fn overdue(lrps: &Lrps, at: Timestamp) -> impl Iterator<Item = NodeId> {
+    awaited(lrps).filter(move |(_, until)| *until <= at).map(|(node, _)| node)
+}
+
+/// The next time at which a node is overdue.
+pub(super) fn next_due(lrps: &Lrps) -> Option<Timestamp> {
+    awaited(lrps).map(|(_, until)| until).min()
+}
+
+/// Decides on `CellAway`. An incarnation without a cell changes nothing, and neither does a silent cell
+/// without pinned instances: other cells get its instances already.
+pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Decision {
+    let present = present_cell(&state.lrps, incarnation.node);
+    let Some(cell) = present.filter(|cell| cell.incarnation == incarnation) else {
+        sometimes!("a silent cell announces a restart", state.lrps.cell_of(incarnation).is_some());
+        return Ok(vec![]);
+    };
+    let wait = if mutant!("kept-twice") { ANNOUNCES_WITHIN } else { RETURNS_WITHIN };
+    Ok(wait_for(cell, at.after(wait)))
+}
+
+/// Follows the first heartbeat of a node's next incarnation. If several restarts follow one another, the node
+/// gets no more time than after the first.
+pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
+    let lrps = &state.lrps;
+    let until = state.log_time().after(ANNOUNCES_WITHIN);
+    if let Some(Restart::Away { cell, until: before }) = lrps.restart_of(node) {
+        sometimes!("a restart gives a node no more time", *before < until);
+        let now = Restart::Away { cell: cell.clone(), until: until.min(*before) };
+        return vec![LrpEvent::Restarted { node, now: Some(now) }];
+    }
+    match present_cell(lrps, node) {
+        Some(cell) if state.allows(versions::UPDATES) => wait_for(cell, until),
+        _ => cell::ended(lrps, node),
+    }
+}
+
+/// The cell of a node, if its instances still count. Of a silent cell, only those with a pin or a volume do.
+fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
+    let bindings = || lrps.bound_to(node).filter_map(|record| record.actual.bindings.as_ref());
+    lrps.cells.get(&node).filter(|cell| !cell.silent || bindings().any(|it| it.outlasts_silence()))
+}
+
+/// Ends a cell, and keeps its instances and tasks for its node's next incarnation.
+fn wait_for(cell: &Arc<Cell>, until: Timestamp) -> Vec<LrpEvent> {
+    let incarnation = cell.incarnation;
+    let now = Some(Restart::Away { cell: cell.clone(), until });
+    vec![LrpEvent::CellEnded { incarnation }, LrpEvent::Restarted { node: incarnation.node, now }]
+}
+
+/// Follows a change of a member: a removed node never returns.
+pub(super) fn member_changed(lrps: &Lrps, node: NodeId, member: &Member) -> Vec<LrpEvent> {
+    let is_over = matches!(member, Member::Removed(_)) && lrps.restarts.contains_key(&node);
+    if is_over { vec![LrpEvent::Restarted { node, now: None }] } else { vec![] }
+}
+
+/// Ends all waits, because no instance or task belongs to the new cluster.
+pub(crate) fn end_all(lrps: &Lrps) -> impl Iterator<Item = LrpEvent> {
+    lrps.restarts.keys().map(|node| LrpEvent::Restarted { node: *node, now: None })
+}
+
+/// Decides on `AnnounceKept`, and on `AnnounceCell`, which keeps nothing. A repeat changes nothing.
+/// [`adopted_tasks`] has the events of tasks.
+pub(super) fn announce_kept(
+    state: &State,
+    at: Timestamp,
+    announcement: &Announcement,
+    kept: &[u128],
+) -> Decision {
+    let mut events = cell::announce(state, announcement)?;
+    let incarnation = announcement.incarnation;
+    let Some(Returned { instances, tasks, lost }) = Returned::new(state, announcement, kept) else {
+        sometimes!(
+            "a node returns after its instances were replaced",
+            !events.is_empty() && !kept.is_empty()
+        );
+        return Ok(events);
+    };
+    sometimes!("a node restarts and keeps an instance", !instances.is_empty());
+    sometimes!("a node restarts and keeps a task", !tasks.is_empty());
+    let kept = count(instances.len() + tasks.len());
+    events.extend(instances.into_iter().map(|Record { key, presence, .. }| LrpEvent::Adopted {
+        key: key.clone(),
+        presence,
+        cell: incarnation,
+    }));
+    let now = Some(Restart::Over { incarnation, at, kept, lost });
+    events.push(LrpEvent::Restarted { node: incarnation.node, now });
+    Ok(events)
+}
+
+/// The tasks that continue because of this command.
+pub(crate) fn adopted_tasks(state: &State, command: &LrpCommand) -> Vec<TaskEvent> {
+    let LrpCommand::AnnounceKept { announcement, kept } = command else { return vec![] };
+    let cell = announcement.incarnation;
+    let tasks = Returned::new(state, announcement, kept).into_iter().flat_map(|returned| returned.tasks);
+    tasks.map(|task| TaskEvent::Adopted { guid: task.guid.clone(), cell }).collect()
+}
+
+/// The work of a cell whose node has restarted.
+struct Returned<'a> {
+    /// The instances that continue.
+    instances: Vec<Record<'a>>,
+    /// The tasks that continue.
+    tasks: Vec<&'a Arc<Task>>,
+    /// The number of instances and tasks that do not continue.
+    lost: u32,
+}
+
+impl<'a> Returned<'a> {
+    /// The guardian has `kept` these guids. The cell may have less room than before. `None` if the cluster
+    /// does not wait for this announcement.
+    fn new(state: &'a State, announcement: &Announcement, kept: &[u128]) -> Option<Self> {
+        let incarnation = announcement.incarnation;
+        let before = match state.lrps.restart_of(incarnation.node)? {
+            Restart::Away { cell, .. } if cell.incarnation != incarnation => cell.incarnation,
+            Restart::Away { .. } | Restart::Over { .. } => return None,
+        };
+        let kept: BTreeSet<u128> = kept.iter().copied().collect();
+        let mut used = Used::default();
+        let mut continues = |is_kept: bool, needs: Needs| {
+            let mut with_it = used;
+            with_it.take(needs);
+            let fits = with_it.is_within(announcement.capacity);
+            sometimes!("a node has no room for a kept instance", is_kept && !fits);
+            if is_kept && fits {
+                used = with_it;
+            }
+            is_kept && fits
+        };
+        let (instances, replaced): (Vec<_>, Vec<_>) = state.lrps.on_cell(before).partition(|record| {
+            let instance = record.actual.instance().expect("a record on a cell has an instance");
+            // An idle instance has no process that could be kept.
+            continues(kept.contains(&instance.instance_guid) || record.actual.is_idle(), record.actual.needs)
+        });
+        let on_cell = state.tasks.on_cell(before);
+        let (tasks, failed): (Vec<_>, Vec<_>) = on_cell
+            .partition(|task| continues(kept.contains(&task.instance_guid()), task.definition.needs()));
+        Some(Self { instances, tasks, lost: count(replaced.len() + failed.len()) })
+    }
+}
+
+fn count(len: usize) -> u32 {
+    u32::try_from(len).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,294 @@
+//! Decides the next step of an active update, and its time.
+
+use std::sync::Arc;
+
+use super::{
+    Rollout, Stage, obstacle,
+    progress::{Motion, Progress, Service},
+    records,
+    steps::{RolloutStep, Turn},
+};
+use crate::{
+    machine::{state::State, versions},
+    processes::lrp::{Lrps, actual::ActualKey, convergence::STEPS_MAX, desired::Desired, guid::ProcessGuid},
+    time::Timestamp,
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Active<'a> {
+    pub(super) desired: &'a Desired,
+    pub(super) rollout: &'a Rollout,
+    pub(super) state: &'a State,
+    progress: &'a Progress,
+    at: Timestamp,
+}
+
+impl<'a> Active<'a> {
+    /// The updates that may continue. In a restored cluster, none may before its release.
+    pub(super) fn all(state: &'a State, at: Timestamp) -> impl Iterator<Item = Self> {
+        let updates = state.lrps.indexes.updates.iter().filter(move |_| !state.is_held());
+        updates.filter_map(move |(guid, progress)| Self::new(state, guid, progress, at))
+    }
+
+    /// `None` if the LRP is not being updated.
+    pub(super) fn find(state: &'a State, guid: &ProcessGuid, at: Timestamp) -> Option<Self> {
+        Self::new(state, guid, state.lrps.indexes.updates.get(guid)?, at)
+    }
+
+    fn new(state: &'a State, guid: &ProcessGuid, progress: &'a Progress, at: Timestamp) -> Option<Self> {
+        let (desired, rollout) = (state.lrps.desired(guid.as_str())?, state.lrps.rollout(guid.as_str())?);
+        Some(Self { desired, rollout, state, progress, at })
+    }
+
+    pub(super) fn lrps(&self) -> &'a Lrps {
+        &self.state.lrps
+    }
+
+    /// The steps that are due now. A change of the whole update comes alone.
+    pub(super) fn steps(&self) -> Vec<RolloutStep> {
+        if let Some(turn) = self.turn() {
+            return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
+        }
+        let mut steps: Vec<RolloutStep> = self
+            .doubled()
+            .filter_map(|(motion, index)| self.step_of(motion, index))
+            .take(STEPS_MAX)
+            .collect();
+        let at_once = self.rollout.rules.at_once as usize;
+        let free =
+            at_once.saturating_sub(self.moving().take(at_once).count() + self.recent().take(at_once).count());
+        self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
+        if steps.is_empty() && self.abandoned().next().is_some() {
+            // With `stop-first`, an index that has got the good version is down until that has started.
+            let outdated = self.progress.outdated.iter().take_while(|(service, _)| *service != Service::Up);
+            let down = outdated.filter(|(service, _)| *service == Service::Down).count();
+            let abandoned = self.abandoned().take(free.saturating_sub(down).min(STEPS_MAX));
+            steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.others() }));
+        }
+        steps
+    }
+
+    /// Whether the indexes beside the canaries have to return to the good version.
+    fn restores_others(&self) -> bool {
+        self.rollout.stage == Stage::Canaries && self.state.allows(versions::BUDGETS)
+    }
+
+    /// The indexes that still have the version of an earlier update, which a newer one has replaced.
+    fn abandoned(&self) -> impl Iterator<Item = ActualKey> {
+        let good = self.rollout.good.filter(|_| self.restores_others());
+        good.into_iter().flat_map(|good| self.progress.outdated_except(good)).map(|index| self.key(index))
+    }
+
+    /// The number of outdated indexes that have nothing to lose, so that `at_once` does not limit them; at
+    /// most [`STEPS_MAX`]. An index that has only lost its cell waits for its turn: its version is good, and
+    /// the wanted one may be worse.
+    fn hopeless(&self) -> usize {
+        let Rollout { wanted, good, .. } = self.rollout;
+        let is_better = good.is_none_or(|good| good == *wanted);
+        let is_hopeless =
+            |service: Service| service == Service::Stuck || (is_better && service == Service::Down);
+        let outdated = self.progress.outdated.iter().take(STEPS_MAX);
+        outdated.take_while(|(service, _)| is_hopeless(*service)).count()
+    }
+
+    /// The next time at which a step is due, if nothing else happens.
+    pub(super) fn next_due(&self) -> Option<Timestamp> {
+        let Rollout { rules, stage, waits_since, progress_at, .. } = self.rollout;
+        let since = self.doubled().filter_map(|(motion, _)| match motion {
+            Motion::Paired { since } | Motion::Torn { since } => Some(since),
+            Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
+        });
+        let healthy = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
+        let limit = match (stage, waits_since) {
+            (Stage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
+            _ => self.rollout.good.map(|_| (*progress_at, rules.within())),
+        };
+        // As in `State::has_waited`.
+        let limit =
+            limit.zip(self.state.waits_from()).map(|((since, wait), from)| since.max(from).after(wait));
+        healthy.chain(limit).filter(|due| *due > self.at).min()
+    }
+
+    /// The number of indexes with a healthy copy of the wanted version.
+    pub(super) fn updated(&self) -> usize {
+        self.progress.updated()
+    }
+
+    /// The desired indexes that are neither done nor outdated, the crashed ones first.
+    pub(super) fn moving(&self) -> impl Iterator<Item = (Motion, u32)> {
+        self.progress.moving.iter().copied().filter(move |(_, index)| self.is_desired(*index))
+    }
+
+    /// The desired indexes with copies of two versions.
+    fn doubled(&self) -> impl Iterator<Item = (Motion, u32)> {
+        self.progress.doubled().filter(move |(_, index)| self.is_desired(*index))
+    }
+
+    fn is_desired(&self, index: u32) -> bool {
+        if self.desired.is_system() {
+            self.lrps().is_desired(&self.key(index))
+        } else {
+            index < self.desired.instances()
+        }
+    }
+
+    /// For indexes that have not been healthy for long enough: the times at which they became healthy, oldest
+    /// first.
+    fn recent(&self) -> impl Iterator<Item = Timestamp> {
+        let from = self.at.before(self.rollout.rules.healthy_for());
+        let since = self.progress.healthy.range((from, 0)..).map(|(since, _)| *since);
+        since.skip_while(move |since| self.is_settled(*since))
+    }
+
+    fn is_settled(&self, since: Timestamp) -> bool {
+        since.after(self.rollout.rules.healthy_for()) <= self.at
+    }
+
+    fn turn(&self) -> Option<Turn> {
+        let Rollout { rules, stage, waits_since, term, .. } = self.rollout;
+        // Without a good version to return to, the update keeps trying.
+        let may_fail = self.rollout.good.is_some();
+        if may_fail && self.moving().next().is_some_and(|(motion, _)| motion == Motion::Crashed) {
+            return Some(Turn::Failed { reason: self.reason() });
+        }
+        if *stage == Stage::Canaries && rules.canaries == 0 {
+            return Some(Turn::Promoted);
+        }
+        let is_done = self.is_done();
+        if let Some(since) = waits_since {
+            let wait = rules.promote_after();
+            let is_due = wait.is_some_and(|wait| self.state.has_waited(*since, wait, self.at));
+            return match (self.canaries() < self.canaries_max(), is_due && is_done) {
+                (true, _) => Some(Turn::Canaries),
+                (false, true) => Some(Turn::Promoted),
+                (false, false) => None,
+            };
+        }
+        if is_done {
+            return Some(if *stage == Stage::Canaries { Turn::Waiting } else { Turn::Complete });
+        }
+        if *term != self.state.term() {
+            return Some(Turn::Granted);
+        }
+        (may_fail && self.is_late()).then(|| Turn::Failed { reason: self.reason() })
+    }
+
+    /// Whether no further index became healthy within the limit.
+    pub(super) fn is_late(&self) -> bool {
+        self.state.has_waited(self.rollout.progress_at, self.rollout.rules.within(), self.at)
+    }
+
+    fn reason(&self) -> Arc<str> {
+        match obstacle::worst(self) {
+            Some((_, text)) => text.into(),
+            None => "no further instance became healthy".into(),
+        }
+    }
+
+    /// Whether all indexes, or all canaries, have the wanted version and have been healthy for long enough.
+    fn is_done(&self) -> bool {
+        let is_settled = self.recent().next().is_none();
+        match self.rollout.stage {
+            Stage::Canaries => {
+                let is_moving = self.moving().any(|(motion, _)| motion.is_wanted());
+                let are_healthy = is_settled && !is_moving && self.canaries() >= self.canaries_max();
+                // Healthy canaries do not fail because the good version is slow to return.
+                are_healthy && (!self.is_restoring() || self.is_late())
+            }
+            _ => {
+                // The good version has nothing to prove.
+                let is_good = self.rollout.good == Some(self.rollout.wanted);
+                let is_proven = is_settled || (is_good && self.state.allows(versions::BUDGETS));
+                is_proven && self.moving().next().is_none() && self.progress.outdated.is_empty()
+            }
+        }
+    }
+
+    /// Whether a copy of an abandoned version is left beside the canaries.
+    fn is_restoring(&self) -> bool {
+        let is_leaving = |motion| matches!(motion, Motion::Torn { .. } | Motion::Renewing);
+        self.restores_others()
+            && (self.moving().any(|(motion, _)| is_leaving(motion)) || self.abandoned().next().is_some())
+    }
+
+    fn canaries_max(&self) -> usize {
+        self.rollout.rules.canaries.min(self.desired.instances()) as usize
+    }
+
+    /// The indexes that have the wanted version.
+    fn canaries(&self) -> usize {
+        self.progress.healthy.len() + self.moving().filter(|(motion, _)| motion.is_wanted()).count()
+    }
+
+    /// Whether an index may keep this version for now. Before a promotion, all indexes except the canaries
+    /// have the good one.
+    fn suits(&self, version: u32) -> bool {
+        let Rollout { stage, wanted, good, .. } = self.rollout;
+        version == *wanted || (*stage == Stage::Canaries && good.is_none_or(|good| good == version))
+    }
+
+    /// The version of an index that is no canary.
+    fn others(&self) -> u32 {
+        let Rollout { stage, wanted, good, .. } = self.rollout;
+        good.filter(|_| *stage == Stage::Canaries).unwrap_or(*wanted)
+    }
+
+    fn step_of(&self, motion: Motion, index: u32) -> Option<RolloutStep> {
+        match motion {
+            Motion::Paired { since } => self.retire(self.key(index), since),
+            Motion::Torn { since } => self.mend(self.key(index), since),
+            Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
+        }
+    }
+
+    /// The step that ends the old copy of an index, if the new one has been healthy for long enough.
+    fn retire(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
+        let is_over = self.is_settled(since) && records::is_replaced(self.lrps(), &key);
+        is_over.then_some(RolloutStep::Retire { key })
+    }
+
+    /// The step for an index with copies of two versions, of which the newer one is not the wanted one.
+    fn mend(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
+        let group = self.lrps().group(&key)?;
+        let (actual, copy) = (group.instance.as_ref()?, group.evacuating.as_ref()?);
+        if self.suits(copy.version) && !self.suits(actual.version) {
+            Some(RolloutStep::TakeBack { key })
+        } else if actual.is_running() {
+            self.retire(key, since)
+        } else {
+            (!self.suits(actual.version)).then(|| RolloutStep::Renew { key, version: self.others() })
+        }
+    }
+
+    /// Adds the renewals of at most `free` indexes that the update has not reached yet.
+    fn renew(&self, free: usize, steps: &mut Vec<RolloutStep>) {
+        if self.rollout.stage != Stage::Canaries {
+            let version = self.rollout.wanted;
+            return steps
+                .extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));
+        }
+        let renewing = self.moving().filter(|(motion, _)| *motion == Motion::Renewing).count();
+        let canaries = free.min(self.canaries_max().saturating_sub(self.canaries() + renewing));
+        let version = self.rollout.wanted;
+        steps.extend(self.outdated().take(canaries).map(|(_, key)| RolloutStep::Renew { key, version }));
+        // The other indexes keep their versions, unless they do not run and their version was given up.
+        let down = self.outdated().skip(canaries).take_while(|(service, _)| *service != Service::Up);
+        let down = down.map(|(_, key)| key);
+        let given_up = down.filter(|key| self.version_of(key).is_some_and(|version| !self.suits(version)));
+        let version = self.others();
+        steps.extend(given_up.take(free - canaries).map(|key| RolloutStep::Renew { key, version }));
+    }
+
+    /// The indexes of other versions in the order of the update.
+    fn outdated(&self) -> impl Iterator<Item = (Service, ActualKey)> {
+        self.progress.outdated.iter().map(move |(service, index)| (*service, self.key(index.0)))
+    }
+
+    fn version_of(&self, key: &ActualKey) -> Option<u32> {
+        self.lrps().group(key)?.instance.as_ref().map(|actual| actual.version)
+    }
+
+    fn key(&self, index: u32) -> ActualKey {
+        ActualKey::new(&self.desired.guid, index)
+    }
+}

@@ -1,0 +1,217 @@
+//! The changes of an update as a whole: its versions, its stages and its end.
+
+use std::sync::Arc;
+
+use super::{
+    Failure, OnFailure, Rollout, Stage, UpdateNews, UpdateStep, progress::Motion, records, steps::take_back,
+};
+use crate::{
+    machine::versions,
+    processes::lrp::{
+        actual::{ActualKey, Group, Phase, Presence},
+        definition::Update,
+        desired::Desired,
+        draft::Draft,
+        event::LrpEvent,
+        guid::ProcessGuid,
+        version::{LrpVersion, Program},
+    },
+};
+
+/// An update that a command changes.
+pub(super) struct Change<'a> {
+    pub(super) draft: &'a mut Draft,
+    pub(super) guid: &'a ProcessGuid,
+    /// The next form of the update.
+    pub(super) rollout: Rollout,
+    /// The present term.
+    pub(super) term: u64,
+    /// The random number of the command.
+    pub(super) draw: u128,
+}
+
+impl Change<'_> {
+    /// Stores a new version, and returns its number.
+    pub(super) fn add_version(&mut self, program: Program, by: &Arc<str>, label: Arc<str>) -> u32 {
+        let Program { definition, health } = program;
+        let version =
+            LrpVersion { definition, health, at: self.draft.at, by: by.clone(), was_complete: false, label };
+        self.rollout.newest += 1;
+        self.store(self.rollout.newest, version);
+        self.rollout.newest
+    }
+
+    /// Gives a stored version another label. No instance changes.
+    pub(super) fn relabel(&mut self, version: u32, label: &Arc<str>) {
+        if let Some(stored) = self.stored(version).filter(|stored| stored.label != *label) {
+            self.store(version, LrpVersion { label: label.clone(), ..(**stored).clone() });
+        }
+    }
+
+    /// Begins an update to a stored version. `update` changes the rest of the LRP. `because` is the failure
+    /// from which the LRP returns. An owner begins without one, even if the same version has failed before.
+    pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<Failure>) {
+        let has_canaries = self.rollout.rules.canaries > 0 && self.is_untried(to);
+        self.redefine(to, update);
+        self.rollout.failed = because;
+        self.rollout.wanted = to;
+        self.rollout.stage = if has_canaries { Stage::Canaries } else { Stage::Rolling };
+        self.rollout.waits_since = None;
+        self.rollout.healthy_max = 0;
+        self.grant();
+        // Crashed instances of this version start again, and their earlier crashes no longer count.
+        for key in self.moving(|motion| motion == Motion::Crashed) {
+            self.draft.replace(&key, Presence::Ordinary, self.draw);
+        }
+        records::drop_old(self.draft, self.guid);
+    }
+
+    /// Starts the instances of the wanted version that wait after crashes, with a new crash count.
+    pub(super) fn retry_crashed(&mut self) {
+        let has_crashed = |group: &Group| {
+            let of_wanted = group.instance.as_ref().filter(|actual| actual.version == self.rollout.wanted);
+            of_wanted.is_some_and(|actual| actual.phase == Phase::Crashed)
+        };
+        let crashed = self.draft.lrps.groups_of(self.guid).filter(|(_, group)| has_crashed(group));
+        for key in crashed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.draft.replace(&key, Presence::Ordinary, self.draw);
+        }
+    }
+
+    /// Whether canaries have to test a version: it was never complete, and differs from the present one. So a
+    /// restart needs no promotion.
+    fn is_untried(&self, version: u32) -> bool {
+        let present = self.rollout.good.unwrap_or(self.rollout.wanted);
+        let is_other = self.program(present) != self.program(version);
+        is_other && self.stored(version).is_some_and(|stored| !stored.was_complete)
+    }
+
+    /// Gives the LRP the definition of a stored version, and changes the rest of it. Readers learn of it only
+    /// if anything differs.
+    pub(super) fn redefine(&mut self, to: u32, update: &Update) {
+        let Some(before) = self.draft.lrps.desired(self.guid.as_str()).cloned() else { return };
+        let definition = self.stored(to).map_or(&before.definition, |stored| &stored.definition).clone();
+        let after = Desired { definition, ..before.updated(update) };
+        if after.definition != before.definition || after.changeable != before.changeable {
+            self.draft.record(LrpEvent::DesiredChanged { before, after: Arc::new(after) });
+        }
+    }
+
+    /// Counts the limit without progress from now on.
+    pub(super) fn grant(&mut self) {
+        self.rollout.progress_at = self.draft.at;
+        self.rollout.term = self.term;
+        self.save();
+    }
+
+    pub(super) fn wait(&mut self) {
+        self.rollout.waits_since = Some(self.draft.at);
+        self.save();
+        self.report(self.rollout.wanted, UpdateStep::Waiting);
+    }
+
+    pub(super) fn return_to_canaries(&mut self) {
+        self.rollout.waits_since = None;
+        self.grant();
+    }
+
+    /// Continues after the canaries. `by` is empty if the update does that by itself.
+    pub(super) fn promote(&mut self, by: &Arc<str>) {
+        self.rollout.stage = Stage::Rolling;
+        self.rollout.waits_since = None;
+        self.grant();
+        self.report(self.rollout.wanted, UpdateStep::Promoted { by: by.clone() });
+    }
+
+    pub(super) fn complete(&mut self) {
+        let wanted = self.rollout.wanted;
+        self.rollout.stage = Stage::Complete;
+        let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
+        // An update of no instances proves nothing. See `records::scaled`.
+        let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::BUDGETS);
+        if has_run || untried.is_none() {
+            self.rollout.good = Some(wanted);
+        }
+        self.save();
+        if let Some(stored) = untried.filter(|_| has_run) {
+            self.store(wanted, LrpVersion { was_complete: true, ..(*stored).clone() });
+        }
+        records::drop_old(self.draft, self.guid);
+        self.report(wanted, UpdateStep::Complete);
+    }
+
+    /// Returns to the good version, or leaves all instances as they are.
+    pub(super) fn fail(&mut self, reason: &Arc<str>) {
+        let wanted = self.rollout.wanted;
+        let reverts = self.rollout.rules.on_failure == OnFailure::Revert;
+        let back_to = self.rollout.good.filter(|good| reverts && *good != wanted);
+        sometimes!("an update returns to the good version", back_to.is_some());
+        sometimes!("an update fails and stays as it is", back_to.is_none());
+        let failure = Failure { version: wanted, reason: reason.clone(), at: self.draft.at };
+        match back_to {
+            Some(good) => self.begin(good, &Update::default(), Some(failure)),
+            None => self.halt(failure),
+        }
+        self.report(wanted, UpdateStep::Failed { reason: reason.clone(), back_to });
+    }
+
+    fn halt(&mut self, because: Failure) {
+        // Each index keeps its healthy copy. Of two healthy copies, the newer one continues, as in a drain.
+        for key in self.moving(|_| true) {
+            let copy = self.draft.actual(&key, Presence::Evacuating);
+            if copy.is_none_or(|copy| copy.stopping().is_some()) {
+                continue;
+            }
+            let lrps = &self.draft.lrps;
+            if records::is_replaced(lrps, &key) && !records::wants_old_copy(lrps, &key) {
+                self.draft.remove(&key, Presence::Evacuating);
+            } else {
+                take_back(self.draft, &key, self.draw);
+            }
+        }
+        self.rollout.failed = Some(because);
+        self.rollout.stage = Stage::Halted;
+        self.rollout.waits_since = None;
+        self.save();
+    }
+
+    /// The indexes whose motion `is_it` accepts.
+    fn moving(&self, is_it: impl Fn(Motion) -> bool) -> Vec<ActualKey> {
+        let progress = self.draft.lrps.indexes.updates.get(self.guid);
+        let moving = progress.into_iter().flat_map(|progress| progress.moving.iter());
+        let found = moving.filter(|(motion, _)| is_it(*motion));
+        found.map(|(_, index)| ActualKey::new(self.guid, *index)).collect()
+    }
+
+    /// Stores the next form, if it differs from the present one.
+    pub(super) fn save(&mut self) {
+        let known = self.draft.lrps.rollout(self.guid.as_str());
+        if known.is_none_or(|known| **known != self.rollout) {
+            let now = Some(Arc::new(self.rollout.clone()));
+            self.draft.record(LrpEvent::RolloutChanged { guid: self.guid.clone(), now });
+        }
+    }
+
+    fn stored(&self, version: u32) -> Option<&Arc<LrpVersion>> {
+        self.draft.lrps.versions.get(&(self.guid.clone(), version))
+    }
+
+    /// The program of a stored version.
+    pub(super) fn program(&self, version: u32) -> Option<Program> {
+        self.draft.lrps.program(self.guid, version)
+    }
+
+    pub(super) fn store(&mut self, number: u32, version: LrpVersion) {
+        let now = Some(Arc::new(version));
+        self.draft.record(LrpEvent::VersionChanged { guid: self.guid.clone(), number, now });
+    }
+
+    /// Reports a step to readers.
+    pub(super) fn report(&mut self, version: u32, step: UpdateStep) {
+        let Some(desired) = self.draft.lrps.desired(self.guid.as_str()) else { return };
+        let domain = desired.definition.domain.clone();
+        let label = self.draft.lrps.label(self.guid, version);
+        let news = UpdateNews { guid: self.guid.clone(), domain, version, step, label };
+        self.draft.record(LrpEvent::Updated(news));
+    }
+}

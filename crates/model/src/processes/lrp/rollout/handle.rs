@@ -1,0 +1,209 @@
+//! Decides on the commands of owners about versions and updates.
+
+use std::sync::Arc;
+
+use super::{Rollout, Rules, Stage, UpdateStep, change::Change};
+use crate::{
+    machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
+    processes::lrp::{
+        Lrps,
+        command::{Apply, Desire, LrpCommand, OfVersion},
+        definition::{Changeable, Update},
+        desired::Desired,
+        draft::Draft,
+        event::LrpEvent,
+        guid::ProcessGuid,
+        handle::{self, Decision},
+        version::{self, LrpVersion, Program},
+    },
+    time::Timestamp,
+};
+
+/// A manifest that is equal to the wanted version creates no new one, and neither does one that is equal to
+/// the good version. So an update that is taken back touches no instance that still has the good version.
+pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &Apply) -> Decision {
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
+    let Some(desired) = state.lrps.desired(guid.as_str()) else { return create(state, at, apply) };
+    check_version(state, guid, *if_version)?;
+    if mutant!("older-apply-wins") && state.lrps.indexes.updates.contains_key(guid) {
+        return Ok(vec![]);
+    }
+    let had = desired.instances();
+    let has = changeable.instances.unwrap_or(had);
+    if desired.is_system() != definition.everywhere.is_some() {
+        return Err(Rejection::LrpKindChanged { guid: guid.clone() });
+    }
+    handle::check_instances(state, guid, definition, had, has)?;
+    handle::check_definition(state, guid, definition, has)?;
+    let mut draft = Draft::new(state, at);
+    let mut change = changed(state, &mut draft, desired, *draw);
+    change.rollout.rules = *rules;
+    let program = Program { definition: definition.clone(), health: health.clone() };
+    let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
+    let equal = known.find(|version| change.program(*version).as_ref() == Some(&program));
+    let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
+    change.relabel(to, label);
+    let is_halted = change.rollout.stage == Stage::Halted;
+    let begins = is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
+    sometimes!("a newer manifest replaces an unfinished update", begins && change.rollout.is_active());
+    if begins {
+        change.begin(to, changeable, None);
+    } else {
+        change.redefine(to, changeable);
+        change.save();
+        if state.allows(versions::BUDGETS) {
+            change.retry_crashed();
+        }
+    }
+    handle::scale(change.draft, guid, had, has, *draw);
+    if begins {
+        change.report(to, UpdateStep::Begun { by: by.clone() });
+    }
+    Ok(draft.into_events())
+}
+
+fn create(state: &State, at: Timestamp, apply: &Apply) -> Decision {
+    let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label } = apply;
+    if if_version.is_some() {
+        return Err(Rejection::NoSuchLrp { guid: guid.clone() });
+    }
+    let changeable = Changeable::of_new(definition).updated(changeable);
+    let desire = Desire { guid: guid.clone(), definition: definition.clone(), changeable, draw: *draw };
+    let mut draft = handle::add(state, at, &desire)?;
+    // `add_version` takes the next number, which is that of the first version.
+    let rollout = Rollout { newest: version::FIRST - 1, ..Rollout::new(*rules) };
+    let mut change =
+        Change { draft: &mut draft, guid: &desire.guid, rollout, term: state.term(), draw: *draw };
+    let program = Program { definition: desire.definition.clone(), health: health.clone() };
+    let to = change.add_version(program, by, label.clone());
+    change.begin(to, &Update::default(), None);
+    change.draft.create_missing(&desire.guid, 0..desire.changeable.instances, *draw);
+    change.report(to, UpdateStep::Begun { by: by.clone() });
+    Ok(draft.into_events())
+}
+
+pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) -> Decision {
+    let desired = find(state, of)?;
+    let mut draft = Draft::new(state, at);
+    let mut change = changed(state, &mut draft, desired, of.draw);
+    let program = change.program(change.rollout.wanted);
+    let program = program.unwrap_or_else(|| Program { definition: desired.definition.clone(), health: None });
+    let to = change.add_version(program, &of.by, state.lrps.label(&of.guid, change.rollout.wanted));
+    change.begin(to, &Update::default(), None);
+    change.report(to, UpdateStep::Begun { by: of.by.clone() });
+    Ok(draft.into_events())
+}
+
+pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, of: &OfVersion) -> Decision {
+    let desired = find(state, of)?;
+    let waits = state.lrps.rollout(of.guid.as_str()).is_some_and(|rollout| rollout.waits_since.is_some());
+    if !waits {
+        return Err(Rejection::NothingToPromote { guid: of.guid.clone() });
+    }
+    let mut draft = Draft::new(state, at);
+    changed(state, &mut draft, desired, of.draw).promote(&of.by);
+    Ok(draft.into_events())
+}
+
+pub(in crate::processes::lrp) fn revert(
+    state: &State,
+    at: Timestamp,
+    of: &OfVersion,
+    to: Option<u32>,
+) -> Decision {
+    let desired = find(state, of)?;
+    let mut draft = Draft::new(state, at);
+    let mut change = changed(state, &mut draft, desired, of.draw);
+    let to = match to {
+        Some(version) if change.program(version).is_some() => version,
+        Some(version) => return Err(Rejection::NoSuchLrpVersion { guid: of.guid.clone(), version }),
+        None => earlier(&change.draft.lrps, &of.guid, &change.rollout)
+            .ok_or_else(|| Rejection::NoEarlierLrpVersion { guid: of.guid.clone() })?,
+    };
+    if to == change.rollout.wanted && change.rollout.stage != Stage::Halted {
+        return Ok(vec![]);
+    }
+    if let Some(program) = change.program(to) {
+        handle::check_definition(state, &of.guid, &program.definition, desired.instances())?;
+    }
+    change.begin(to, &Update::default(), None);
+    change.report(to, UpdateStep::Begun { by: of.by.clone() });
+    Ok(draft.into_events())
+}
+
+/// The good version during an update and after a failure, even if it is the wanted one already. So an owner
+/// need not know whether the LRP has returned by itself. Otherwise the last complete version before the
+/// present one that differs from it.
+fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
+    let is_open = rollout.is_active() || rollout.failed.is_some();
+    if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_open) {
+        return Some(good);
+    }
+    let present = lrps.program(guid, rollout.wanted);
+    let complete = lrps.versions_of(guid).filter(|(_, stored)| stored.was_complete);
+    let before = complete.map(|(number, _)| number).filter(|number| *number < rollout.wanted);
+    before.filter(|number| lrps.program(guid, *number) != present).max()
+}
+
+/// The answer to a command that was accepted. `state` does not include its events yet.
+pub(crate) fn answer(state: &State, command: &LrpCommand, events: &[LrpEvent]) -> CommandOutput {
+    let guid = match command {
+        LrpCommand::Apply(apply) => &apply.guid,
+        LrpCommand::RestartAll(of) | LrpCommand::Promote(of) | LrpCommand::Revert { of, .. } => &of.guid,
+        _ => return CommandOutput::Done,
+    };
+    let before = state.lrps.rollout(guid.as_str());
+    let after = events.iter().rev().find_map(|event| match event {
+        LrpEvent::RolloutChanged { now, .. } => now.as_ref(),
+        _ => None,
+    });
+    let Some(version) = after.or(before).map(|rollout| rollout.wanted) else { return CommandOutput::Done };
+    // The present definition of an LRP without versions counts as the first one.
+    let newest = match before {
+        Some(before) => before.newest,
+        None if state.lrps.desired(guid.as_str()).is_some() => version::FIRST,
+        None => 0,
+    };
+    CommandOutput::LrpVersion { version, created: version > newest }
+}
+
+fn find<'a>(state: &'a State, of: &OfVersion) -> Result<&'a Arc<Desired>, Rejection> {
+    let found = state.lrps.desired(of.guid.as_str());
+    let desired = found.ok_or_else(|| Rejection::NoSuchLrp { guid: of.guid.clone() })?;
+    check_version(state, &of.guid, of.if_version)?;
+    Ok(desired)
+}
+
+fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> Result<(), Rejection> {
+    let current = state.lrps.rollout(guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted);
+    if if_version.is_none_or(|version| version == current) {
+        return Ok(());
+    }
+    sometimes!("an LRP leads to another version than its owner asks for");
+    let stored = state.lrps.versions.get(&(guid.clone(), current));
+    let by = stored.map_or_else(String::new, |stored| stored.by.to_string());
+    Err(Rejection::LrpVersionChanged { guid: guid.clone(), current, by })
+}
+
+/// The change of an LRP's last update. The present definition of an LRP without versions becomes the first
+/// one. It is good if any instance of it is healthy.
+fn changed<'a>(state: &State, draft: &'a mut Draft, desired: &'a Desired, draw: u128) -> Change<'a> {
+    let (guid, term) = (&desired.guid, state.term());
+    if let Some(known) = state.lrps.rollout(guid.as_str()) {
+        return Change { draft, guid, rollout: (**known).clone(), term, draw };
+    }
+    let mut records = state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
+    let is_good = records.any(|(_, actual)| actual.is_running());
+    let first = LrpVersion {
+        definition: desired.definition.clone(),
+        health: None,
+        at: draft.at,
+        by: "".into(),
+        was_complete: is_good,
+        label: "".into(),
+    };
+    let rollout = Rollout { good: is_good.then_some(version::FIRST), ..Rollout::new(Rules::default()) };
+    let mut change = Change { draft, guid, rollout, term, draw };
+    change.store(version::FIRST, first);
+    change
+}

@@ -1,0 +1,131 @@
+//! Manifests that describe the LRPs in State.
+
+use capstan_types::{self as wire, Extended, LrpManifest, OwnMembers, StopRules, UpdateRules};
+
+use super::{OnFailure, Order, Rules};
+use crate::{
+    machine::state::State,
+    processes::lrp::{
+        command::Apply,
+        convert::Convert,
+        definition::Changeable,
+        desired::Desired,
+        guid::ProcessGuid,
+        tag::ModificationTag,
+        version::{Health, Program},
+    },
+};
+
+/// The manifest of a version, with the present values of the members that do not belong to a version. Members
+/// with their default value are left out. `None` if the version does not exist.
+pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<Extended<LrpManifest>> {
+    let desired = state.lrps.desired(guid.as_str())?;
+    let rollout = state.lrps.rollout(guid.as_str());
+    let program = state.lrps.program(guid, version)?;
+    let rules = rollout.map_or_else(Rules::default, |rollout| rollout.rules);
+    Some(shown(desired, &program, &rules, &state.lrps.label(guid, version)))
+}
+
+/// The manifest that an LRP would have after a command.
+pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
+    let Apply { guid, definition, health, changeable, rules, label, .. } = apply;
+    let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
+    let before = before.unwrap_or_else(|| Changeable::of_new(definition));
+    let desired = Desired {
+        guid: guid.clone(),
+        definition: definition.clone(),
+        changeable: before.updated(changeable),
+        tag: ModificationTag { epoch: 0, index: 0 },
+    };
+    shown(&desired, &Program { definition: definition.clone(), health: health.clone() }, rules, label)
+}
+
+fn shown(desired: &Desired, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {
+    let lrp = Desired { definition: program.definition.clone(), ..desired.clone() }.manifest();
+    let own = OwnMembers {
+        instances: (!desired.is_system()).then(|| desired.instances().into()),
+        health: program.health.as_ref().map(health),
+        stop: stop(rules),
+        update: update(rules),
+        label: unless("", label).map(str::to_owned),
+    };
+    Extended::new(LrpManifest { lrp, own }, program.definition.sandbox.to_extras())
+}
+
+fn health(health: &Health) -> wire::Health {
+    match health {
+        Health::Http { port, path } => {
+            wire::Health { http: Some(path.to_string()), port: Some(*port), ..wire::Health::default() }
+        }
+        Health::Tcp { port } => wire::Health { tcp: Some(*port), ..wire::Health::default() },
+        Health::Command { command, every_ms, timeout_ms, retries } => wire::Health {
+            command: Some(command.convert()),
+            every: unless(Health::EVERY_MS, *every_ms).map(duration),
+            timeout: unless(Health::TIMEOUT_MS, *timeout_ms).map(duration),
+            retries: unless(Health::RETRIES, *retries),
+            ..wire::Health::default()
+        },
+    }
+}
+
+fn stop(rules: &Rules) -> Option<StopRules> {
+    let usual = Rules::default();
+    let stop = StopRules {
+        after: unless(usual.stop_after_ms, rules.stop_after_ms).map(duration),
+        within: unless(usual.stop_within_ms, rules.stop_within_ms).map(duration),
+    };
+    unless(StopRules::default(), stop)
+}
+
+fn update(rules: &Rules) -> Option<UpdateRules> {
+    let usual = Rules::default();
+    let order = |order| match order {
+        Order::StartFirst => "start-first".to_owned(),
+        Order::StopFirst => "stop-first".to_owned(),
+    };
+    let on_failure = |on_failure| match on_failure {
+        OnFailure::Revert => "revert".to_owned(),
+        OnFailure::Stop => "stop".to_owned(),
+    };
+    let update = UpdateRules {
+        order: unless(usual.order, rules.order).map(order),
+        at_once: unless(usual.at_once, rules.at_once),
+        healthy_for: unless(usual.healthy_for_ms, rules.healthy_for_ms).map(duration),
+        canaries: unless(usual.canaries, rules.canaries),
+        promote_after: rules.promote_after_ms.map(duration),
+        within: unless(usual.within_ms, rules.within_ms).map(duration),
+        on_failure: unless(usual.on_failure, rules.on_failure).map(on_failure),
+    };
+    unless(UpdateRules::default(), update)
+}
+
+/// The value, unless it is the usual one.
+fn unless<T: PartialEq>(usual: T, value: T) -> Option<T> {
+    (value != usual).then_some(value)
+}
+
+/// A duration as manifests have it, such as `1h30m`, `10s` or `500ms`.
+pub(in crate::processes::lrp) fn duration(millis: u64) -> String {
+    let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms")];
+    let (mut text, mut rest) = (String::new(), millis);
+    for (unit, name) in units {
+        if rest >= unit {
+            text += &format!("{}{name}", rest / unit);
+            rest %= unit;
+        }
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_read_as_they_were_written() {
+        for text in ["0s", "500ms", "10s", "1m30s", "10m", "1h", "720h", "1h1ms"] {
+            let read = crate::requests::spec::Wait::try_from(std::sync::Arc::from(text)).unwrap().duration();
+            assert_eq!(duration(read.as_millis() as u64), text);
+        }
+    }
+}

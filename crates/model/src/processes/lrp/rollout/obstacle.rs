@@ -1,0 +1,79 @@
+//! Finds the index that holds up an update, and describes the reason.
+
+use super::active::Active;
+use crate::{
+    machine::versions,
+    placement::auction::plan::NO_ROOM,
+    processes::lrp::actual::{Actual, ActualKey, Phase, Presence},
+};
+
+/// The longest part of an instance's own reason, in characters.
+const REASON_CHARS_MAX: usize = 200;
+
+/// The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    Crashed,
+    Unplaced,
+    /// It has crashed, and starts again.
+    Crashing,
+    /// It starts.
+    Slow,
+}
+
+/// The worst obstacle among the indexes that an update is replacing; `None` if there is none. Of equal ones,
+/// those of the wanted version come first.
+pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String)> {
+    let guid = &active.desired.guid;
+    let found = active.moving().filter_map(|(motion, index)| {
+        let key = ActualKey::new(guid, index);
+        let actual = active.lrps().group(&key)?.instance.as_ref()?;
+        if actual.stopping().is_some() && active.state.allows(versions::BUDGETS) {
+            return None;
+        }
+        Some((severity(actual)?, !motion.is_wanted(), key))
+    });
+    let (severity, _, key) = found.min()?;
+    let group = active.lrps().group(&key)?;
+    let has_old_copy = group.get(Presence::Evacuating).is_some();
+    Some((severity, describe(&key, group.instance.as_ref()?, has_old_copy)))
+}
+
+fn severity(actual: &Actual) -> Option<Severity> {
+    match &actual.phase {
+        Phase::Crashed => Some(Severity::Crashed),
+        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => Some(Severity::Unplaced),
+        Phase::Unclaimed { .. } | Phase::Claimed { .. } if actual.crash_count > 0 => Some(Severity::Crashing),
+        Phase::Unclaimed { .. } | Phase::Claimed { .. } => Some(Severity::Slow),
+        Phase::Running { .. } => None,
+    }
+}
+
+fn describe(key: &ActualKey, actual: &Actual, has_old_copy: bool) -> String {
+    let version = actual.version;
+    match &actual.phase {
+        Phase::Unclaimed { placement_error } if !placement_error.is_empty() => {
+            let beside = if has_old_copy { " beside its old copy" } else { "" };
+            let lacking = placement_error.strip_prefix(NO_ROOM).and_then(|rest| rest.strip_prefix(": "));
+            match lacking {
+                Some(resources) => format!("no cell has enough {resources} for {key}{beside}"),
+                None => format!("no cell takes {key}{beside}: {placement_error}"),
+            }
+        }
+        _ if actual.crash_count > 0 => {
+            let reason: String = actual.crash_reason.chars().take(REASON_CHARS_MAX).collect();
+            let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
+            format!("{key} crashed {} with version {version}{reason}", times(actual.crash_count))
+        }
+        _ => format!("{key} did not become healthy with version {version}"),
+    }
+}
+
+fn times(count: u32) -> String {
+    match count {
+        1 => "once".to_owned(),
+        2 => "twice".to_owned(),
+        3 => "three times".to_owned(),
+        _ => format!("{count} times"),
+    }
+}

@@ -1,0 +1,154 @@
+//! The versions of records, and the changes of records that an update follows.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Order, Rollout, Stage, progress::Motion};
+use crate::processes::lrp::{
+    Lrps,
+    actual::{Actual, ActualKey, Group, Presence, StopCause},
+    cell::Cell,
+    desired::Desired,
+    draft::Draft,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    version,
+};
+
+/// The version that the next record of an index gets. `before` is the last one: an index that moves because
+/// of a drain, a lost cell or a kill keeps its version.
+pub(in crate::processes::lrp) fn next_version(
+    lrps: &Lrps,
+    desired: &Desired,
+    before: Option<&Actual>,
+) -> u32 {
+    let Some(rollout) = lrps.rollout(desired.guid.as_str()) else { return version::FIRST };
+    let has_moved = |before: &&Actual| {
+        let is_replaced = matches!(before.stopping(), Some(StopCause::Renewed | StopCause::Retired));
+        rollout.stage != Stage::Complete && !is_replaced
+    };
+    let kept = before.filter(has_moved).map(|before| before.version);
+    let kept = kept.filter(|version| lrps.versions.contains_key(&(desired.guid.clone(), *version)));
+    kept.unwrap_or_else(|| version_of_new(lrps, desired, rollout))
+}
+
+/// The wanted version. If there are enough canaries, and after a failure, it is the good one.
+fn version_of_new(lrps: &Lrps, desired: &Desired, rollout: &Rollout) -> u32 {
+    let Rollout { stage, wanted, good, rules, .. } = rollout;
+    let has_all_canaries = || {
+        let progress = lrps.indexes.updates.get(&desired.guid);
+        let canaries = progress.map_or(0, |progress| {
+            let moving = progress.moving.iter().map(|(motion, _)| *motion);
+            let coming = moving.filter(|motion| motion.is_wanted() || *motion == Motion::Renewing);
+            progress.healthy.len() + coming.count()
+        });
+        canaries >= rules.canaries.min(desired.instances()) as usize
+    };
+    let gets_good = match stage {
+        Stage::Canaries => has_all_canaries(),
+        Stage::Halted => true,
+        Stage::Rolling | Stage::Complete => false,
+    };
+    good.filter(|_| gets_good).unwrap_or(*wanted)
+}
+
+/// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
+/// run stay.
+pub(super) fn drop_old(draft: &mut Draft, guid: &ProcessGuid) {
+    let lrps = &draft.lrps;
+    let surplus = lrps.versions_of(guid).count().saturating_sub(version::KEPT);
+    let Some(rollout) = lrps.rollout(guid.as_str()).filter(|_| surplus > 0) else { return };
+    let records = lrps.groups_of(guid).flat_map(|(_, group)| group.records());
+    let mut needed: BTreeSet<u32> = records.map(|(_, actual)| actual.version).collect();
+    needed.extend([rollout.wanted].into_iter().chain(rollout.good));
+    let oldest = lrps.versions_of(guid).map(|(number, _)| number).take(surplus);
+    let dropped: Vec<u32> = oldest.filter(|number| !needed.contains(number)).collect();
+    for number in dropped {
+        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, now: None });
+    }
+}
+
+/// Removes the update and all versions of an LRP that is no longer desired.
+pub(in crate::processes::lrp) fn forget(draft: &mut Draft, guid: &ProcessGuid) {
+    if draft.lrps.rollout(guid.as_str()).is_none() {
+        return;
+    }
+    draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now: None });
+    let numbers: Vec<u32> = draft.lrps.versions_of(guid).map(|(number, _)| number).collect();
+    for number in numbers {
+        draft.record(LrpEvent::VersionChanged { guid: guid.clone(), number, now: None });
+    }
+}
+
+/// Whether the old copy of an index stays although the new one is healthy: during an update, until the new
+/// one has been healthy for long enough. It does not hold up the drain of its cell.
+pub(in crate::processes::lrp) fn keeps_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
+    let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
+    if rollout.is_none_or(|rollout| rollout.rules.order == Order::StopFirst) {
+        return false;
+    }
+    let Some(Group { instance: Some(actual), evacuating: Some(copy) }) = lrps.group(key) else {
+        return false;
+    };
+    let cell = copy.instance().and_then(|instance| lrps.cell_of(instance.cell));
+    copy.version != actual.version && copy.stopping().is_none() && cell.is_none_or(|cell| !cell.evacuating)
+}
+
+/// Whether an update leads to the version of an index's old copy, and not to that of the new one.
+pub(in crate::processes::lrp) fn wants_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
+    let rollout = lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active());
+    let (Some(rollout), Some(group)) = (rollout, lrps.group(key)) else { return false };
+    let is_wanted = |actual: &Arc<Actual>| actual.version == rollout.wanted && actual.stopping().is_none();
+    group.evacuating.as_ref().is_some_and(is_wanted) && !group.instance.as_ref().is_some_and(is_wanted)
+}
+
+/// Whether an index has a healthy ordinary copy on a cell that keeps it, so that it needs no old copy.
+pub(in crate::processes::lrp) fn is_replaced(lrps: &Lrps, key: &ActualKey) -> bool {
+    has_safe(lrps, key, Presence::Ordinary)
+}
+
+/// Whether the old copy of an index serves it while the new one moves to another cell.
+pub(in crate::processes::lrp) fn has_safe_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
+    has_safe(lrps, key, Presence::Evacuating)
+}
+
+/// Whether an index has a healthy copy of this kind on a cell that keeps it. While the node of that cell
+/// restarts, the copy does not count, because no node checks its health.
+fn has_safe(lrps: &Lrps, key: &ActualKey, presence: Presence) -> bool {
+    let actual = lrps.group(key).and_then(|group| group.get(presence));
+    let healthy = actual.filter(|actual| actual.is_running() && actual.stopping().is_none());
+    let cell = healthy.and_then(|actual| actual.instance()).and_then(|instance| lrps.cell_of(instance.cell));
+    cell.is_some_and(Cell::is_available)
+}
+
+/// Notes that an instance is healthy. If more indexes have the wanted version and are healthy than ever
+/// before in this update, the limit without progress begins again.
+pub(in crate::processes::lrp) fn note_health(draft: &mut Draft, guid: &ProcessGuid) {
+    let Some(progress) = draft.lrps.indexes.updates.get(guid) else { return };
+    let healthy = u32::try_from(progress.updated()).unwrap_or(u32::MAX);
+    let at = draft.at;
+    measure_again(draft, guid, |rollout| {
+        (healthy > rollout.healthy_max).then(|| Rollout {
+            healthy_max: healthy,
+            progress_at: at,
+            ..rollout.clone()
+        })
+    });
+}
+
+/// Notes that the number of instances has changed. This resets the progress deadline of an update. An update
+/// that was complete without instances continues, so that its version becomes the good one or fails.
+pub(in crate::processes::lrp) fn scaled(draft: &mut Draft, guid: &ProcessGuid) {
+    let at = draft.at;
+    measure_again(draft, guid, |rollout| {
+        let is_untried = rollout.stage == Stage::Complete && rollout.good != Some(rollout.wanted);
+        let stage = if is_untried { Stage::Rolling } else { rollout.stage };
+        Some(Rollout { stage, healthy_max: 0, progress_at: at, ..rollout.clone() }).filter(Rollout::is_active)
+    });
+}
+
+fn measure_again(draft: &mut Draft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
+    let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| next(rollout)).map(Arc::new);
+    if now.is_some() {
+        draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now });
+    }
+}

@@ -1,0 +1,66 @@
+//! The progress of an LRP's last update, for readers.
+
+use super::{
+    Stage,
+    active::Active,
+    obstacle::{self, Severity},
+};
+use crate::{
+    machine::state::State,
+    processes::lrp::{actual::Actual, desired::Desired},
+    time::Timestamp,
+};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The desired indexes with a healthy copy of the wanted version.
+    pub updated: u32,
+    /// The desired indexes that the update replaces now.
+    pub replacing: u32,
+    /// Why the update does not continue by itself, for people; empty if it does.
+    pub waits_for: String,
+    pub waits_for_promotion: bool,
+    /// When an update that waits for a promotion continues by itself; `None` if it does not.
+    pub promoted_at: Option<Timestamp>,
+}
+
+/// `None` for an LRP without versions. `at` is the present log time.
+pub fn status(state: &State, desired: &Desired, at: Timestamp) -> Option<Status> {
+    let rollout = state.lrps.rollout(desired.guid.as_str())?;
+    let Some(active) = Active::find(state, &desired.guid, at) else {
+        let failure = rollout.failed.as_ref().filter(|_| rollout.stage == Stage::Halted);
+        let waits_for = failure.map_or_else(String::new, |failure| failure.reason.to_string());
+        let updated = updated(state, desired, rollout.wanted);
+        return Some(Status { updated, waits_for, ..Status::default() });
+    };
+    let waits_for_promotion = rollout.waits_since.is_some();
+    // A start is no obstacle before the limit has passed.
+    let is_obstacle = |(severity, _): &(Severity, String)| *severity < Severity::Slow || active.is_late();
+    let obstacle = obstacle::worst(&active).filter(is_obstacle);
+    let waits_for = match obstacle {
+        _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
+        Some((_, text)) => text,
+        None if waits_for_promotion => "the canaries are healthy and wait for a promotion".to_owned(),
+        None => String::new(),
+    };
+    let promoted_at = rollout.waits_since.zip(rollout.rules.promote_after());
+    Some(Status {
+        updated: count(active.updated()),
+        replacing: count(active.moving().count()),
+        waits_for,
+        waits_for_promotion,
+        promoted_at: promoted_at.map(|(since, wait)| since.after(wait)),
+    })
+}
+
+/// Counts the healthy indexes of a version if no update is active.
+fn updated(state: &State, desired: &Desired, version: u32) -> u32 {
+    let is_healthy = |actual: &Actual| actual.version == version && actual.is_running();
+    let groups = state.lrps.desired_groups(desired);
+    count(groups.filter(|(_, group)| group.records().any(|(_, actual)| is_healthy(actual))).count())
+}
+
+/// An LRP has fewer than 2^32 indexes.
+fn count(indexes: usize) -> u32 {
+    u32::try_from(indexes).unwrap_or(u32::MAX)
+}

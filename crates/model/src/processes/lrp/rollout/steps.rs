@@ -1,0 +1,122 @@
+//! The steps of updates that are due without a command.
+
+use std::sync::Arc;
+
+use super::{Order, active::Active, change::Change, records::is_replaced};
+use crate::{
+    machine::{state::State, versions},
+    processes::lrp::{
+        actual::{Actual, ActualKey, Presence, StopCause},
+        draft::Draft,
+        event::LrpEvent,
+        guid::ProcessGuid,
+        tag::{ModificationTag, Purpose},
+    },
+    time::Timestamp,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RolloutStep {
+    /// An index gets another version.
+    Renew { key: ActualKey, version: u32 },
+    /// The old copy of an index ends, because the new one has been healthy for long enough, or because its
+    /// cell is drained.
+    Retire { key: ActualKey },
+    /// The old copy of an index continues, because its version is wanted again.
+    TakeBack { key: ActualKey },
+    /// The whole update continues or ends.
+    Turn { guid: ProcessGuid, turn: Turn },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Turn {
+    /// A new leader grants the whole limit without progress again.
+    Granted,
+    /// The canaries are healthy, and the update waits for a promotion.
+    Waiting,
+    /// Too few canaries are left, because the LRP was scaled down or has other rules now.
+    Canaries,
+    /// The canaries were healthy for so long that the update continues by itself.
+    Promoted,
+    Complete,
+    Failed {
+        /// For people to read.
+        reason: Arc<str>,
+    },
+}
+
+pub(in crate::processes::lrp) fn due(state: &State, at: Timestamp) -> impl Iterator<Item = RolloutStep> {
+    Active::all(state, at).flat_map(|active| active.steps())
+}
+
+/// The next time at which a step is due, if nothing else happens.
+pub(in crate::processes::lrp) fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
+    Active::all(state, at).filter_map(|active| active.next_due()).min()
+}
+
+/// `draw` is the random number of the command.
+pub(in crate::processes::lrp) fn execute(state: &State, draft: &mut Draft, step: &RolloutStep, draw: u128) {
+    match step {
+        RolloutStep::Renew { key, version } => renew(draft, key, *version, draw),
+        // An earlier step may have moved the new copy.
+        RolloutStep::Retire { key } if is_replaced(&draft.lrps, key) => {
+            draft.remove(key, Presence::Evacuating);
+        }
+        RolloutStep::Retire { .. } => {}
+        RolloutStep::TakeBack { key } => take_back(draft, key, draw),
+        RolloutStep::Turn { guid, turn } => {
+            let Some(rollout) = draft.lrps.rollout(guid.as_str()).map(|known| (**known).clone()) else {
+                return;
+            };
+            let mut change = Change { draft, guid, rollout, term: state.term(), draw };
+            match turn {
+                Turn::Granted => change.grant(),
+                Turn::Waiting => change.wait(),
+                Turn::Canaries => change.return_to_canaries(),
+                Turn::Promoted => change.promote(&"".into()),
+                Turn::Complete => change.complete(),
+                Turn::Failed { reason } => change.fail(reason),
+            }
+        }
+    }
+}
+
+/// Gives an index another version. A healthy copy stays until the new one has been healthy for long enough,
+/// or ends first if the LRP's rules say so. It also ends first if either version has volumes or fixed ports,
+/// because a revert keeps the rules of the last manifest.
+fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
+    let Some(actual) = draft.actual(key, Presence::Ordinary) else { return };
+    let rules = draft.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
+    let next = draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
+    let is_exclusive = actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
+    let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == Order::StopFirst);
+    sometimes!("an update ends the old copy first", stops_first && actual.is_running());
+    sometimes!("an update replaces an index that does not run", !actual.is_running());
+    if stops_first && actual.instance().is_some() {
+        return draft.stop(key, Presence::Ordinary, StopCause::Renewed, draw);
+    }
+    if actual.is_running() && !mutant!("old-copy-ended-early") {
+        draft.remove(key, Presence::Evacuating);
+        // A copy that a revert takes back does not have to prove its health again.
+        let since = if draft.allows(versions::BUDGETS) { actual.since } else { draft.at };
+        draft.keep_evacuating(key, &actual, since, draw);
+    }
+    draft.renew(key, version);
+}
+
+/// Makes the old copy the ordinary record again. The new one leaves State, so its cell ends it.
+pub(super) fn take_back(draft: &mut Draft, key: &ActualKey, draw: u128) {
+    let Some(copy) = draft.actual(key, Presence::Evacuating) else { return };
+    sometimes!("an old copy continues because its version is wanted again");
+    if mutant!("revert-restarts-good") {
+        return draft.renew(key, copy.version);
+    }
+    draft.remove(key, Presence::Ordinary);
+    let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
+    // The tag begins at 1, because the record has a history.
+    let tag = ModificationTag::drawn(draw, &key.guid, purpose).next();
+    let actual = Arc::new(Actual { tag, ..(*copy).clone() });
+    draft.record(LrpEvent::ActualCreated { key: key.clone(), presence: Presence::Ordinary, actual });
+    // This event comes last, so that readers of events always know a copy of the index.
+    draft.remove(key, Presence::Evacuating);
+}

@@ -1,0 +1,93 @@
+//! System LRPs, which have `everywhere`: one instance on each matching cell.
+//!
+//! The index of an instance is the id of its node. An index is desired from the entry that creates its record to
+//! the one that retires it, and [`Desired::instances`] counts these indexes. Updates, crashes and restarts follow
+//! the rules of all LRPs. The selector of the target version applies to the instances of all versions.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    actual::{ActualKey, Presence, StopCause},
+    definition::Update,
+    desired::Desired,
+    draft::Draft,
+    event::LrpEvent,
+    guid::ProcessGuid,
+    rollout,
+};
+use crate::{ids::NodeId, machine::state::State};
+
+/// The most system LRPs. Each change of a cell visits all of them.
+pub const SYSTEM_LRPS_MAX: usize = 100;
+
+/// Creates and retires the indexes of a system LRP on these nodes, as their cells require.
+pub(super) fn follow(
+    state: &State,
+    draft: &mut Draft,
+    guid: &ProcessGuid,
+    nodes: impl Iterator<Item = NodeId>,
+) {
+    let Some(before) = draft.lrps.desired(guid.as_str()).cloned() else { return };
+    let (mut missing, mut surplus) = (vec![], vec![]);
+    for key in nodes.filter_map(|node| Some(ActualKey::new(guid, u32::try_from(node.0).ok()?))) {
+        match (belongs(state, draft, &before, &key), draft.lrps.is_desired(&key)) {
+            // A retired instance has to end before its index begins again.
+            (true, false) if draft.actual(&key, Presence::Ordinary).is_none() => missing.push(key),
+            (false, true) if !mutant!("system-index-not-retired") => surplus.push(key),
+            _ => {}
+        }
+    }
+    if missing.is_empty() && surplus.is_empty() {
+        return;
+    }
+    sometimes!("a system LRP follows a new cell", !missing.is_empty());
+    sometimes!("a system LRP leaves a cell", !surplus.is_empty());
+    // Each pass raises the tag, so this number is new.
+    let draw = before.tag.epoch.wrapping_add(before.tag.index.into());
+    surplus.iter().for_each(|key| retire(draft, key));
+    recount(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
+    rollout::scaled(draft, guid);
+    missing.iter().for_each(|key| draft.create(key, None, draw));
+}
+
+/// Follows a new LRP or selector on all cells. A new LRP counts the records of an earlier one with its guid,
+/// which may still be stopping.
+pub(super) fn follow_all(state: &State, draft: &mut Draft, guid: &ProcessGuid) {
+    let Some(desired) = draft.lrps.desired(guid.as_str()).cloned() else { return };
+    let indexes: Vec<u32> = draft.lrps.desired_groups(&desired).map(|(key, _)| key.index).collect();
+    if indexes.len() != desired.instances() as usize {
+        recount(draft, desired.clone(), indexes.len());
+    }
+    let mut nodes: BTreeSet<NodeId> = state.matching(desired.definition.selector()).collect();
+    nodes.extend(indexes.into_iter().map(|index| NodeId(index.into())));
+    follow(state, draft, guid, nodes.into_iter());
+}
+
+/// Whether the cell of an index needs its instance. A drained cell keeps one that it has, until convergence stops
+/// it.
+fn belongs(state: &State, draft: &Draft, desired: &Desired, key: &ActualKey) -> bool {
+    let node = NodeId(key.index.into());
+    let Some(cell) = draft.lrps.cell_on(node).filter(|cell| !cell.silent) else { return false };
+    let has_instance =
+        || draft.actual(key, Presence::Ordinary).is_some_and(|actual| actual.instance().is_some());
+    state.matches(node, desired.definition.selector()) && (!cell.evacuating || has_instance())
+}
+
+fn retire(draft: &mut Draft, key: &ActualKey) {
+    let (presence, cause) = (Presence::Ordinary, StopCause::Retired);
+    match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {
+        // With its earlier cause, the index would get a new record.
+        Some(actual) if actual.stopping().is_some() => {
+            draft.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
+        }
+        Some(_) => draft.stop(key, presence, cause, 0),
+        None => draft.remove(key, presence),
+    }
+    draft.stop(key, Presence::Evacuating, cause, 0);
+}
+
+fn recount(draft: &mut Draft, before: Arc<Desired>, instances: usize) {
+    let instances = Some(u32::try_from(instances).expect("each index is a different u32"));
+    let after = Arc::new(before.updated(&Update { instances, ..Update::default() }));
+    draft.record(LrpEvent::DesiredChanged { before, after });
+}

@@ -1,0 +1,148 @@
+//! Checks actions, in Diego's order.
+
+use super::variable;
+use crate::{
+    processes::lrp::action::{Action, EnvVar, Kind, List},
+    requests::json,
+};
+
+/// The deepest nesting of actions. In JSON, an action in a list takes three levels.
+pub(super) const DEPTH_MAX: usize = json::DEPTH_MAX / 3;
+
+/// A fault of an action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Fault {
+    /// The path to the action, such as `action.serial.actions[1].run`.
+    pub(super) place: String,
+    pub(super) what: What,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum What {
+    /// Actions are nested more than [`DEPTH_MAX`] deep.
+    TooDeep,
+    /// No member names the kind of the action.
+    NoKind,
+    /// A member is missing, empty, or not above zero.
+    Member(&'static str),
+    /// The list of actions has a null at this place.
+    Null(usize),
+    /// A variable of the environment is wrong. This is the whole text of the fault.
+    Variable(String),
+}
+
+/// The faults of the action in this field.
+pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
+    if is_deeper(action, DEPTH_MAX) {
+        return vec![Fault { place: field.to_owned(), what: What::TooDeep }];
+    }
+    found(field, action)
+}
+
+fn is_deeper(action: &Action, levels: usize) -> bool {
+    let Some(below) = levels.checked_sub(1) else { return true };
+    let is_too_deep = |inner: &Action| is_deeper(inner, below);
+    match action.kind() {
+        Some(Kind::Timeout(timeout)) => timeout.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::EmitProgress(progress)) => progress.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::Try(r#try)) => r#try.action.as_deref().is_some_and(is_too_deep),
+        Some(Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list)) => {
+            list.actions.iter().flatten().any(is_too_deep)
+        }
+        Some(Kind::Download(_) | Kind::Upload(_) | Kind::Run(_)) | None => false,
+    }
+}
+
+/// The faults of the action at this place, inner ones first. If an action has several kinds, only the first
+/// is checked.
+fn found(place: &str, action: &Action) -> Vec<Fault> {
+    let Some(kind) = action.kind() else {
+        return vec![Fault { place: place.to_owned(), what: What::NoKind }];
+    };
+    let mut search = Search { place: format!("{place}.{}", name(kind)), faults: vec![] };
+    match kind {
+        Kind::Download(download) => {
+            search.text("from", &download.from);
+            search.text("to", &download.to);
+            search.text("user", &download.user);
+        }
+        Kind::Upload(upload) => {
+            search.text("to", &upload.to);
+            search.text("from", &upload.from);
+            search.text("user", &upload.user);
+        }
+        Kind::Run(run) => {
+            search.text("path", &run.path);
+            search.text("user", &run.user);
+            search.env(&run.env);
+        }
+        Kind::Timeout(timeout) => {
+            search.inner(timeout.action.as_deref());
+            search.member("timeout", timeout.timeout_ns > 0);
+        }
+        Kind::EmitProgress(progress) => search.inner(progress.action.as_deref()),
+        Kind::Try(r#try) => search.inner(r#try.action.as_deref()),
+        Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => search.each(list),
+    }
+    search.faults
+}
+
+/// The member of a manifest that holds this kind.
+pub(super) fn name(kind: &Kind) -> &'static str {
+    match kind {
+        Kind::Download(_) => "download",
+        Kind::Upload(_) => "upload",
+        Kind::Run(_) => "run",
+        Kind::Timeout(_) => "timeout",
+        Kind::EmitProgress(_) => "emit_progress",
+        Kind::Try(_) => "try",
+        Kind::Parallel(_) => "parallel",
+        Kind::Serial(_) => "serial",
+        Kind::Codependent(_) => "codependent",
+    }
+}
+
+struct Search {
+    place: String,
+    faults: Vec<Fault>,
+}
+
+impl Search {
+    fn add(&mut self, what: What) {
+        self.faults.push(Fault { place: self.place.clone(), what });
+    }
+
+    fn member(&mut self, name: &'static str, holds: bool) {
+        if !holds {
+            self.add(What::Member(name));
+        }
+    }
+
+    fn text(&mut self, name: &'static str, text: &str) {
+        self.member(name, !text.is_empty());
+    }
+
+    fn env(&mut self, env: &[EnvVar]) {
+        env.iter().filter_map(variable::fault).for_each(|text| self.add(What::Variable(text)));
+    }
+
+    fn inner(&mut self, action: Option<&Action>) {
+        match action {
+            Some(action) => self.faults.append(&mut found(&format!("{}.action", self.place), action)),
+            None => self.add(What::Member("action")),
+        }
+    }
+
+    fn each(&mut self, list: &List) {
+        self.member("actions", !list.actions.is_empty());
+        for (index, action) in list.actions.iter().enumerate() {
+            match action {
+                Some(action) => {
+                    let place = format!("{}.actions[{index}]", self.place);
+                    self.faults.append(&mut found(&place, action));
+                }
+                None => self.add(What::Null(index)),
+            }
+        }
+    }
+}

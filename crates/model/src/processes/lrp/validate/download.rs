@@ -1,0 +1,73 @@
+//! Checks the checksums and headers of downloads. Diego has neither, so all faults have the wording of
+//! manifests.
+
+use std::collections::BTreeMap;
+
+use super::{
+    action::name,
+    faults::{Faults, Wording, shown},
+};
+use crate::processes::lrp::action::{Action, Download, Kind};
+
+/// The most headers of one download.
+pub const HEADERS_MAX: usize = 32;
+
+impl Faults {
+    /// Checks all downloads in an action. `secrets` is the field of the manifest.
+    pub(crate) fn downloads(
+        &mut self,
+        place: &str,
+        action: Option<&Action>,
+        secrets: &BTreeMap<String, String>,
+    ) {
+        let Some(kind) = action.and_then(Action::kind) else { return };
+        let place = format!("{place}.{}", name(kind));
+        let inner = match kind {
+            Kind::Download(download) => return self.download(&place, download, secrets),
+            Kind::Upload(_) | Kind::Run(_) => return,
+            Kind::Timeout(timeout) => &timeout.action,
+            Kind::EmitProgress(progress) => &progress.action,
+            Kind::Try(r#try) => &r#try.action,
+            Kind::Parallel(list) | Kind::Serial(list) | Kind::Codependent(list) => {
+                for (index, action) in list.actions.iter().enumerate() {
+                    self.downloads(&format!("{place}.actions[{index}]"), action.as_ref(), secrets);
+                }
+                return;
+            }
+        };
+        self.downloads(&format!("{place}.action"), inner.as_deref(), secrets);
+    }
+
+    fn download(&mut self, place: &str, download: &Download, secrets: &BTreeMap<String, String>) {
+        let Download { checksum, headers, .. } = download;
+        let mut found = Self::new(Wording::Manifest);
+        let is_hash =
+            |hex: &str| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        let is_checksum = checksum.is_empty() || checksum.strip_prefix("sha256:").is_some_and(is_hash);
+        found.must(
+            is_checksum,
+            &format!("{place}.checksum"),
+            "sha256: and 64 digits of 0-9 a-f",
+            shown(checksum),
+        );
+        found.number(&format!("the size of {place}.headers"), headers.len(), 0..=HEADERS_MAX);
+        for (name, value) in headers.iter().take(HEADERS_MAX) {
+            let is_name =
+                !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+            found.must(
+                is_name,
+                &format!("a key of {place}.headers"),
+                "a name such as Authorization",
+                shown(name),
+            );
+            // The value is not shown, because it may be a credential.
+            if value.contains(char::is_control) {
+                found.messages.push(format!("{place}.headers: {} contains a control character", shown(name)));
+            }
+        }
+        if let Err(name) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
+            found.must(false, &format!("each variable in {place}.headers"), "a key of secrets", shown(&name));
+        }
+        self.messages.append(&mut found.messages);
+    }
+}

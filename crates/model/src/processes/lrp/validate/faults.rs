@@ -1,0 +1,244 @@
+//! The faults of an LRP or a task, and the rules for their fields. Each rule is checked in one place, and has
+//! two wordings.
+
+use std::{
+    fmt::{self, Display},
+    ops::RangeInclusive,
+};
+
+use capstan_types::Routes;
+
+use super::{
+    ANNOTATION_BYTES_MAX, COUNT_MAX, CPU_WEIGHT_MAX, ROUTES_BYTES_MAX,
+    action::{self, What},
+    egress, has_scheme,
+    sandbox::is_image,
+    variable,
+};
+use crate::{
+    processes::lrp::{
+        action::{Action, EnvVar},
+        desired::INSTANCES_MAX,
+        egress::EgressRule,
+        guid::Guid,
+    },
+    requests::json,
+};
+
+/// Strings in faults are truncated to this number of characters.
+pub(super) const SHOWN_CHARS_MAX: usize = 100;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Wording {
+    /// `Invalid field: NAME`, which Diego's clients know.
+    #[default]
+    Diego,
+    /// The field, its right form and the bad value.
+    Manifest,
+}
+
+/// The faults of an LRP, a task or an update, in order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Faults {
+    pub(super) messages: Vec<String>,
+    pub(super) wording: Wording,
+}
+
+impl Faults {
+    pub(super) fn new(wording: Wording) -> Self {
+        Self { messages: vec![], wording }
+    }
+
+    /// A single fault with this message.
+    pub(crate) fn only(message: String) -> Self {
+        Self { messages: vec![message], wording: Wording::Diego }
+    }
+
+    /// Fails if there are any.
+    pub(crate) fn none(self) -> Result<(), Self> {
+        if self.messages.is_empty() { Ok(()) } else { Err(self) }
+    }
+
+    pub(super) fn field(&mut self, name: &str) {
+        self.messages.push(format!("Invalid field: {name}"));
+    }
+
+    pub(crate) fn field_unless(&mut self, name: &str, holds: bool) {
+        if !holds {
+            self.field(name);
+        }
+    }
+
+    pub(super) fn must(&mut self, holds: bool, field: &str, form: &str, found: impl Display) {
+        match self.wording {
+            _ if holds => {}
+            Wording::Diego => self.field(field),
+            Wording::Manifest => self.messages.push(format!("{field} must be {form} but is {found}")),
+        }
+    }
+
+    pub(super) fn number<N: PartialOrd + Display>(
+        &mut self,
+        field: &str,
+        found: N,
+        legal: RangeInclusive<N>,
+    ) {
+        let form = format!("a number from {} to {}", legal.start(), legal.end());
+        self.must(legal.contains(&found), field, &form, found);
+    }
+
+    pub(crate) fn guid(&mut self, field: &str, text: &str) -> Option<Guid> {
+        let guid = text.parse().ok();
+        self.must(guid.is_some(), field, "1 to 255 characters of A-Z a-z 0-9 _ -", shown(text));
+        guid
+    }
+
+    pub(super) fn rootfs(&mut self, rootfs: &str) {
+        // An empty one breaks two of Diego's rules, so it is named twice. A manifest has a default.
+        self.field_unless("rootfs", !rootfs.is_empty());
+        self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", shown(rootfs));
+    }
+
+    pub(super) fn action(&mut self, field: &str, action: Option<&Action>, rootfs: &str) {
+        let mut found = action.map(|action| action::faults(field, action)).unwrap_or_default();
+        // An image has a user of its own.
+        found.retain(|fault| fault.what != What::Member("user") || !is_image(rootfs));
+        if self.wording == Wording::Diego {
+            self.field_unless(field, found.is_empty());
+        }
+        for action::Fault { place, what } in found {
+            self.messages.push(match (self.wording, what) {
+                (_, What::TooDeep) => format!("actions may be nested at most {} deep", action::DEPTH_MAX),
+                (Wording::Diego, What::NoKind) => "Invalid field: inner-action".to_owned(),
+                (Wording::Diego, What::Member(name)) => format!("Invalid field: {name}"),
+                (Wording::Diego, What::Null(index)) => format!("Invalid field: action at index {index}"),
+                (Wording::Diego, What::Variable(message)) => message,
+                (_, What::NoKind) => format!("{place} must have one kind of action such as run"),
+                (_, What::Member("timeout")) => {
+                    format!("{place}.timeout must be a number of nanoseconds above 0")
+                }
+                (_, What::Member("actions")) => format!("{place}.actions must have at least one action"),
+                (_, What::Member(name)) => format!("{place}.{name} is missing"),
+                (_, What::Null(index)) => format!("{place}.actions[{index}] must be an action but is null"),
+                (_, What::Variable(message)) => env_fault(&format!("{place}.env"), &message),
+            });
+        }
+    }
+
+    /// An image has a command of its own.
+    pub(crate) fn required_action(&mut self, action: Option<&Action>, rootfs: &str) {
+        match (action, self.wording) {
+            (Some(_), _) => self.action("action", action, rootfs),
+            (None, _) if is_image(rootfs) => {}
+            (None, Wording::Diego) => self.messages.push("invalid action type".to_owned()),
+            (None, Wording::Manifest) => self.must(false, "action", "an action such as run", "missing"),
+        }
+    }
+
+    /// Too many instances are a fault of the caller, not a refusal by the cluster.
+    pub(super) fn instances(&mut self, given: i64) -> u32 {
+        self.number("instances", given, 0..=INSTANCES_MAX.into());
+        u32::try_from(given).unwrap_or_default()
+    }
+
+    pub(crate) fn cpu_weight(&mut self, weight: u64) {
+        self.number("cpu_weight", weight, 0..=CPU_WEIGHT_MAX.into());
+    }
+
+    /// Checks a size in MiB.
+    pub(crate) fn count(&mut self, field: &str, count: i64) {
+        self.number(field, count, 0..=COUNT_MAX);
+    }
+
+    pub(crate) fn annotation(&mut self, annotation: &str) {
+        let (bytes, form) = (annotation.len(), format!("a string of at most {ANNOTATION_BYTES_MAX} bytes"));
+        self.must(bytes <= ANNOTATION_BYTES_MAX, "annotation", &form, format!("one of {bytes}"));
+    }
+
+    pub(super) fn routes(&mut self, routes: &Routes) {
+        let mut found = Self::new(Wording::Manifest);
+        for (name, value) in routes {
+            let (field, value) = (format!("routes.{}", cut(name)), value.get());
+            found.must(value != "null", &field, "any value except null", value);
+        }
+        let bytes: usize = routes.values().map(|value| value.get().len()).sum();
+        let form = format!("values of at most {ROUTES_BYTES_MAX} bytes together");
+        found.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
+        match self.wording {
+            Wording::Diego => self.field_unless("routes", found.messages.is_empty()),
+            Wording::Manifest => self.messages.append(&mut found.messages),
+        }
+        if routes.values().any(|value| json::depth(value.get()) > json::DEPTH_MAX) {
+            self.messages.push(format!("routes may be nested at most {} deep", json::DEPTH_MAX));
+        }
+    }
+
+    pub(super) fn egress_rules(&mut self, rules: &[EgressRule]) {
+        for (index, rule) in rules.iter().enumerate() {
+            let found = egress::faults(rule).messages;
+            if self.wording == Wording::Diego {
+                self.field_unless("egress_rules", found.is_empty());
+                self.messages.extend(found);
+            } else {
+                let place = format!("egress_rules[{index}]");
+                self.messages.extend(found.iter().map(|message| egress_fault(&place, rule, message)));
+            }
+        }
+    }
+
+    /// Names only the field, since Diego gives no details for the rules of a task.
+    pub(crate) fn egress_rule_of_task(&mut self, rule: &EgressRule) {
+        self.field_unless("egress_rules", egress::faults(rule).messages.is_empty());
+    }
+
+    pub(crate) fn env(&mut self, env: &[EnvVar]) {
+        for message in env.iter().filter_map(variable::fault) {
+            self.messages.push(if self.wording == Wording::Diego {
+                message
+            } else {
+                env_fault("env", &message)
+            });
+        }
+    }
+}
+
+impl Display for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.messages.join(", "))
+    }
+}
+
+impl std::error::Error for Faults {}
+
+/// The words for a fault of an egress rule that Diego's checks have found.
+fn egress_fault(place: &str, rule: &EgressRule, text: &str) -> String {
+    let (member, form) = match text.strip_prefix("Invalid field: ") {
+        Some("protocol") => {
+            return format!(
+                "{place}.protocol must be tcp or udp or icmp or all but is {}",
+                shown(&rule.protocol)
+            );
+        }
+        Some("ports") => ("ports", "numbers from 1 to 65535 and only with tcp or udp"),
+        Some("port_range") => ("port_range", "within 1 to 65535 and only with tcp or udp"),
+        Some("icmp_info") => ("icmp_info", "set with icmp and only then"),
+        Some("log") => ("log", "false except with tcp"),
+        Some(other) => return format!("{place} has wrong {other}"),
+        None => return format!("{place} must have either ports or port_range"),
+    };
+    format!("{place}.{member} must be {form}")
+}
+
+/// The text of a fault of a variable, without Diego's first words.
+fn env_fault(place: &str, text: &str) -> String {
+    let text = text.strip_prefix("invalid field: ").unwrap_or(text);
+    format!("{place}: {}", text.strip_prefix("env: ").unwrap_or(text))
+}
+
+pub(super) fn shown(text: &str) -> String {
+    if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }
+}
+
+fn cut(text: &str) -> String {
+    text.chars().take(SHOWN_CHARS_MAX).flat_map(char::escape_debug).collect()
+}

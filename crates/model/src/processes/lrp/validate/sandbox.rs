@@ -1,0 +1,307 @@
+//! Checks the fields for containers, volumes, files, fixed ports and labels. Diego has none of them, so all
+//! faults have the wording of manifests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_types::{self as wire, Container, DesiredLrpCreate, Extras, Image, TaskCreate};
+use serde::Serialize;
+
+use super::faults::{Faults, Wording, shown};
+use crate::{
+    cluster::labels::Selector,
+    machine::encoding,
+    processes::{
+        lrp::{
+            cell::parse_cell_id,
+            convert::Convert,
+            definition::{Definition, RestartPolicy},
+            desired::INSTANCES_MAX,
+            endpoints::is_label,
+            network::NAMES_MAX,
+            publish::Publish,
+            sandbox::{content_of, mode_of},
+        },
+        volumes::{VOLUME_NAME_BYTES_MAX, VolumeName, instance::OWNER_BYTES_MAX},
+    },
+};
+
+/// The largest LRP or task with a container, a network, volumes or files, in stored bytes.
+pub const MANIFEST_BYTES_MAX: usize = 256 * 1024;
+/// The most entries of `volumes`, and of each list in `container` except the command.
+pub const MOUNTS_MAX: usize = 64;
+pub const FILES_MAX: usize = 1_024;
+pub const FIXED_PORTS_MAX: usize = 256;
+/// Linux has the same bound.
+const PATH_BYTES: usize = 4_095;
+
+/// The fields that LRPs and tasks share.
+pub(super) struct Sent<'a> {
+    pub(super) rootfs: &'a str,
+    has_action: bool,
+    pub(super) container: Option<&'a Container>,
+    pub(super) network: Option<&'a wire::Network>,
+    pub(super) volumes: &'a [wire::Mount],
+    pub(super) files: &'a [wire::File],
+    pub(super) secret_files: &'a BTreeMap<String, String>,
+    cell: &'a str,
+}
+
+macro_rules! sent {
+    ($manifest:ident) => {
+        Sent {
+            rootfs: &$manifest.rootfs,
+            has_action: $manifest.action.is_some(),
+            container: $manifest.container.as_ref(),
+            network: $manifest.network.as_ref(),
+            volumes: &$manifest.volumes,
+            files: &$manifest.files,
+            secret_files: &$manifest.secret_files,
+            cell: &$manifest.cell,
+        }
+    };
+}
+
+impl Faults {
+    pub(super) fn sandbox_of_lrp(
+        &mut self,
+        lrp: &DesiredLrpCreate,
+        extras: &Extras,
+        definition: &Definition,
+    ) {
+        let mut found = self.sandbox(&sent!(lrp), extras, definition);
+        found.publish(&lrp.publish, is_image(&lrp.rootfs));
+        found.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
+        let policy: RestartPolicy = lrp.restart.convert();
+        let is_known = policy != RestartPolicy::Always || matches!(&*lrp.restart, "" | "always");
+        found.must(is_known, "restart", "always or on-failure", shown(&lrp.restart));
+        let fits = lrp.instances <= 1 || !definition.sandbox.has_volumes();
+        found.must(fits, "instances", "0 or 1 with a volume", lrp.instances);
+        found.placement(lrp, definition);
+        if !definition.sandbox.kept_paths().is_empty() {
+            let guid = &lrp.process_guid;
+            let form = format!(
+                "at most {OWNER_BYTES_MAX} characters with a letter or digit first for image_volumes"
+            );
+            found.must(
+                guid.len() <= OWNER_BYTES_MAX && !guid.starts_with(['_', '-']),
+                "process_guid",
+                &form,
+                shown(guid),
+            );
+        }
+        self.messages.append(&mut found.messages);
+    }
+
+    pub(crate) fn sandbox_of_task(
+        &mut self,
+        task: &TaskCreate,
+        extras: &Extras,
+        definition: &impl Serialize,
+    ) {
+        let mut found = self.sandbox(&sent!(task), extras, definition);
+        found.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
+        let has_names = task.network.as_ref().is_some_and(|network| !network.names.is_empty());
+        let of_lrps = [
+            ("network.names", has_names),
+            ("names in networks", extras.networks.iter().any(|network| !network.names.is_empty())),
+            ("endpoint_mode", !extras.endpoint_mode.is_empty()),
+            ("image_volumes", extras.image_volumes.is_some()),
+            ("max_restarts", extras.max_restarts.is_some()),
+        ];
+        for (field, is_set) in of_lrps {
+            found.must(!is_set, field, "left out in a task", "set");
+        }
+        found.selector("where", &task.selector);
+        self.messages.append(&mut found.messages);
+    }
+
+    fn sandbox(&self, sent: &Sent<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
+        let Sent { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
+        let mut found = Self::new(Wording::Manifest);
+        let is_used = container.is_some()
+            || network.is_some()
+            || !volumes.is_empty()
+            || !files.is_empty()
+            || !extras.is_empty();
+        // Diego's clients may send any URL.
+        if let Some(Err(fault)) = Image::from_rootfs(rootfs)
+            && (is_used || !has_action || self.wording == Wording::Manifest)
+        {
+            found.messages.push(format!("rootfs {} is not a valid image: {fault}", shown(rootfs)));
+        }
+        let has_image = is_image(rootfs);
+        for (field, is_set) in [("container", container.is_some()), ("network", network.is_some())] {
+            found.must(has_image || !is_set, field, "left out without an image", "set");
+        }
+        if let Some(container) = container {
+            found.container(container, has_action);
+        }
+        if let Some(network) = network {
+            found.network("network", network);
+        }
+        found.mounts(volumes, has_image);
+        found.files(files, has_image);
+        found.extras(extras, sent);
+        // A subpath may be a file, with its first content in `files`.
+        let is_whole =
+            |path: &&String| extras.paths.get(*path).is_none_or(|options| options.subpath.is_empty());
+        let paths = volumes
+            .iter()
+            .map(|mount| &mount.path)
+            .chain(files.iter().map(|file| &file.path).filter(is_whole));
+        let mut seen = BTreeSet::new();
+        let mut paths = paths.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
+        if let Some(twice) = paths.find(|path| !seen.insert(*path)) {
+            found.messages.push(format!("the path {} occurs twice in volumes and files", shown(twice)));
+        }
+        found.must(
+            cell.is_empty() || parse_cell_id(cell).is_some(),
+            "cell",
+            "a cell such as cell-2",
+            shown(cell),
+        );
+        let bytes = if is_used { encoding::encode(definition).len() } else { 0 };
+        let form = format!("at most {MANIFEST_BYTES_MAX} bytes");
+        let size = format!("{bytes} bytes: put large files into the image or a volume");
+        found.must(bytes <= MANIFEST_BYTES_MAX, "the manifest with its files", &form, size);
+        found
+    }
+
+    fn placement(&mut self, lrp: &DesiredLrpCreate, definition: &Definition) {
+        self.selector("where", &lrp.selector);
+        if let Some(per_cell) = lrp.per_cell {
+            self.number("per_cell", per_cell, 1..=INSTANCES_MAX);
+        }
+        let Some(everywhere) = &lrp.everywhere else { return };
+        self.selector("everywhere", everywhere);
+        let others = [
+            ("instances", lrp.instances != 0),
+            ("where", !lrp.selector.is_empty()),
+            ("per_cell", lrp.per_cell.is_some()),
+            ("cell", !lrp.cell.is_empty()),
+        ];
+        for (field, is_set) in others {
+            self.must(!is_set, field, "left out with everywhere", "set");
+        }
+        let has_volumes = definition.sandbox.has_volumes();
+        self.must(!has_volumes, "volumes", "a list of host paths with everywhere", "one with a named volume");
+    }
+
+    fn selector(&mut self, field: &str, selector: &wire::Selector) {
+        if let Err(fault) = Selector::try_from(selector) {
+            self.messages.push(format!("{field}: {fault}"));
+        }
+    }
+
+    /// The command of an image is process 1, so nothing in its container can run before or after it.
+    fn needs_action(&mut self, field: &str, is_set: bool, sent: &Sent<'_>) {
+        let is_image_command = is_image(sent.rootfs) && !sent.has_action;
+        self.must(!is_set || !is_image_command, field, "left out without an action", "set");
+    }
+
+    pub(super) fn network(&mut self, field: &str, network: &wire::Network) {
+        // Cells name a file after it.
+        self.directory_name(&format!("{field}.name"), &network.name);
+        // The guid is a name too.
+        for (place, name) in self.entries(&format!("{field}.names"), &network.names, NAMES_MAX - 1) {
+            self.must(is_host_name(name), &place, "a host name such as db", shown(name));
+        }
+    }
+
+    fn mounts(&mut self, mounts: &[wire::Mount], has_image: bool) {
+        for (place, mount) in self.entries("volumes", mounts, MOUNTS_MAX) {
+            match (mount.name.as_str(), mount.host.as_str()) {
+                ("", "") => self.messages.push(format!("{place} must have either name or host")),
+                (name, "") => self.directory_name(&format!("{place}.name"), name),
+                ("", "/") => {}
+                ("", host) => self.path(&format!("{place}.host"), host, true),
+                _ => self.messages.push(format!("{place} must have either name or host but has both")),
+            }
+            self.path(&format!("{place}.path"), &mount.path, has_image);
+            let field = format!("{place}.read_only");
+            self.must(has_image || !mount.read_only, &field, "left out without an image", "set");
+        }
+    }
+
+    fn files(&mut self, files: &[wire::File], has_image: bool) {
+        for (place, file) in self.entries("files", files, FILES_MAX) {
+            self.path(&format!("{place}.path"), &file.path, has_image);
+            if content_of(file).is_none() {
+                self.messages.push(format!("{place} must have either text or valid base64"));
+            }
+            let form = "an octal number up to \"0777\"";
+            self.must(mode_of(file).is_some(), &format!("{place}.mode"), form, shown(&file.mode));
+        }
+    }
+
+    fn publish(&mut self, publish: &[String], has_image: bool) {
+        let mut earlier: Vec<Publish> = vec![];
+        for (place, text) in self.entries("publish", publish, FIXED_PORTS_MAX) {
+            let Ok(port) = text.parse::<Publish>() else {
+                self.must(false, &place, "[ADDRESS:]HOST_PORT:PORT[/udp] such as \"8080:80\"", shown(text));
+                continue;
+            };
+            // A host process binds the port itself.
+            let form = "the same port twice without an image";
+            self.must(has_image || port.host_port == port.port, &place, form, shown(text));
+            if earlier.iter().any(|other| other.collides_with(&port)) {
+                self.messages.push(format!("{place} repeats the host port {}", port.host_side()));
+            }
+            earlier.push(port);
+        }
+    }
+
+    /// Checks the length of a list, and returns its entries within the bound, each with its place.
+    pub(super) fn entries<'a, T>(
+        &mut self,
+        field: &str,
+        list: &'a [T],
+        len_max: usize,
+    ) -> Vec<(String, &'a T)> {
+        self.must(
+            list.len() <= len_max,
+            field,
+            &format!("a list of at most {len_max} entries"),
+            format!("one of {}", list.len()),
+        );
+        list.iter()
+            .take(len_max)
+            .enumerate()
+            .map(|(index, entry)| (format!("{field}[{index}]"), entry))
+            .collect()
+    }
+
+    /// Refuses paths that leave their base, or are the base itself.
+    pub(super) fn path(&mut self, field: &str, path: &str, is_absolute: bool) {
+        let inner = if is_absolute { path.strip_prefix('/') } else { Some(path) };
+        let inner = inner.map(|inner| inner.strip_suffix('/').unwrap_or(inner));
+        let is_plain =
+            inner.is_some_and(|inner| inner.split('/').all(|part| !matches!(part, "" | "." | "..")));
+        let form = if is_absolute {
+            "an absolute path such as /data without . and .."
+        } else {
+            "a path below the working directory such as data (there is no image)"
+        };
+        self.must(
+            is_plain && path.len() <= PATH_BYTES && !path.contains(char::is_control),
+            field,
+            form,
+            shown(path),
+        );
+    }
+
+    fn directory_name(&mut self, field: &str, name: &str) {
+        let form = format!(
+            "1 to {VOLUME_NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ . - with a letter or digit first"
+        );
+        self.must(name.parse::<VolumeName>().is_ok(), field, &form, shown(name));
+    }
+}
+
+pub(super) fn is_image(rootfs: &str) -> bool {
+    Image::from_rootfs(rootfs).is_some()
+}
+
+pub(super) fn is_host_name(name: &str) -> bool {
+    name.len() <= 253 && name.split('.').all(is_label)
+}

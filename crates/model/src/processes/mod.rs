@@ -1,0 +1,5 @@
+//! The work of cells: long-running processes, tasks, and their volumes.
+
+pub mod lrp;
+pub mod task;
+pub mod volumes;

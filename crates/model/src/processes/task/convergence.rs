@@ -1,0 +1,105 @@
+//! Steps that follow from time and lost cells. Time limits and messages are Diego's.
+//!
+//! The leader proposes `Converge` as long as there is a step. Apply lists the steps again, and does the first
+//! [`STEPS_MAX`]. In a restored cluster, all waits begin at its release.
+
+use std::{sync::Arc, time::Duration};
+
+use imbl::OrdSet;
+
+use super::{
+    Task,
+    handle::Draft,
+    live::{Phase, TaskEvent},
+};
+use crate::{machine::state::State, processes::lrp::guid::Guid, time::Timestamp};
+
+/// The most steps of one command.
+pub const STEPS_MAX: usize = 256;
+/// A task that waits for a cell for longer has failed.
+pub const STARTED_WITHIN: Duration = Duration::from_secs(30 * 60);
+/// A complete task is removed after this time, even if its result was never read.
+pub const KEPT_FOR: Duration = Duration::from_secs(120);
+/// If a callback takes longer, it is called again.
+pub const CALLED_WITHIN: Duration = Duration::from_secs(30);
+
+const NOT_STARTED: &str = "not started within time limit";
+const CELL_LOST: &str = "cell disappeared before completion";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TaskConvergenceStep {
+    /// The cell is gone, so the task has failed. A cell that is only silent may still finish it, and so may
+    /// the guardian of a node that restarts.
+    Lost(Arc<Task>),
+    /// The task has waited too long, and has failed.
+    NotStarted(Arc<Task>),
+    /// The task was complete for long enough, and is removed.
+    Forget(Arc<Task>),
+    /// The callback was not called in time. The task is complete again.
+    CallAgain(Arc<Task>),
+}
+
+/// The steps that are due, at most one for a task.
+pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergenceStep> {
+    let tasks = &state.tasks;
+    let gone = tasks.ended_cells.iter().filter(|_| !mutant!("lost-tasks-kept"));
+    let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
+    let not_started =
+        due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(TaskConvergenceStep::NotStarted);
+    let forgotten = due(state, &tasks.indexes.done, KEPT_FOR, at).map(TaskConvergenceStep::Forget);
+    let is_kept =
+        move |task: &Arc<Task>| task.completed().is_some_and(|done| !state.has_waited(done.at, KEPT_FOR, at));
+    let again = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
+    lost.chain(not_started).chain(forgotten).chain(again.map(TaskConvergenceStep::CallAgain))
+}
+
+pub fn next_due(state: &State) -> Option<Timestamp> {
+    let (indexes, from) = (&state.tasks.indexes, state.waits_from()?);
+    let ages =
+        [(&indexes.pending, STARTED_WITHIN), (&indexes.done, KEPT_FOR), (&indexes.resolving, CALLED_WITHIN)];
+    let due = |since: Timestamp, age| since.max(from).after(age);
+    ages.into_iter().filter_map(|(set, age)| set.get_min().map(|(since, _)| due(*since, age))).min()
+}
+
+/// The tasks that have been in an index for `age`.
+fn due<'a>(
+    state: &'a State,
+    set: &'a OrdSet<(Timestamp, Guid)>,
+    age: Duration,
+    at: Timestamp,
+) -> impl Iterator<Item = Arc<Task>> + 'a {
+    let due = set.iter().take_while(move |(since, _)| state.has_waited(*since, age, at));
+    due.filter_map(|(_, guid)| state.tasks.get(guid.as_str()).cloned())
+}
+
+/// Ends all running tasks, whose cells belong to another cluster.
+pub(crate) fn fail_running(state: &State, at: Timestamp) -> Vec<TaskEvent> {
+    let mut draft = Draft::new(state, at);
+    let running = state.tasks.iter().filter(|task| matches!(task.phase, Phase::Running { .. }));
+    running.for_each(|task| draft.fail(task, &CELL_LOST.into()));
+    draft.into_events()
+}
+
+pub(super) fn converge(state: &State, at: Timestamp) -> Vec<TaskEvent> {
+    let mut draft = Draft::new(state, at);
+    for step in steps(state, at).take(STEPS_MAX) {
+        match step {
+            TaskConvergenceStep::Lost(task) => {
+                sometimes!("the cell of a task is lost");
+                draft.fail(&task, &CELL_LOST.into());
+            }
+            TaskConvergenceStep::NotStarted(task) => draft.fail(&task, &NOT_STARTED.into()),
+            TaskConvergenceStep::Forget(task) => draft.remove(&task),
+            TaskConvergenceStep::CallAgain(task) => {
+                sometimes!("a callback is due again");
+                let completed = task.completed().expect("it is being resolved").clone();
+                draft.change(&task, Phase::Completed(completed));
+            }
+        }
+    }
+    draft.into_events()
+}
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::TaskConvergenceStep as Step;

@@ -1,0 +1,151 @@
+//! Commands about volumes, and the checks of commands that depend on volumes.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Users, VOLUMES_MAX, Volume, VolumeName, pin, placed_users, users};
+use crate::{
+    ids::NodeId,
+    machine::{rejection::Rejection, state::State, versions},
+    processes::lrp::bindings::Bindings,
+};
+
+/// The most volumes that a refusal names.
+const NAMED: usize = 5;
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeCommand {
+    /// Changes nothing if the volume exists on this node.
+    Create { name: VolumeName, node: NodeId },
+    /// The cell has created the directory, durably. It starts the first user only after this has succeeded. A
+    /// repeat changes nothing.
+    MarkUsed { name: VolumeName, revision: u64 },
+    /// Asks the cell to delete the directory. If its node was removed, the record goes at once.
+    Remove { name: VolumeName },
+    /// The cell has deleted the directory. A repeat changes nothing.
+    Removed { name: VolumeName, revision: u64 },
+    /// Changes only the record. Operators copy the directory.
+    Move { name: VolumeName, to: NodeId },
+}
+
+/// A volume was created, changed or removed (`None`).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeEvent {
+    pub name: VolumeName,
+    pub now: Option<Volume>,
+}
+
+impl VolumeCommand {
+    /// Whether it is the report of a cell. Those have a natural key, and no caller may send them.
+    pub fn is_report(&self) -> bool {
+        matches!(self, Self::MarkUsed { .. } | Self::Removed { .. })
+    }
+
+    pub fn name(&self) -> &VolumeName {
+        let (Self::Create { name, .. }
+        | Self::MarkUsed { name, .. }
+        | Self::Remove { name }
+        | Self::Removed { name, .. }
+        | Self::Move { name, .. }) = self;
+        name
+    }
+}
+
+pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>, Rejection> {
+    let name = command.name();
+    let before = state.volumes.get(name.as_str()).copied();
+    let missing = || Rejection::NoSuchVolume { name: name.clone() };
+    let now = match *command {
+        VolumeCommand::Create { node, .. } => Some(create(state, name, node)?),
+        VolumeCommand::MarkUsed { revision, .. } => {
+            let volume = state.volumes.usable(name)?;
+            (volume.revision == revision).then_some(()).ok_or_else(missing)?;
+            Some(Volume { was_used: true, ..*volume })
+        }
+        VolumeCommand::Remove { .. } => {
+            let volume = before.ok_or_else(missing)?;
+            if let Some(user) = first(&users(state, name)) {
+                return Err(Rejection::VolumeInUse { name: name.clone(), user });
+            }
+            (!state.is_gone(volume.node)).then_some(Volume {
+                is_removing: true,
+                is_attached: false,
+                ..volume
+            })
+        }
+        VolumeCommand::Removed { revision, .. } => {
+            before.filter(|volume| !volume.is_removing || volume.revision != revision)
+        }
+        VolumeCommand::Move { to, .. } => Some(move_to(state, name, to)?),
+    };
+    Ok((now != before).then(|| VolumeEvent { name: name.clone(), now }))
+}
+
+fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Rejection> {
+    match state.volumes.get(name.as_str()) {
+        // Its cell can no longer report the end of the removal.
+        Some(old) if old.is_removing && state.is_gone(old.node) => {}
+        Some(old) if old.is_removing => return Err(Rejection::VolumeRemoving { name: name.clone() }),
+        Some(old) if old.node == node => return Ok(*old),
+        Some(old) => return Err(Rejection::VolumeExists { name: name.clone(), node: old.node }),
+        None if state.volumes.by_name.len() >= VOLUMES_MAX => {
+            return Err(Rejection::TooMany { what: "volumes".to_owned(), count_max: VOLUMES_MAX as u64 });
+        }
+        None => {}
+    }
+    check_cell(state, node)?;
+    Ok(Volume { node, revision: state.index(), was_used: false, is_removing: false, is_attached: false })
+}
+
+/// An unreachable cell may still run an instance that State has given up.
+fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejection> {
+    let volume = *state.volumes.usable(name)?;
+    if volume.node == to {
+        return Ok(volume);
+    }
+    check_cell(state, to)?;
+    // A worker of 0.3.0 cannot run its index.
+    if volume.is_attached && state.workers.get(to).is_some_and(|worker| worker.newest < versions::V5) {
+        return Err(Rejection::NoSuchCell { node: to });
+    }
+    let is_reachable = state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.silent);
+    if !is_reachable && !state.is_gone(volume.node) {
+        return Err(Rejection::VolumeUnreachable { name: name.clone(), node: volume.node });
+    }
+    if let Some(user) = first(&placed_users(state, name)) {
+        return Err(Rejection::VolumeMounted { name: name.clone(), user });
+    }
+    sometimes!("a volume moves");
+    // A restore or a recovery removes the node, and may have lost the record of the first use.
+    let was_used = volume.was_used || state.is_gone(volume.node);
+    Ok(Volume { node: to, revision: state.index(), was_used, ..volume })
+}
+
+/// A node that is leaving would take a new volume with it.
+fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
+    let stays = state.lrps.cell_on(node).is_some() && !state.is_leaving(node);
+    if stays { Ok(()) } else { Err(Rejection::NoSuchCell { node }) }
+}
+
+fn first(users: &Users) -> Option<String> {
+    let lrp = users.lrps.first().map(|guid| format!("LRP {guid}"));
+    lrp.or_else(|| users.tasks.first().map(|guid| format!("task {guid}")))
+}
+
+/// Refuses work that no cell could ever run because of its pins.
+pub(crate) fn require(state: &State, bindings: Option<&Bindings>) -> Result<(), Rejection> {
+    let Some(bindings) = bindings else { return Ok(()) };
+    if let Some(node) = bindings.cell.filter(|node| state.record(*node).is_none() || state.is_gone(*node)) {
+        return Err(Rejection::NoSuchCell { node });
+    }
+    pin(&state.volumes, bindings).map(drop)
+}
+
+/// Refuses the removal of a node with volumes.
+pub(crate) fn check_none_on(state: &State, node: NodeId) -> Result<(), Rejection> {
+    let volumes: Vec<VolumeName> = state.volumes.kept_on(node).take(NAMED).cloned().collect();
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    Err(Rejection::NodeHasVolumes { node, volumes, count: state.volumes.kept_on(node).count() as u64 })
+}

@@ -1,0 +1,251 @@
+//! Volumes: directories on one cell that outlive instances and tasks.
+//!
+//! State has only a record of each. A volume *pins* the work that mounts it: no other cell may run that work.
+//! So a partition creates no second writer, and no lease is needed. `docs/design/adr/0041-pins.md` has the reasons.
+
+mod handle;
+pub mod instance;
+
+use std::{borrow::Borrow, collections::BTreeSet, fmt, str::FromStr, sync::Arc};
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+pub use self::handle::{VolumeCommand, VolumeEvent};
+pub(crate) use self::handle::{check_none_on, handle, require};
+use crate::{
+    ids::NodeId,
+    machine::{
+        encoding::added,
+        rejection::Rejection,
+        rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+        state::State,
+    },
+    placement::assignment::diff,
+    processes::lrp::{actual::Group, bindings::Bindings, guid::Guid},
+};
+
+pub const VOLUMES_MAX: usize = 10_000;
+pub const VOLUME_NAME_BYTES_MAX: usize = 128;
+
+/// Such as `shop-data`. It is safe as the name of a directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+pub struct VolumeName(Arc<str>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a volume's name has 1 to {VOLUME_NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ . - and begins with a letter or digit"
+)]
+pub struct InvalidVolumeName;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    /// The node whose cell has the directory.
+    pub node: NodeId,
+    /// The log index at which it was created or last moved. Reports name it, so that a late one cannot change
+    /// a later volume of the same name.
+    pub revision: u64,
+    /// Whether a cell may have created the directory. From then on, a missing directory is an error.
+    pub was_used: bool,
+    /// Whether its cell has to delete the directory. Nothing else allows that.
+    pub is_removing: bool,
+    /// Whether it is the present [volume of an index](instance).
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub is_attached: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Volumes {
+    by_name: OrdMap<VolumeName, Volume>,
+    /// Follows from `by_name`.
+    by_node: OrdSet<(NodeId, VolumeName)>,
+}
+
+/// The work that mounts a volume, or may do so.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Users {
+    /// Also LRPs whose last instance is stopping, or whose update may return to a version with the volume.
+    pub lrps: BTreeSet<Guid>,
+    /// Tasks that have not ended.
+    pub tasks: BTreeSet<Guid>,
+}
+
+impl Volumes {
+    pub fn get(&self, name: &str) -> Option<&Volume> {
+        self.by_name.get(name)
+    }
+
+    /// Ordered by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+        self.by_name.iter()
+    }
+
+    /// The volumes of a node, ordered by name.
+    pub fn on_node(&self, node: NodeId) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+        let from = self.by_node.range((node, VolumeName(Arc::default()))..);
+        from.take_while(move |(on, _)| *on == node).filter_map(|(_, name)| self.by_name.get_key_value(name))
+    }
+
+    /// The nodes whose volumes differ. A node may come several times.
+    pub(crate) fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
+        let volumes =
+            diff(&before.by_name, &self.by_name).flat_map(|(_, then, now)| then.into_iter().chain(now));
+        volumes.map(|volume| volume.node)
+    }
+
+    /// The volumes that would be lost with a node.
+    pub fn kept_on(&self, node: NodeId) -> impl Iterator<Item = &VolumeName> {
+        self.on_node(node).filter(|(_, volume)| !volume.is_removing).map(|(name, _)| name)
+    }
+
+    /// Whether no volume has changed between two states. Compares only pointers.
+    pub fn is_unchanged(&self, before: &Self) -> bool {
+        self.by_name.ptr_eq(&before.by_name)
+    }
+
+    /// A volume that work may mount.
+    fn usable(&self, name: &VolumeName) -> Result<&Volume, Rejection> {
+        match self.by_name.get(name) {
+            None => Err(Rejection::NoSuchVolume { name: name.clone() }),
+            Some(volume) if volume.is_removing => Err(Rejection::VolumeRemoving { name: name.clone() }),
+            Some(volume) => Ok(volume),
+        }
+    }
+
+    pub(crate) fn evolve(&mut self, VolumeEvent { name, now }: &VolumeEvent, sink: &mut RowSink) {
+        let before = self.set(name, *now);
+        sink.replace(&key(name), before.as_ref(), now.as_ref());
+    }
+
+    /// Returns the volume before.
+    fn set(&mut self, name: &VolumeName, now: Option<Volume>) -> Option<Volume> {
+        let before = self.by_name.remove(name);
+        if let Some(before) = before {
+            self.by_node.remove(&(before.node, name.clone()));
+        }
+        if let Some(now) = now {
+            self.by_name.insert(name.clone(), now);
+            self.by_node.insert((now.node, name.clone()));
+        }
+        before
+    }
+
+    pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let name = str::from_utf8(KeyReader::new(key).rest()).ok().and_then(|name| name.parse().ok());
+        self.set(&name.ok_or_else(|| LoadError::unknown_key(key))?, Some(rows::decode(key, value)?));
+        Ok(())
+    }
+
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|(name, volume)| sink.replace(&key(name), None, Some(volume)));
+    }
+}
+
+fn key(name: &VolumeName) -> Key {
+    Key::new(Table::Volume).fixed(name.0.as_bytes())
+}
+
+/// The only node that may run work with these bindings; `None` if any may.
+///
+/// # Errors
+/// A volume is missing, or the work is pinned to two cells.
+pub fn pin(volumes: &Volumes, bindings: &Bindings) -> Result<Option<NodeId>, Rejection> {
+    let mut pinned = bindings.cell;
+    for name in &bindings.volumes {
+        let node = volumes.usable(name)?.node;
+        let other = *pinned.get_or_insert(node);
+        if other != node {
+            return Err(Rejection::VolumeElsewhere { name: name.clone(), node, pinned_to: other });
+        }
+    }
+    Ok(pinned)
+}
+
+/// The users of a volume. Reads the work on its cell, pending tasks and active updates.
+pub fn users(state: &State, name: &VolumeName) -> Users {
+    let mut users = placed_users(state, name);
+    users.lrps.extend(state.lrps.mounting(name).cloned());
+    let is_attached = state.volumes.get(name.as_str()).is_some_and(|volume| volume.is_attached);
+    let owner = instance::owner(name.as_str()).filter(|key| is_attached && state.lrps.group(key).is_some());
+    users.lrps.extend(owner.map(|key| key.guid));
+    let pending = state.tasks.pending().filter(|task| task.definition.sandbox.mounts(name));
+    users.tasks.extend(pending.map(|task| task.guid.clone()));
+    users
+}
+
+/// The users that a cell has been told to run, and that have not ended.
+fn placed_users(state: &State, name: &VolumeName) -> Users {
+    let Some(volume) = state.volumes.get(name.as_str()) else { return Users::default() };
+    let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
+    let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
+    let owner = instance::owner(name.as_str()).filter(|key| {
+        let copies = state.lrps.group(key).into_iter().flat_map(Group::records);
+        copies.filter_map(|(_, actual)| actual.instance()).any(|instance| instance.cell.node == volume.node)
+            && instance::in_use(state.volumes.on_node(volume.node), key).is_some_and(|(used, _)| used == name)
+    });
+    Users {
+        lrps: records.map(|record| record.key.guid.clone()).chain(owner.map(|key| key.guid)).collect(),
+        tasks: tasks.map(|task| task.guid.clone()).collect(),
+    }
+}
+
+/// Returns the first instance or task that is on another cell than its pin or its volumes.
+pub(crate) fn check(state: &State) -> Result<(), String> {
+    let records =
+        state.lrps.groups().flat_map(|(key, group)| group.records().map(move |(_, actual)| (key, actual)));
+    let instances = records
+        .filter_map(|(key, actual)| Some((&key.guid, actual.instance()?.cell, actual.bindings.clone()?)));
+    let running = state.tasks.iter().filter(|task| task.completed().is_none());
+    let tasks = running.filter_map(|task| Some((&task.guid, task.cell()?, task.definition.bindings()?)));
+    for (guid, cell, bindings) in instances.chain(tasks) {
+        let pinned = pin(&state.volumes, &bindings).map_err(|rejection| format!("{guid}: {rejection}"))?;
+        if let Some(node) = pinned.filter(|node| *node != cell.node) {
+            return Err(format!("{guid} is pinned to node {node}, and runs on {cell}"));
+        }
+    }
+    Ok(())
+}
+
+impl VolumeName {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<Arc<str>> for VolumeName {
+    type Error = InvalidVolumeName;
+
+    fn try_from(text: Arc<str>) -> Result<Self, InvalidVolumeName> {
+        let is_name = text.len() <= VOLUME_NAME_BYTES_MAX
+            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+        if is_name { Ok(Self(text)) } else { Err(InvalidVolumeName) }
+    }
+}
+
+impl FromStr for VolumeName {
+    type Err = InvalidVolumeName;
+
+    fn from_str(text: &str) -> Result<Self, InvalidVolumeName> {
+        Arc::<str>::from(text).try_into()
+    }
+}
+
+impl From<VolumeName> for Arc<str> {
+    fn from(name: VolumeName) -> Self {
+        name.0
+    }
+}
+
+impl Borrow<str> for VolumeName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for VolumeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

@@ -1,0 +1,100 @@
+//! The parts of a request in the archive that Spin Cycle does not have, and the data for retrying a finished
+//! request.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Scan, finished_request, get};
+use crate::{
+    ids::{JobId, RequestId, TryNo},
+    machine::{
+        rows::{self, KeyReader, LoadError, RowReader, Table},
+        state::State,
+    },
+    requests::{
+        FinishedDataRow, FinishedTermsRow,
+        build::request_retry::{Finished, FinishedData},
+        decision_key, retries_key,
+        run::{approval::Decision, control::Control},
+        terms::{JobData, Terms},
+    },
+};
+
+/// The parts of a request, live or finished, that Spin Cycle does not have.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Extras {
+    /// Its timeouts, its growing waits, and the request that it retries.
+    pub terms: Arc<Terms>,
+    /// Whether it is paused, or was when it ended, and whether it timed out.
+    pub control: Control,
+    /// The decisions on its approvals, by job and then by try.
+    pub decisions: Vec<(JobId, TryNo, Decision)>,
+    /// The newest hundred retries of this request, oldest first.
+    pub retried_by: Vec<RequestId>,
+}
+
+const RETRIED_BY_MAX: usize = 100;
+
+/// Empty for an unknown request.
+pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extras, LoadError> {
+    let read = |id| match state.requests.get(&id) {
+        Some(live) => Ok(FinishedTermsRow { terms: live.terms.clone(), control: live.control.clone() }),
+        None => get(rows, Table::FinishedTerms, id).map(Option::unwrap_or_default),
+    };
+    let FinishedTermsRow { terms, mut control } = read(id)?;
+    let members = if terms.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
+    // With `finally`, the first child has the timeout.
+    if let Some(guarded) = members.get(1).filter(|_| terms.request_timeout() != terms.timeout.as_ref()) {
+        control.timed_out_at = read(*guarded)?.control.timed_out_at;
+    }
+    let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
+    Ok(Extras { terms, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
+}
+
+/// The newest retries of a finished request, by id. An id begins with the time of creation.
+fn retried_by(rows: &dyn RowReader, id: RequestId) -> Result<Vec<RequestId>, LoadError> {
+    let prefix = retries_key(id);
+    let retry = |(key, _): &(Bytes, Bytes)| {
+        let mut parts = KeyReader::new(key);
+        let _: [u8; 12] = parts.fixed()?;
+        let retry = RequestId(parts.fixed()?);
+        parts.end()?;
+        Ok(retry)
+    };
+    rows.scan_back(&prefix, &prefix.clone().end(), RETRIED_BY_MAX).iter().rev().map(retry).collect()
+}
+
+/// The decisions on the approvals of a request, by job and then by try.
+pub(super) fn decisions(
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Vec<(JobId, TryNo, Decision)>, LoadError> {
+    let prefix = decision_key(id);
+    let decision = |(key, value): (Bytes, Bytes)| {
+        let mut parts = KeyReader::new(&key);
+        let _: [u8; 12] = parts.fixed()?;
+        let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
+        parts.end()?;
+        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
+    };
+    Scan::new(rows, &prefix, &prefix.clone().end()).map(decision).collect()
+}
+
+/// A finished request with everything that a retry of it needs.
+pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<Finished>, LoadError> {
+    let Some(detail) = finished_request(rows, id)? else { return Ok(None) };
+    let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
+    let data: Option<FinishedDataRow> = get(rows, Table::FinishedData, id)?;
+    let data = data.map_or_else(|| FinishedData::Kept(JobData::default()), FinishedData::from);
+    let ends = super::family::ends(rows, &detail, &terms)?;
+    Ok(Some(Finished { detail, terms, data, ends }))
+}
+
+/// The terms of a request, live or finished; empty for an unknown one.
+pub fn terms(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<Terms>, LoadError> {
+    match state.requests.get(&id) {
+        Some(live) => Ok(live.terms.clone()),
+        None => Ok(get::<FinishedTermsRow>(rows, Table::FinishedTerms, id)?.unwrap_or_default().terms),
+    }
+}

@@ -1,0 +1,178 @@
+//! Finds the children of a request, live or finished. Users name only the root of a family.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+
+use super::{Scan, finished_for_retry, finished_request, get};
+use crate::{
+    ids::{JobId, RequestId},
+    machine::rows::{self, LoadError, RowReader, Table},
+    requests::{
+        ChildRow, FinishedTermsRow,
+        build::{
+            chain::JobPlace,
+            graph::Built,
+            request_retry::{Finished, RequestRetry},
+        },
+        finished_key,
+        job::JobState,
+        steps::Workspace,
+        terms::{StepEnds, Terms},
+        view::RequestDetail,
+    },
+};
+
+/// The rows of a finished request beside its index rows. Without the first, readers see none of them.
+const TABLES: [Table; 8] = [
+    Table::FinishedRequest,
+    Table::FinishedChain,
+    Table::FinishedJobs,
+    Table::FinishedTerms,
+    Table::FinishedData,
+    Table::JobLog,
+    Table::Try,
+    Table::Decision,
+];
+
+/// All descendants of a root, in the order in which they were created.
+pub fn descendants(rows: &dyn RowReader, root: RequestId) -> Result<Vec<ChildRow>, LoadError> {
+    let prefix = finished_key(Table::Child, root);
+    Scan::new(rows, &prefix, &prefix.clone().end()).map(|(key, value)| child(&key, &value)).collect()
+}
+
+/// A request and its descendants.
+pub(super) fn members(rows: &dyn RowReader, root: RequestId) -> Result<Vec<RequestId>, LoadError> {
+    Ok([root].into_iter().chain(descendants(rows, root)?.into_iter().map(|child| child.id)).collect())
+}
+
+/// The member of a family whose chain has a job, if any has.
+pub fn holder(rows: &dyn RowReader, root: RequestId, job: JobId) -> Result<RequestId, LoadError> {
+    let prefix = finished_key(Table::Child, root);
+    let last = rows.scan_back(&prefix, &prefix.clone().fixed(&job.0).u8(0), 1);
+    last.first().map_or(Ok(root), |(key, value)| Ok(child(key, value)?.id))
+}
+
+/// The children that last ran for the jobs of a request that is retried, or for those of the requests that it retried.
+pub struct EarlierChildren<'a> {
+    rows: &'a dyn RowReader,
+    found: BTreeMap<JobPlace, RequestId>,
+    /// The next request to read.
+    retried: Option<RequestId>,
+}
+
+impl<'a> EarlierChildren<'a> {
+    pub fn of(rows: &'a dyn RowReader, retried: RequestId) -> Self {
+        Self { rows, found: BTreeMap::new(), retried: Some(retried) }
+    }
+
+    pub fn get(&mut self, job: JobPlace) -> Result<Option<Finished>, LoadError> {
+        while let Some(retried) = self.retried.take_if(|_| !self.found.contains_key(&job)) {
+            let Some((detail, terms)) = finished_with_terms(self.rows, retried)? else { break };
+            // All steps of a workspace run again from their beginning.
+            if terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None) {
+                break;
+            }
+            let mut older = children(&detail, &newest_children(self.rows, retried, &terms)?);
+            older.append(&mut self.found);
+            (self.found, self.retried) = (older, terms.retry_of.as_ref().map(|of| of.request));
+        }
+        self.found.get(&job).map_or(Ok(None), |child| finished_for_retry(self.rows, *child))
+    }
+}
+
+/// Continues the child that ran for a job of the retried request. `None` if `built` has to run from its beginning.
+pub fn retry_of_child(
+    rows: &dyn RowReader,
+    (retried, job): (RequestId, JobPlace),
+    built: &Built,
+) -> Result<Option<RequestRetry>, LoadError> {
+    Ok(EarlierChildren::of(rows, retried).get(job)?.and_then(|earlier| earlier.retry_as(built)))
+}
+
+/// The ends of the complete steps of a finished request, and of the steps in their groups.
+pub(super) fn ends(
+    rows: &dyn RowReader,
+    detail: &RequestDetail,
+    terms: &Terms,
+) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
+    let has_groups = terms.frame.iter().flat_map(|frame| &frame.steps).any(|step| !step.inner().is_empty());
+    let newest = if has_groups { newest_children(rows, detail.summary.id, terms)? } else { BTreeMap::new() };
+    all_ends(rows, detail, terms, &newest, |state| state == JobState::Complete)
+}
+
+fn all_ends(
+    rows: &dyn RowReader,
+    detail: &RequestDetail,
+    terms: &Terms,
+    newest: &BTreeMap<JobId, RequestId>,
+    is_wanted: fn(JobState) -> bool,
+) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
+    let mut ends = terms.retry_of.as_ref().map(|of| of.ends.clone()).unwrap_or_default();
+    let Some(frame) = &terms.frame else { return Ok(ends) };
+    let (chain, children) = (&detail.created.chain, children(detail, newest));
+    for (place, job) in chain.places().zip(&detail.jobs).filter(|(_, job)| is_wanted(job.state)) {
+        let Some(step) = frame.step(place) else { continue };
+        let mut own = StepEnds::new();
+        own.extend(
+            (job.state != JobState::Complete || job.mark.is_some()).then(|| (step.name.clone(), *job)),
+        );
+        if let Some(child) = children.get(&place).filter(|_| step.each.is_none() && !step.inner().is_empty())
+            && let Some((detail, terms)) = finished_with_terms(rows, *child)?
+        {
+            own.extend(all_ends(rows, &detail, &terms, newest, |_| true)?.into_values().flatten());
+        }
+        ends.extend((!own.is_empty()).then_some((place, own)));
+    }
+    Ok(ends)
+}
+
+/// The newest child of each job in the family of a request.
+fn newest_children(
+    rows: &dyn RowReader,
+    request: RequestId,
+    terms: &Terms,
+) -> Result<BTreeMap<JobId, RequestId>, LoadError> {
+    let all = descendants(rows, terms.parent.map_or(request, |parent| parent.root))?;
+    Ok(all.into_iter().map(|child| (child.job, child.id)).collect())
+}
+
+fn children(parent: &RequestDetail, newest: &BTreeMap<JobId, RequestId>) -> BTreeMap<JobPlace, RequestId> {
+    let chain = &parent.created.chain;
+    chain.places().filter_map(|job| Some((job, *newest.get(&chain.job(job).id)?))).collect()
+}
+
+fn finished_with_terms(
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Option<(RequestDetail, Arc<Terms>)>, LoadError> {
+    let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
+    Ok(finished_request(rows, id)?.map(|detail| (detail, terms)))
+}
+
+/// The keys of at most `limit` rows of a root's descendants, in an order in which they can be removed.
+pub(super) fn keys(rows: &dyn RowReader, root: RequestId, limit: usize) -> Result<Vec<Bytes>, LoadError> {
+    let (prefix, mut keys) = (finished_key(Table::Child, root), Vec::new());
+    for (key, value) in Scan::new(rows, &prefix, &prefix.clone().end()) {
+        let id = child(&key, &value)?.id;
+        for prefix in TABLES.map(|table| finished_key(table, id)) {
+            keys.extend(
+                Scan::new(rows, &prefix, &prefix.clone().end()).map(|(key, _)| key).take(limit - keys.len()),
+            );
+        }
+        if keys.len() == limit {
+            break;
+        }
+        keys.push(key);
+    }
+    Ok(keys)
+}
+
+/// Whether a key can be that of a child's row.
+pub(super) fn is_key(key: &[u8]) -> bool {
+    Table::of(key).is_some_and(|table| table == Table::Child || TABLES.contains(&table))
+}
+
+fn child(key: &[u8], value: &[u8]) -> Result<ChildRow, LoadError> {
+    Ok(rows::decode_archive(key, value)?.1)
+}

@@ -1,0 +1,119 @@
+//! The filter of a list of requests, and the indexes that answer it.
+
+use std::time::Duration;
+
+use super::{index_list::IndexList, place::ArchiveCursor, sorted::Sorted};
+use crate::{
+    machine::rows::RowReader,
+    requests::{
+        ArgTerm, Index, LENGTH_CLASSES, WantedFingerprint,
+        command::RequestArg,
+        request::{LiveRequest, RequestState},
+    },
+    time::Timestamp,
+};
+
+/// Selects the requests of a list. All conditions must hold.
+#[derive(Debug, Clone, Default)]
+pub struct Filter {
+    pub request_type: Option<String>,
+    /// Compared without regard to case.
+    pub user: Option<String>,
+    /// One of these states; empty for any.
+    pub states: Vec<RequestState>,
+    /// Args that are strings of exactly these values.
+    pub args: Vec<(String, String)>,
+    /// Not finished, or finished after this.
+    pub since: Option<Timestamp>,
+    /// Created before this.
+    pub until: Option<Timestamp>,
+}
+
+impl Filter {
+    /// The first place that it can match; `None` if it matches nothing.
+    pub(super) fn first(&self) -> Option<ArchiveCursor> {
+        self.until.map_or(Some(ArchiveCursor::FIRST), ArchiveCursor::before)
+    }
+
+    /// Whether it matches a live request at or after its first place.
+    pub(super) fn matches_live(&self, live: &LiveRequest) -> bool {
+        let created = &live.created;
+        live.terms.parent.is_none()
+            && self.request_type.as_deref().is_none_or(|wanted| wanted == &*created.request_type)
+            && self.user.as_deref().is_none_or(|wanted| wanted.to_lowercase() == created.user.to_lowercase())
+            && (self.states.is_empty() || self.states.contains(&live.state()))
+            && self.matches_args(&created.args)
+    }
+
+    /// Whether it matches a request with these args.
+    pub(super) fn matches_args(&self, args: &[RequestArg]) -> bool {
+        self.args.iter().all(|(name, value)| {
+            args.iter()
+                .any(|arg| arg.given && *arg.name == **name && arg.value.to_text().as_ref() == Some(value))
+        })
+    }
+
+    /// The fingerprints of the finished requests that it matches.
+    pub(super) fn fingerprint(&self) -> WantedFingerprint {
+        WantedFingerprint::of(&self.states, self.request_type.as_deref(), self.user.as_deref())
+    }
+
+    /// The finished requests that it matches, from its first place on; `None` if there are none.
+    pub(super) fn finished<'a>(&self, indexes: Indexes<'a>) -> Option<Sorted<'a>> {
+        let mut all = Vec::new();
+        all.extend(self.request_type.as_deref().map(|wanted| indexes.of(Index::Type(wanted))));
+        all.extend(self.user.as_deref().map(|wanted| indexes.of(Index::User(wanted))));
+        let ends = RequestState::ALL.into_iter().filter(|state| state.is_end());
+        let (wanted, unwanted): (Vec<_>, Vec<_>) = ends.partition(|state| self.states.contains(state));
+        if !self.states.is_empty() && !unwanted.is_empty() {
+            if wanted.is_empty() {
+                return None;
+            }
+            let of_states = wanted.into_iter().map(|state| indexes.of(Index::State(state)));
+            all.push(Sorted::Any(of_states.collect()));
+        }
+        all.extend(self.args.iter().map(|(name, value)| indexes.with_arg(name, value)));
+        all.extend(self.since.map(|since| indexes.ended_after(since)));
+        Some(if all.is_empty() { indexes.of(Index::Creation) } else { Sorted::All(all) })
+    }
+}
+
+/// The indexes of finished requests, and the fingerprints to look for in each.
+#[derive(Clone, Copy)]
+pub(super) struct Indexes<'a> {
+    pub(super) rows: &'a dyn RowReader,
+    pub(super) fingerprint: &'a WantedFingerprint,
+}
+
+impl<'a> Indexes<'a> {
+    fn list(self, index: Index<'_>) -> IndexList<'a> {
+        IndexList::new(self.rows, index.prefix(), self.fingerprint)
+    }
+
+    fn of(self, index: Index<'_>) -> Sorted<'a> {
+        Sorted::Index(Box::new(self.list(index)))
+    }
+
+    /// Requests with an arg: those in its index, and those with more args than index rows.
+    fn with_arg(self, name: &str, value: &str) -> Sorted<'a> {
+        let term = ArgTerm::of(name, value);
+        let list = |term: &ArgTerm| self.list(Index::Arg(term));
+        let indexed = match &term {
+            ArgTerm::Text(..) => list(&term),
+            ArgTerm::Hash(_) | ArgTerm::More => list(&term).unsure(),
+        };
+        let lists = [indexed, list(&ArgTerm::More).unsure()];
+        Sorted::Any(lists.into_iter().map(|list| Sorted::Index(Box::new(list))).collect())
+    }
+
+    /// Requests that ended after a moment. None of a class was created earlier than that moment less the
+    /// longest duration of the class.
+    fn ended_after(self, moment: Timestamp) -> Sorted<'a> {
+        let of_class = |class: u8| {
+            let longest = Duration::from_secs(4_u64.pow(class.into()));
+            let list = self.list(Index::Length(class));
+            Sorted::Index(Box::new(list.ended_after(moment, moment.before(longest))))
+        };
+        Sorted::Any((0..LENGTH_CLASSES).map(of_class).collect())
+    }
+}

@@ -1,0 +1,191 @@
+//! Lists over live and finished requests.
+
+use std::iter::Peekable;
+
+use super::{
+    created_head,
+    filter::{Filter, Indexes},
+    finished_row,
+    metered::Metered,
+    place::ArchiveCursor,
+    sorted::{SeekResult, Sorted},
+    summary,
+};
+use crate::{
+    machine::{
+        rows::{LoadError, RowReader},
+        state::State,
+    },
+    requests::{request::LiveRequest, view::RequestSummary},
+};
+
+/// The approximate limit of rows for one step of a find. Reading them takes some ten milliseconds.
+pub const FIND_ROWS_MAX: usize = 50_000;
+
+/// The part of a list to return.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Page {
+    /// Only requests after this place.
+    pub after: Option<ArchiveCursor>,
+    /// Matches to skip.
+    pub offset: usize,
+    /// `None` for all.
+    pub limit: Option<usize>,
+}
+
+/// The result of one step of a find.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// The beginning of the page.
+    pub requests: Vec<RequestSummary>,
+    /// The rest of the page, if the step reached its limit of rows. `None`: the page is full, or the list has
+    /// ended.
+    pub rest: Option<Page>,
+}
+
+/// Lists live and finished requests, newest first, then by id. For finished ones it reads index rows, and the
+/// rows of those that are returned.
+///
+/// Reads about `rows_max` rows, even if matches are rare, and returns the rest of the page for the next step.
+/// Each step makes some progress.
+pub fn find(
+    state: &State,
+    rows: &dyn RowReader,
+    filter: &Filter,
+    page: Page,
+    rows_max: usize,
+) -> Result<Found, LoadError> {
+    let mut first = match page.after {
+        Some(after) => after.next().zip(filter.first()).map(|(next, first)| next.max(first)),
+        None => filter.first(),
+    };
+    if mutant!("list-cursor-inclusive") {
+        first = page.after.or(first);
+    }
+    let Some(first) = first else { return Ok(Found::default()) };
+    let (rows, fingerprint) = (Metered::new(rows, rows_max), filter.fingerprint());
+    let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });
+    let live = state.requests.newest_first_from(first).filter(|live| filter.matches_live(live));
+    let finished = Finished { rows: &rows, filter, list, from: Some(first) };
+    let mut merged = Merge { live: live.peekable(), finished: finished.peekable() };
+    let (mut requests, mut rest) = (Vec::new(), page);
+    // Nothing after the limit is searched.
+    while rest.limit != Some(0) {
+        if rest != page && rows.is_spent() {
+            return Ok(Found { requests, rest: Some(rest) });
+        }
+        let found = match merged.next().transpose()? {
+            None => return Ok(Found { requests, rest: None }),
+            Some(Listed::Unread(place)) => {
+                rest.after = place.previous();
+                return Ok(Found { requests, rest: Some(rest) });
+            }
+            Some(Listed::Live(live)) => {
+                rest.after = Some(live.place());
+                (rest.offset == 0).then(|| live.summary())
+            }
+            Some(Listed::Finished(place)) => {
+                rest.after = Some(place);
+                // A request that has been trimmed meanwhile is left out.
+                let row = if rest.offset == 0 { finished_row(&rows, place.id())? } else { None };
+                row.map(|row| summary(place.id(), row))
+            }
+        };
+        rest.offset = rest.offset.saturating_sub(1);
+        rest.limit = rest.limit.map(|limit| limit - usize::from(found.is_some()));
+        requests.extend(found);
+    }
+    Ok(Found { requests, rest: None })
+}
+
+/// A whole page, without a limit of rows.
+pub fn requests(
+    state: &State,
+    rows: &dyn RowReader,
+    filter: &Filter,
+    page: Page,
+) -> Result<Vec<RequestSummary>, LoadError> {
+    Ok(find(state, rows, filter, page, usize::MAX)?.requests)
+}
+
+/// A request of a list, not read yet.
+enum Listed<'a> {
+    Live(&'a LiveRequest),
+    Finished(ArchiveCursor),
+    /// The limit of rows is reached, and no further finished request is before this place.
+    Unread(ArchiveCursor),
+}
+
+/// The finished requests that a filter matches.
+struct Finished<'a> {
+    rows: &'a Metered<'a>,
+    filter: &'a Filter,
+    /// `None` if it matches none.
+    list: Option<Sorted<'a>>,
+    /// Where to continue; `None` after the last.
+    from: Option<ArchiveCursor>,
+}
+
+impl<'a> Finished<'a> {
+    fn read_next(&mut self) -> Result<Option<Listed<'a>>, LoadError> {
+        let Some(list) = &mut self.list else { return Ok(None) };
+        while let Some(from) = self.from {
+            let next = match list.seek(from)? {
+                SeekResult::Nothing => break,
+                SeekResult::NotBefore(place) => {
+                    self.from = Some(place);
+                    None
+                }
+                SeekResult::Candidate(candidate) => {
+                    self.from = candidate.place.next();
+                    let is_match = candidate.is_sure
+                        || created_head(self.rows, candidate.place.id())?
+                            .is_some_and(|created| self.filter.matches_args(&created.args));
+                    is_match.then_some(candidate.place)
+                }
+            };
+            if let Some(place) = next {
+                return Ok(Some(Listed::Finished(place)));
+            }
+            if let Some(from) = self.from.filter(|_| self.rows.is_spent()) {
+                return Ok(Some(Listed::Unread(from)));
+            }
+        }
+        self.from = None;
+        Ok(None)
+    }
+}
+
+impl<'a> Iterator for Finished<'a> {
+    type Item = Result<Listed<'a>, LoadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.read_next().transpose()
+    }
+}
+
+/// Live and finished requests as one list.
+struct Merge<'a, L: Iterator<Item = &'a LiveRequest>, F: Iterator<Item = Result<Listed<'a>, LoadError>>> {
+    live: Peekable<L>,
+    finished: Peekable<F>,
+}
+
+impl<'a, L, F> Iterator for Merge<'a, L, F>
+where
+    L: Iterator<Item = &'a LiveRequest>,
+    F: Iterator<Item = Result<Listed<'a>, LoadError>>,
+{
+    type Item = Result<Listed<'a>, LoadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let is_live_first = match (self.live.peek(), self.finished.peek()) {
+            (Some(live), Some(Ok(Listed::Finished(place) | Listed::Unread(place)))) => live.place() < *place,
+            (Some(_), None) => true,
+            _ => false,
+        };
+        if is_live_first {
+            return self.live.next().map(|live| Ok(Listed::Live(live)));
+        }
+        self.finished.next()
+    }
+}

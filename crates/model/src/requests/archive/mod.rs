@@ -1,0 +1,256 @@
+//! Reads finished requests and the logs of tries from their rows, lists live and finished requests, and
+//! removes old ones.
+//!
+//! A view's State and its rows have the same index, so a request is in exactly one of them.
+//!
+//! `find` makes lists from index rows. `index_list` reads them, and `sorted` combines them for a [`Filter`].
+//! `by_id` finds requests by their ids, and `family` their children, whose logs and tries count as their own. [`Archive`] is the part of the archive in State. `trim` removes
+//! requests beyond the limits in the settings.
+
+mod by_id;
+mod extras;
+mod family;
+mod filter;
+mod find;
+mod index_list;
+mod metered;
+mod place;
+mod range;
+mod sorted;
+mod tries;
+mod trim;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub(crate) use self::trim::trim;
+pub use self::{
+    by_id::{is_retried, requests_by_id},
+    extras::{Extras, extras, finished_for_retry, terms},
+    family::{EarlierChildren, descendants, holder, retry_of_child},
+    filter::Filter,
+    find::{FIND_ROWS_MAX, Found, Page, find, requests},
+    place::{ArchiveCursor, InvalidPlace},
+    range::Archive,
+    tries::{Try, ran_on, tries},
+    trim::{
+        Beside, TRIMMED_ROWS_MAX, TrimRequests, Trimmed, TrimmedLog, TrimmedLogs, trim_requests,
+        trim_requests_to,
+    },
+};
+use crate::{
+    ids::{JobId, RequestId, TryNo},
+    machine::{
+        rows::{self, KeyReader, LoadError, RowReader, Table},
+        state::State,
+    },
+    requests::{
+        CreatedHead, FinishedJob, FinishedRow, JobLogRow,
+        command::CreateRequest,
+        finished_key,
+        job::JobState,
+        job_log_key,
+        output::Output,
+        view::{RequestDetail, RequestSummary},
+    },
+    time::Timestamp,
+};
+
+/// Rows read at a time.
+const PAGE_ROWS: usize = 256;
+
+/// The log of one try.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobLog {
+    pub request: RequestId,
+    pub job: JobId,
+    pub try_no: TryNo,
+    pub name: Arc<str>,
+    pub job_type: Arc<str>,
+    /// The first job of its sequence.
+    pub sequence: JobId,
+    /// The try of that sequence in which the job ran.
+    pub sequence_try: TryNo,
+    pub state: JobState,
+    pub exit: i64,
+    /// Empty if there was none.
+    pub error: Arc<str>,
+    /// The end of its standard output.
+    pub stdout: Output,
+    /// The end of its standard error.
+    pub stderr: Output,
+    /// By its owner's wall clock.
+    pub started_at: Timestamp,
+    /// By its owner's wall clock.
+    pub finished_at: Timestamp,
+}
+
+pub fn finished_request(rows: &dyn RowReader, id: RequestId) -> Result<Option<RequestDetail>, LoadError> {
+    let Some(row) = finished_row(rows, id)? else { return Ok(None) };
+    let (created, jobs) = (created(rows, id)?, finished_jobs(rows, id)?);
+    Ok(Some(RequestDetail { summary: summary(id, row), created: Arc::new(created), jobs }))
+}
+
+/// A request, live or finished.
+pub fn request(
+    state: &State,
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Option<RequestDetail>, LoadError> {
+    match state.requests.get(&id) {
+        Some(live) => Ok(Some(live.detail())),
+        None => finished_request(rows, id),
+    }
+}
+
+/// The times at which a request, live or finished, was created and ended.
+pub(crate) fn lifetime(
+    state: &State,
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<Option<(Timestamp, Option<Timestamp>)>, LoadError> {
+    if let Some(live) = state.requests.get(&id) {
+        return Ok(Some((live.progress.created_at, None)));
+    }
+    Ok(finished_row(rows, id)?.map(|row| (row.created_at, Some(row.finished_at))))
+}
+
+/// The logs of the tries of a request, live or finished, by job and then by try.
+pub fn job_logs(rows: &dyn RowReader, request: RequestId) -> Result<Vec<JobLog>, LoadError> {
+    let of_member = |member| {
+        let prefix = finished_key(Table::JobLog, member);
+        Scan::new(rows, &prefix, &prefix.clone().end())
+            .map(|(key, value)| Ok(JobLog { request, ..job_log(&key, &value)? }))
+    };
+    family::members(rows, request)?.into_iter().flat_map(of_member).collect()
+}
+
+/// The log of one try; `None` if it has not ended.
+pub fn log_of_try(
+    rows: &dyn RowReader,
+    request: RequestId,
+    job: JobId,
+    try_no: TryNo,
+) -> Result<Option<JobLog>, LoadError> {
+    let key = job_log_key(holder(rows, request, job)?, job).u32(try_no.0);
+    rows.get(&key).map(|value| Ok(JobLog { request, ..job_log(&key, &value)? })).transpose()
+}
+
+/// The log of a job's newest try.
+pub fn newest_job_log(
+    rows: &dyn RowReader,
+    request: RequestId,
+    job: JobId,
+) -> Result<Option<JobLog>, LoadError> {
+    let prefix = job_log_key(holder(rows, request, job)?, job);
+    let newest = rows.scan_back(&prefix, &prefix.clone().end(), 1);
+    newest.first().map(|(key, value)| Ok(JobLog { request, ..job_log(key, value)? })).transpose()
+}
+
+/// The main row of a finished request.
+fn finished_row(rows: &dyn RowReader, id: RequestId) -> Result<Option<FinishedRow>, LoadError> {
+    get(rows, Table::FinishedRequest, id)
+}
+
+/// The command that created a finished request.
+fn created(rows: &dyn RowReader, id: RequestId) -> Result<CreateRequest, LoadError> {
+    get(rows, Table::FinishedChain, id)?.ok_or_else(|| missing(id, "chain"))
+}
+
+/// As [`created`], without decoding the chain.
+fn created_head(rows: &dyn RowReader, id: RequestId) -> Result<Option<CreatedHead>, LoadError> {
+    let key = finished_key(Table::FinishedChain, id);
+    rows.get(&key).map(|value| rows::decode_archive_head(&key, &value)).transpose()
+}
+
+/// The results of the jobs of a finished request.
+fn finished_jobs(rows: &dyn RowReader, id: RequestId) -> Result<Vec<FinishedJob>, LoadError> {
+    get(rows, Table::FinishedJobs, id)?.ok_or_else(|| missing(id, "jobs"))
+}
+
+fn missing(id: RequestId, what: &str) -> LoadError {
+    LoadError::Contradiction { reason: format!("finished request {id} has no {what}") }
+}
+
+fn summary(id: RequestId, row: FinishedRow) -> RequestSummary {
+    RequestSummary {
+        id,
+        request_type: row.request_type,
+        user: row.user,
+        state: row.state,
+        created_at: row.created_at,
+        started_at: row.started_at,
+        finished_at: Some(row.finished_at),
+        total_jobs: row.total_jobs,
+        finished_jobs: row.finished_jobs,
+        owner: None,
+    }
+}
+
+fn job_log(key: &[u8], value: &[u8]) -> Result<JobLog, LoadError> {
+    let mut parts = KeyReader::new(key);
+    let (request, job, try_no) = (RequestId(parts.fixed()?), JobId(parts.fixed()?), TryNo(parts.u32()?));
+    parts.end()?;
+    let (_, row): (u64, JobLogRow) = rows::decode_archive(key, value)?;
+    Ok(JobLog {
+        request,
+        job,
+        try_no,
+        name: row.name,
+        job_type: row.job_type,
+        sequence: row.sequence,
+        sequence_try: row.sequence_try,
+        state: row.state,
+        exit: row.exit,
+        error: row.error,
+        stdout: row.stdout,
+        stderr: row.stderr,
+        started_at: row.started_at,
+        finished_at: row.finished_at,
+    })
+}
+
+fn get<V: serde::de::DeserializeOwned>(
+    rows: &dyn RowReader,
+    table: Table,
+    id: RequestId,
+) -> Result<Option<V>, LoadError> {
+    let key = finished_key(table, id);
+    rows.get(&key).map(|value| rows::decode_archive(&key, &value).map(|(_, row)| row)).transpose()
+}
+
+/// All rows of a range, read a page at a time.
+struct Scan<'a> {
+    rows: &'a dyn RowReader,
+    /// Where the next page starts; `None` after the last.
+    from: Option<Vec<u8>>,
+    to: Vec<u8>,
+    page: std::vec::IntoIter<(Bytes, Bytes)>,
+}
+
+impl<'a> Scan<'a> {
+    fn new(rows: &'a dyn RowReader, from: &[u8], to: &[u8]) -> Self {
+        Self { rows, from: Some(from.to_vec()), to: to.to_vec(), page: Vec::new().into_iter() }
+    }
+}
+
+impl Iterator for Scan<'_> {
+    type Item = (Bytes, Bytes);
+
+    fn next(&mut self) -> Option<(Bytes, Bytes)> {
+        if self.page.len() == 0 {
+            let page = self.rows.scan(&self.from.take()?, &self.to, PAGE_ROWS);
+            if page.len() == PAGE_ROWS {
+                // The smallest key above the page's last.
+                self.from = page.last().map(|(key, _)| [key, &[0][..]].concat());
+            }
+            self.page = page.into_iter();
+        }
+        self.page.next()
+    }
+}
+
+/// Its name in 0.2.0.
+#[doc(hidden)]
+pub use self::ArchiveCursor as Place;

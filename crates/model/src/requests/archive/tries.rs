@@ -1,0 +1,124 @@
+//! The tries of a request without their output.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+
+use super::{JobLog, Scan, finished_row, job_logs};
+use crate::{
+    ids::{JobId, NodeId, RequestId, TryNo},
+    machine::{
+        rows::{self, KeyReader, LoadError, RowReader, Table},
+        state::State,
+    },
+    requests::{
+        TryRow, finished_key,
+        job::{JobState, is_approval, is_child, is_noop},
+        json::JsonMap,
+        request::LiveRequest,
+        shortened,
+    },
+    time::Timestamp,
+};
+
+/// One try of a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Try {
+    pub job: JobId,
+    pub try_no: TryNo,
+    /// Its result, or `Running`.
+    pub state: JobState,
+    pub exit: i64,
+    /// The beginning of its error; empty if there was none.
+    pub error: Arc<str>,
+    /// `None` for an approval, and if it is not known.
+    pub node: Option<NodeId>,
+    pub started_at: Timestamp,
+    /// `None` while it runs.
+    pub finished_at: Option<Timestamp>,
+    /// The outputs of a step that later steps read. Long values are cut.
+    pub outputs: JsonMap,
+}
+
+/// The tries of a request, live or finished, by their start. `None` for an unknown request.
+///
+/// A `noop` takes no time. Its tries are left out, unless they failed.
+pub fn tries(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Option<Vec<Try>>, LoadError> {
+    let live = state.requests.get(&id);
+    let created_at = match live {
+        Some(live) => live.progress.created_at,
+        None => match finished_row(rows, id)? {
+            Some(row) => row.created_at,
+            None => return Ok(None),
+        },
+    };
+    let mut tries: Vec<Try> = Vec::new();
+    for member in super::family::members(rows, id)? {
+        tries.extend(results(rows, member)?.into_iter().map(of_row));
+    }
+    if tries.is_empty() && !live.is_some_and(|live| live.chain().is_labelled()) {
+        // An older request, whose tries have only their logs.
+        let is_shown = |log: &JobLog| !is_noop(&log.job_type) || log.state != JobState::Complete;
+        let logs = job_logs(rows, id)?.into_iter().filter(is_shown);
+        tries = logs.map(|log| of_log(&log, created_at)).collect();
+    }
+    tries.extend(state.requests.family(id).flat_map(running));
+    tries.sort_by_key(|tried| (tried.started_at, tried.job, tried.try_no));
+    Ok(Some(tries))
+}
+
+/// The node of the newest ended try of each job of one request, without its children.
+pub fn ran_on(rows: &dyn RowReader, id: RequestId) -> Result<BTreeMap<JobId, Option<NodeId>>, LoadError> {
+    Ok(results(rows, id)?.into_iter().map(|(job, _, row)| (job, row.node)).collect())
+}
+
+/// The rows of ended tries, by job and then by try.
+pub(super) fn results(rows: &dyn RowReader, id: RequestId) -> Result<Vec<(JobId, TryNo, TryRow)>, LoadError> {
+    let prefix = finished_key(Table::Try, id);
+    let result = |(key, value): (Bytes, Bytes)| {
+        let mut parts = KeyReader::new(&key);
+        let _: [u8; 12] = parts.fixed()?;
+        let (job, try_no) = (JobId(parts.fixed()?), TryNo(parts.u32()?));
+        parts.end()?;
+        Ok((job, try_no, rows::decode_archive(&key, &value)?.1))
+    };
+    Scan::new(rows, &prefix, &prefix.clone().end()).map(result).collect()
+}
+
+fn of_row((job, try_no, row): (JobId, TryNo, TryRow)) -> Try {
+    let TryRow { state, exit, error, node, started_at, finished_at, outputs } = row;
+    Try { job, try_no, state, exit, error, node, started_at, finished_at: Some(finished_at), outputs }
+}
+
+fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
+    // A try that could not start has no times.
+    let time = |at: Timestamp| if at == Timestamp::ZERO { created_at } else { at };
+    Try {
+        job: log.job,
+        try_no: log.try_no,
+        state: log.state,
+        exit: log.exit,
+        error: shortened(&log.error),
+        node: None,
+        started_at: time(log.started_at),
+        finished_at: Some(time(log.finished_at)),
+        outputs: JsonMap::new(),
+    }
+}
+
+fn running(live: &LiveRequest) -> impl Iterator<Item = Try> {
+    live.chain().places().zip(live.jobs()).filter_map(move |(place, (spec, job))| {
+        let runner = live.runs_on(place).map(|runner| runner.node);
+        Some(Try {
+            job: spec.id,
+            try_no: job.try_no,
+            state: JobState::Running,
+            exit: 0,
+            error: Arc::default(),
+            node: runner.filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
+            started_at: job.phase.since()?,
+            finished_at: None,
+            outputs: JsonMap::new(),
+        })
+    })
+}

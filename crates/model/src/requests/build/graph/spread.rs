@@ -1,0 +1,89 @@
+//! `where` and `everywhere` in Spin Cycle's format.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{BuildError, CreateCall, CreateOutput, Created, NodePath};
+use crate::{
+    cluster::labels::Selector,
+    ids::JobId,
+    machine::state::State,
+    requests::{
+        json::JsonMap,
+        placement::parts::Target,
+        steps::{Data, Scope},
+    },
+};
+
+/// The machine of one expansion of a node with `where` or `everywhere`.
+pub(super) enum Machine {
+    Any(Selector),
+    /// One of `everywhere`.
+    Named(Arc<str>, Selector),
+    /// `skip_down` leaves it out.
+    Skipped(Arc<str>),
+}
+
+/// The value of `where` or `everywhere`, whose expressions read these args.
+pub(super) fn selector(
+    data: &Data,
+    args: &JsonMap,
+    path: impl FnOnce() -> NodePath,
+) -> Result<Selector, BuildError> {
+    let scope = Scope { args: args.clone(), ..Scope::default() };
+    data.render_selector(&scope).map_err(|invalid| BuildError::Invalid(format!("{}{invalid}", path())))
+}
+
+/// The expansions of `everywhere`. Without a cluster, one stands for all.
+pub(super) fn machines(
+    state: Option<&State>,
+    selector: Selector,
+    skip_down: bool,
+) -> Result<Vec<Machine>, String> {
+    let Some(state) = state else { return Ok(vec![Machine::Any(selector)]) };
+    let machine = |Target { name, is_down }| match is_down {
+        true => Machine::Skipped(name),
+        false => Machine::Named(name.clone(), selector.only(name)),
+    };
+    Ok(state.targets(&selector, skip_down)?.into_iter().map(machine).collect())
+}
+
+/// The jobs of `everywhere` with equal types, names and args. One `create` serves them all, because the `create`
+/// of a plugin is a process, and there may be thousands of machines.
+#[derive(Default)]
+pub(super) struct EqualJobs {
+    firsts: BTreeMap<(Arc<str>, Arc<str>, JsonMap), JobId>,
+    outputs: BTreeMap<JobId, Option<CreateOutput>>,
+    /// Each with its first job.
+    waiting: Vec<(JobId, JobId)>,
+}
+
+impl EqualJobs {
+    /// Returns the call unless an equal one was made.
+    pub(super) fn add(&mut self, call: CreateCall) -> Option<CreateCall> {
+        let key = (call.job_type.clone(), call.name.clone(), call.args.clone());
+        let first = *self.firsts.entry(key).or_insert(call.job);
+        if first != call.job {
+            self.waiting.push((call.job, first));
+            return None;
+        }
+        self.outputs.insert(first, None);
+        Some(call)
+    }
+
+    pub(super) fn note(&mut self, created: &Created) {
+        if let Some(output) = self.outputs.get_mut(&created.job) {
+            *output = created.result.clone().ok();
+        }
+    }
+
+    /// The results for the jobs whose first job is created.
+    pub(super) fn take_created(&mut self) -> Vec<Created> {
+        let mut created = Vec::new();
+        self.waiting.retain(|(job, first)| {
+            let Some(Some(output)) = self.outputs.get(first) else { return true };
+            created.push(Created { job: *job, result: Ok(output.clone()) });
+            false
+        });
+        created
+    }
+}

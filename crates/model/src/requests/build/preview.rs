@@ -1,0 +1,160 @@
+//! The jobs that a request would keep and run, for dry runs and previews of retries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_types::cluster::PlannedJob;
+
+use super::{
+    chain::{JobPlace, ValidChain},
+    graph::Built,
+    request_retry::{Finished, RequestRetry},
+};
+use crate::{
+    machine::rows::{LoadError, RowReader},
+    requests::{
+        archive::EarlierChildren,
+        command::RequestArg,
+        job::is_child,
+        json::JsonMap,
+        outline::{Outline, StepKind},
+        spec::{Backoff, Specs, Wait},
+        steps::{self, Action, Step},
+        terms::Terms,
+    },
+};
+
+pub fn of_built(built: &Built) -> Vec<PlannedJob> {
+    jobs(&built.chain, &built.terms, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
+}
+
+/// `specs` are those from which its `request` steps would build their children.
+pub fn of_retry(
+    rows: &dyn RowReader,
+    specs: &Specs,
+    finished: &Finished,
+    retry: &RequestRetry,
+) -> Result<Vec<PlannedJob>, LoadError> {
+    let kept = retry.terms.retry_of.as_ref().map(|of| of.kept.clone()).unwrap_or_default();
+    let mut jobs = jobs(&retry.chain, &retry.terms, &retry.args, &kept);
+    add_children(rows, specs, finished, &retry.args, &mut jobs)?;
+    Ok(jobs.into_iter().map(|(_, job)| job).collect())
+}
+
+/// Replaces the steps inside these jobs by the jobs of the children that they would continue.
+fn add_children(
+    rows: &dyn RowReader,
+    specs: &Specs,
+    parent: &Finished,
+    args: &[RequestArg],
+    jobs: &mut Jobs,
+) -> Result<(), LoadError> {
+    let mut earlier = EarlierChildren::of(rows, parent.detail.summary.id);
+    let has_child = |place: JobPlace| {
+        parent.terms.frame.is_some() && is_child(&parent.detail.created.chain.job(place).job_type)
+    };
+    for (place, job) in jobs.iter_mut().filter(|(place, job)| !job.kept && has_child(*place)) {
+        let Some(child) = earlier.get(*place)? else { continue };
+        let frame = match &*job.kind {
+            steps::REQUEST => {
+                specs.sequence(&child.detail.summary.request_type).and_then(|spec| spec.frame.as_deref())
+            }
+            _ => child.terms.frame.as_deref(),
+        };
+        let Some(kept) = child.kept_in(frame) else { continue };
+        let args = if job.kind == steps::REQUEST { &child.detail.created.args } else { args };
+        let mut inner = self::jobs(&child.detail.created.chain, &child.terms, args, &kept);
+        add_children(rows, specs, &child, args, &mut inner)?;
+        job.steps = inner.into_iter().map(|(_, job)| job).collect();
+    }
+    Ok(())
+}
+
+/// Each after those that it depends on.
+type Jobs = Vec<(JobPlace, PlannedJob)>;
+
+fn jobs(chain: &ValidChain, terms: &Terms, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
+    let args = RequestArg::by_name(args);
+    let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
+    for spec in chain.jobs() {
+        for next in &spec.successors {
+            parents.entry(*next).or_default().push(spec.id.to_string());
+        }
+    }
+    let steps = Outline::of(chain).steps.into_iter();
+    let written: BTreeSet<JobPlace> =
+        steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
+    let job = |place: JobPlace| {
+        let (spec, frame) = (chain.job(place), terms.frame.as_deref());
+        let item = frame.and_then(|frame| frame.item(place)).filter(|_| written.contains(&place));
+        let suffix = item.map(|item| format!("[{:.100}]", item.to_plain())).unwrap_or_default();
+        let backoff = terms.jobs.get(&place).and_then(|terms| terms.backoff.as_ref());
+        let mut job = PlannedJob {
+            id: spec.id.to_string(),
+            name: format!("{}{suffix}", spec.name),
+            kind: spec.job_type.to_string(),
+            args: spec.args.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect(),
+            sequence_id: chain.sequence_id(spec).to_string(),
+            after: parents.remove(&place).unwrap_or_default(),
+            kept: kept.contains(&place),
+            added: !written.contains(&place),
+            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, terms.try_timeout(place))
+        };
+        if let Some(step) = frame.and_then(|frame| frame.step(place)) {
+            job.skipped = step.is_skipped_with(&args);
+            job.steps = inside(step, &suffix, &args, &job);
+            // The job of a step with a condition may be a group around it.
+            if job.kind == steps::GROUP {
+                job.kind = job_type(step).to_owned();
+            }
+        }
+        (place, job)
+    };
+    chain.in_order().into_iter().map(job).collect()
+}
+
+/// The steps of a group. They have no jobs before it starts. `suffix` names its item.
+fn inside(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
+    let steps = (0_u32..).zip(group.inner()).filter(|_| group.each.is_none());
+    let job = |(number, step): (u32, &Step)| {
+        let job = PlannedJob {
+            id: number.to_string(),
+            name: format!("{}{suffix}", step.name),
+            kind: job_type(step).to_owned(),
+            after: step.needs.iter().map(u32::to_string).collect(),
+            kept: outer.kept,
+            skipped: outer.skipped || step.is_skipped_with(args),
+            ..tries(
+                step.retry.times,
+                step.retry.wait.as_ref(),
+                step.retry.backoff.as_ref(),
+                step.timeout.as_ref(),
+            )
+        };
+        PlannedJob { steps: inside(step, suffix, args, &job), ..job }
+    };
+    steps.map(job).collect()
+}
+
+fn job_type(step: &Step) -> &str {
+    match &step.action {
+        _ if step.each.is_some() => steps::EACH,
+        Action::Script(_) | Action::Program(_) => steps::RUN,
+        Action::Approve(_) => "approval",
+        Action::Sleep(_) => "sleep",
+        Action::Job { job_type, .. } => job_type,
+        Action::Request { .. } => steps::REQUEST,
+        Action::Group { .. } => steps::GROUP,
+    }
+}
+
+/// A job with only the fields about its tries.
+fn tries(retry: u32, wait: Option<&Wait>, backoff: Option<&Backoff>, timeout: Option<&Wait>) -> PlannedJob {
+    PlannedJob {
+        retry,
+        retry_wait: wait.filter(|_| retry > 0).map(ToString::to_string),
+        retry_backoff: backoff.map(|backoff| backoff.factor.to_string()),
+        retry_wait_max: backoff.and_then(|backoff| backoff.wait_max.as_ref()).map(ToString::to_string),
+        timeout: timeout.map(ToString::to_string),
+        ..PlannedJob::default()
+    }
+}

@@ -1,0 +1,75 @@
+//! When a step runs again in a retry, its new child request keeps the complete jobs of the earlier one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Finished, RequestRetry};
+use crate::requests::{
+    build::{chain::JobPlace, graph::Built},
+    job::{JobState, Mark},
+    request::RequestState,
+    steps::{Frame, Shape, Workspace},
+    terms::{JobData, Terms},
+};
+
+impl Finished {
+    /// The jobs that the next child of its step keeps; `None` if that one runs from its beginning. `now` is the frame
+    /// that it has, or that of its spec.
+    pub fn kept_in(&self, now: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
+        self.kept_data().ok()?;
+        let frame = match (self.terms.frame.as_deref(), now) {
+            (Some(frame), Some(now)) if frame.has_steps_of(now) && frame.item == now.item => frame,
+            (None, None) => return self.complete().ok(),
+            _ => return None,
+        };
+        match frame.shape {
+            _ if frame.workspace != Workspace::None => None,
+            Shape::Finally => None,
+            // With `continue_on_error`, its only step has failed and yet counts as complete.
+            Shape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,
+            Shape::Each { .. } => self.complete_items(frame),
+            Shape::Steps | Shape::Single | Shape::Guarded => self.complete().ok(),
+        }
+    }
+
+    /// Continues it as `built`, which its step has built again.
+    pub(crate) fn retry_as(&self, built: &Built) -> Option<RequestRetry> {
+        let now = built.terms.frame.as_deref();
+        let kept = self.kept_in(now).filter(|_| self.detail.created.args == built.args)?;
+        let Some((frame, now)) = self.terms.frame.as_deref().zip(now) else { return self.retry().ok() };
+        let places: BTreeMap<_, _> = if frame.shape == now.shape {
+            kept.into_iter().map(|job| (job, job)).collect()
+        } else {
+            // The machines of `everywhere` have changed. The first job has no item of its own.
+            let new: BTreeMap<_, _> = built.chain.places().rev().map(|job| (now.item(job), job)).collect();
+            kept.into_iter().filter_map(|job| Some((job, *new.get(&frame.item(job))?))).collect()
+        };
+        let retry_of = self.retry_of(&places);
+        // Kept items leave their places to the others, wherever they are in the list.
+        let chain = built.chain.without_expansions(&retry_of.kept);
+        let terms = Terms { retry_of: Some(retry_of), ..built.terms.clone() };
+        terms.check(&chain).ok()?;
+        let data =
+            self.kept_data().ok()?.iter().filter_map(|(job, map)| Some((*places.get(&job)?, map.clone())));
+        let Built { request_type, args, .. } = built;
+        Some(RequestRetry {
+            request_type: request_type.clone(),
+            args: args.clone(),
+            chain,
+            terms,
+            data: JobData::new(data),
+            specs: None,
+        })
+    }
+
+    /// With the job before them. An item that failed runs again, even if the others ran after it.
+    fn complete_items(&self, frame: &Frame) -> Option<BTreeSet<JobPlace>> {
+        // Before version 5, such a list ended as complete, and so without its job data.
+        let has_outputs = frame.all_steps().any(|step| !step.outputs.is_empty());
+        if self.detail.summary.state == RequestState::Complete && has_outputs {
+            return None;
+        }
+        let jobs = self.detail.created.chain.places().zip(&self.detail.jobs);
+        let complete = jobs.filter(|(_, job)| job.real_state() == JobState::Complete).map(|(job, _)| job);
+        Some(complete.filter(|job| job.0 == 0 || frame.step(*job).is_some() && !frame.skips(*job)).collect())
+    }
+}

@@ -1,0 +1,183 @@
+//! Finds the jobs of one chain in another: by their sequences, and by their nodes' names, types and args.
+//!
+//! Job ids do not help, since each request draws its own. Expansions of one node that are sequences differ by
+//! their number in the list. Expansions that are jobs need no number: they differ by their args.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+
+use crate::requests::{
+    build::chain::{JobPlace, SequencePlace, ValidChain},
+    json::JsonMap,
+};
+
+/// Identifies a sequence in both chains: those at the same place have the same number.
+type SequenceNumber = usize;
+/// The enclosing sequence, the name of its first job, and its number among sequences with that name.
+type SequenceKey<'a> = (Option<SequenceNumber>, &'a Arc<str>, usize);
+/// The sequence and the name of a job.
+type JobKey<'a> = (SequenceNumber, &'a Arc<str>);
+
+/// The difference that a complete job would have in the new chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mismatch {
+    /// It would be missing.
+    Gone,
+    /// It would have another type.
+    Type,
+    /// These args would differ.
+    Args(Vec<Arc<str>>),
+    /// The new chain would have fewer jobs like it.
+    Fewer,
+    /// Its `where` or its machine of `everywhere` would differ.
+    Machine,
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Gone => f.write_str("would be missing"),
+            Self::Type => f.write_str("would be of another type"),
+            Self::Args(args) => write!(f, "would have another value of {}", args.join(", ")),
+            Self::Fewer => f.write_str("there would be fewer like it"),
+            Self::Machine => f.write_str("would run on other machines"),
+        }
+    }
+}
+
+/// Two chains, and the numbers that match their sequences.
+pub(super) struct Matching<'a> {
+    old: &'a ValidChain,
+    new: &'a ValidChain,
+    old_sequences: Vec<SequenceNumber>,
+    new_sequences: Vec<SequenceNumber>,
+}
+
+impl<'a> Matching<'a> {
+    pub(super) fn new(old: &'a ValidChain, new: &'a ValidChain) -> Self {
+        let mut numbers = BTreeMap::<SequenceKey<'a>, SequenceNumber>::new();
+        let old_sequences = number_sequences(old, &mut numbers);
+        let new_sequences = number_sequences(new, &mut numbers);
+        Self { old, new, old_sequences, new_sequences }
+    }
+
+    /// The places in the new chain of some jobs of the old one. The error has the first missing job in the
+    /// order of the chain, and the reason.
+    pub(super) fn find(
+        &self,
+        wanted: &BTreeSet<JobPlace>,
+    ) -> Result<BTreeMap<JobPlace, JobPlace>, (JobPlace, Mismatch)> {
+        let mut candidates = BTreeMap::<JobKey<'_>, Vec<JobPlace>>::new();
+        for place in self.new.in_order() {
+            let spec = self.new.job(place);
+            let sequence = self.new_sequences[spec.sequence.at()];
+            candidates.entry((sequence, &spec.name)).or_default().push(place);
+        }
+        // Expansions begin in the order of their list, so the first ones are those that can be kept.
+        for of_name in candidates.values_mut() {
+            of_name.sort_by_key(|place| self.new.parallels().started_by(*place).map(|(_, number)| number));
+        }
+        let mut found = BTreeMap::new();
+        for place in self.old.in_order().into_iter().filter(|place| wanted.contains(place)) {
+            let spec = self.old.job(place);
+            let key = (self.old_sequences[spec.sequence.at()], &spec.name);
+            let of_name = candidates.get_mut(&key).ok_or((place, Mismatch::Gone))?;
+            let is_same = |candidate: &JobPlace| {
+                let candidate = self.new.job(*candidate);
+                candidate.job_type == spec.job_type && candidate.args == spec.args
+            };
+            match of_name.iter().position(is_same) {
+                // The order is kept: the first of two equal jobs stays the first.
+                Some(at) => found.insert(place, of_name.remove(at)),
+                None => return Err((place, self.mismatch(place, of_name))),
+            };
+        }
+        Ok(found)
+    }
+
+    fn mismatch(&self, place: JobPlace, of_name: &[JobPlace]) -> Mismatch {
+        let spec = self.old.job(place);
+        let Some(first) = of_name.first().map(|first| self.new.job(*first)) else { return Mismatch::Fewer };
+        if first.job_type != spec.job_type {
+            Mismatch::Type
+        } else {
+            Mismatch::Args(differing(&spec.args, &first.args))
+        }
+    }
+
+    /// Whether the other jobs are the same in both chains too, so that no job would run differently.
+    pub(super) fn leaves_the_same(&self, found: &BTreeMap<JobPlace, JobPlace>) -> bool {
+        let taken: BTreeSet<JobPlace> = found.values().copied().collect();
+        let left =
+            |chain: &'a ValidChain, sequences: &[SequenceNumber], is_found: &dyn Fn(&JobPlace) -> bool| {
+                let mut left: Vec<_> = chain
+                    .places()
+                    .filter(|place| !is_found(place))
+                    .map(|place| chain.job(place))
+                    .map(|spec| (sequences[spec.sequence.at()], &spec.name, &spec.job_type, &spec.args))
+                    .collect();
+                left.sort();
+                left
+            };
+        left(self.old, &self.old_sequences, &|place| found.contains_key(place))
+            == left(self.new, &self.new_sequences, &|place| taken.contains(place))
+    }
+}
+
+/// Gives each sequence of a chain its number. Sequences at the same place in other chains get the same one.
+fn number_sequences<'a>(
+    chain: &'a ValidChain,
+    numbers: &mut BTreeMap<SequenceKey<'a>, SequenceNumber>,
+) -> Vec<SequenceNumber> {
+    let mut seen = BTreeMap::<(Option<SequenceNumber>, &Arc<str>), usize>::new();
+    let mut of_chain: Vec<SequenceNumber> = Vec::new();
+    for place in chain.sequences() {
+        let sequence = chain.sequence(place);
+        // A sequence comes after the one that encloses it.
+        let parent = sequence.parent.map(|parent| of_chain[parent.at()]);
+        let begin = &chain.job(sequence.begin).name;
+        let count = seen.entry((parent, begin)).or_insert(0);
+        let next = numbers.len();
+        of_chain.push(*numbers.entry((parent, begin, *count)).or_insert(next));
+        *count += 1;
+    }
+    of_chain
+}
+
+/// The path of a job: the names of the nodes around it, and its own, as in `deploy/rollout[2]/restart`.
+pub(super) fn path(chain: &ValidChain, job: JobPlace) -> String {
+    let node_of = |sequence: SequencePlace| {
+        let spec = chain.sequence(sequence);
+        let begin = &chain.job(spec.begin).name;
+        let like_it = |other: &SequencePlace| {
+            let other = chain.sequence(*other);
+            other.parent == spec.parent && chain.job(other.begin).name == *begin
+        };
+        let name = begin.strip_suffix("_begin").unwrap_or(begin);
+        let kinds = ["request_", "sequence_", "conditional_"];
+        let name = kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
+        match chain.sequences().filter(like_it).count() {
+            1 => name.to_owned(),
+            _ => format!(
+                "{name}[{}]",
+                chain.sequences().take_while(|at| *at < sequence).filter(like_it).count()
+            ),
+        }
+    };
+    let mut parts: Vec<String> = chain.enclosing(job).map(node_of).collect();
+    parts.reverse();
+    parts.push(chain.job(job).name.to_string());
+    parts.join("/")
+}
+
+/// The names of the args that differ.
+fn differing(before: &JsonMap, after: &JsonMap) -> Vec<Arc<str>> {
+    let names: BTreeSet<&Arc<str>> = before.keys().chain(after.keys()).collect();
+    names.into_iter().filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests;

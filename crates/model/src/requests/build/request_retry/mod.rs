@@ -1,0 +1,285 @@
+//! Plans the retry of a finished request: a new request that keeps the complete jobs and runs the rest.
+//!
+//! With the same args, the chain is the old one. With other args, the graph is built again from the current
+//! specs, and must contain each complete job: at the same place, with the same type and args. So the retry
+//! keeps only jobs that the new request would have run in the same way. Each approval then needs a new
+//! decision. `child` continues the child requests of steps.
+
+mod approvals;
+mod child;
+mod matching;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use self::matching::{Matching, Mismatch};
+use super::{
+    chain::{JobPlace, ValidChain},
+    graph::Built,
+};
+use crate::{
+    ids::RequestId,
+    machine::{command::Command, state::State, versions},
+    requests::{
+        archive_rows::FinishedDataRow,
+        command::{CreateRequest, CreateWithTerms, RequestArg},
+        job::{JobState, Mark},
+        json::JsonMap,
+        request::RequestState,
+        spec_store::SpecsId,
+        steps::{Shape, Workspace},
+        terms::{InvalidTerms, JobData, RetryOf, StepEnds, Terms},
+        triggers::Origin,
+        view::RequestDetail,
+    },
+};
+
+/// A finished request, as the archive has it.
+#[derive(Debug, Clone)]
+pub struct Finished {
+    /// Its args, chain, and the results of its jobs.
+    pub detail: RequestDetail,
+    /// The parts that Spin Cycle does not have.
+    pub terms: Arc<Terms>,
+    pub data: FinishedData,
+    /// By the job of each complete step.
+    pub ends: BTreeMap<JobPlace, StepEnds>,
+}
+
+/// The job data of a finished request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FinishedData {
+    Kept(JobData),
+    /// It exceeded the bound.
+    TooLarge {
+        /// Counts names and values up to the job that exceeded the bound.
+        bytes: u64,
+    },
+}
+
+impl From<FinishedDataRow> for FinishedData {
+    fn from(row: FinishedDataRow) -> Self {
+        match row {
+            FinishedDataRow::Kept(data) => Self::Kept(data),
+            FinishedDataRow::TooLarge { bytes } => Self::TooLarge { bytes },
+        }
+    }
+}
+
+/// The retry of a finished request, without its id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestRetry {
+    request_type: Arc<str>,
+    /// As they are recorded.
+    pub args: Vec<RequestArg>,
+    pub chain: ValidChain,
+    /// Its terms, which also name the kept jobs.
+    pub terms: Terms,
+    data: JobData,
+    /// The specs from which its graph was built again; `None` for the old chain, which does not depend on
+    /// specs.
+    specs: Option<SpecsId>,
+}
+
+/// The reason why a request cannot be retried, and the remedy.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// Every job is complete.
+    #[error("request {0} is complete: no job is left to run; start a new request")]
+    Complete(RequestId),
+    /// Its job data exceeded the bound, and was not kept.
+    #[error(
+        "the jobs of request {request} had at least {bytes} bytes of job data, more than is kept of a finished request; start a new request"
+    )]
+    DataTooLarge {
+        request: RequestId,
+        /// See [`FinishedData::TooLarge`].
+        bytes: u64,
+    },
+    /// The request has no such arg.
+    #[error("request type {request_type} has no arg '{arg}'; its args are: {}", known.join(", "))]
+    UnknownArg {
+        request_type: Arc<str>,
+        arg: Arc<str>,
+        /// The args it has.
+        known: Vec<Arc<str>>,
+    },
+    /// Only jobs that are complete use the changed args.
+    #[error("no job that is left to run uses {}: leave it out, or start a new request", args.join(", "))]
+    NoUse { args: Vec<Arc<str>> },
+    /// A complete job would differ.
+    #[error("job {job} is complete, but {mismatch}, so it cannot be kept; start a new request")]
+    Other {
+        /// From the request inwards.
+        job: String,
+        mismatch: Mismatch,
+    },
+    /// A complete job follows an approval that would need a new decision.
+    #[error(
+        "job {job} is complete, and follows approval {approval}, which new args require again, so it cannot be kept; start a new request"
+    )]
+    Approved {
+        /// From the request inwards.
+        job: String,
+        /// From the request inwards.
+        approval: String,
+    },
+    /// The kept jobs do not fit the new graph.
+    #[error("the complete jobs do not fit the new request: {0}; start a new request")]
+    Unfit(#[from] InvalidTerms),
+    /// Every step gets all args, so none that is complete could be kept.
+    #[error(
+        "request {0} is in the steps format, where every step gets all args; start a new request with the new ones"
+    )]
+    ArgsOfSteps(RequestId),
+}
+
+impl Finished {
+    /// Its args, overridden by the given ones: the args for building its graph again.
+    pub fn args_with(&self, given: &JsonMap) -> JsonMap {
+        let mut args: JsonMap = self
+            .detail
+            .created
+            .args
+            .iter()
+            .filter(|arg| arg.given)
+            .map(|arg| (arg.name.clone(), arg.value.clone()))
+            .collect();
+        args.extend(given.iter().map(|(name, value)| (name.clone(), value.clone())));
+        args
+    }
+
+    /// Whether it already has these args. Then [`Self::retry`] applies.
+    pub fn has_args(&self, given: &JsonMap) -> bool {
+        let args = &self.detail.created.args;
+        given.iter().all(|(name, value)| args.iter().any(|arg| arg.name == *name && arg.value == *value))
+    }
+
+    /// A retry with the old chain; approvals stay valid. Fails if nothing is left to run, or the job data was
+    /// not kept.
+    pub fn retry(&self) -> Result<RequestRetry, Refused> {
+        let (kept, data) = (self.complete()?, self.kept_data()?);
+        let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
+        let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
+        let retry_of = Some(self.retry_of(&kept.into_iter().map(|job| (job, job)).collect()));
+        let terms = Terms {
+            retry_of,
+            parent: None,
+            not_before: None,
+            origin: self.origin(),
+            ..(*self.terms).clone()
+        };
+        terms.check(&chain)?;
+        // A step that runs again must not see its own earlier outputs.
+        let of_kept = || {
+            JobData::new(
+                data.iter().filter(|(job, _)| terms.keeps(*job)).map(|(job, map)| (job, map.clone())),
+            )
+        };
+        let data = if terms.frame.is_some() { of_kept() } else { data.clone() };
+        Ok(RequestRetry { request_type, args, chain, terms, data, specs: None })
+    }
+
+    /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
+    /// Fails if a complete job is missing in it or follows an approval, or if the args change nothing.
+    pub fn retry_with(&self, built: Built, given: &JsonMap) -> Result<RequestRetry, Refused> {
+        let (complete, data) = (self.complete()?, self.kept_data()?);
+        if self.terms.frame.is_some() || built.terms.frame.is_some() {
+            return Err(Refused::ArgsOfSteps(self.detail.summary.id));
+        }
+        let known = |name: &Arc<str>| built.args.iter().any(|arg| arg.name == *name);
+        if let Some(arg) = given.keys().find(|name| !known(name)) {
+            let known = built.args.iter().map(|arg| arg.name.clone()).collect();
+            return Err(Refused::UnknownArg { request_type: built.request_type, arg: arg.clone(), known });
+        }
+        let old = &self.detail.created.chain;
+        let matching = Matching::new(old, &built.chain);
+        let found = matching
+            .find(&approvals::without_approvals(old, complete)?)
+            .map_err(|(job, mismatch)| Refused::Other { job: matching::path(old, job), mismatch })?;
+        let changed = changed_args(&self.detail.created.args, &built.args);
+        let selector = |terms: &Terms, job| terms.part(job).map(|part| part.needs.selector.clone());
+        let moved =
+            found.iter().find(|(old, new)| selector(&self.terms, **old) != selector(&built.terms, **new));
+        if let Some((job, _)) = moved {
+            return Err(Refused::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
+        }
+        if !changed.is_empty() && matching.leaves_the_same(&found) && self.terms.parts == built.terms.parts {
+            return Err(Refused::NoUse { args: changed });
+        }
+        let data =
+            JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
+        let terms = Terms { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
+        terms.check(&built.chain)?;
+        let Built { request_type, args, chain, specs, .. } = built;
+        Ok(RequestRetry { request_type, args, chain, terms, data, specs })
+    }
+
+    /// `kept` has the old and the new place of each job.
+    fn retry_of(&self, kept: &BTreeMap<JobPlace, JobPlace>) -> RetryOf {
+        let ends = self.ends.iter().filter_map(|(job, ends)| Some((*kept.get(job)?, ends.clone()))).collect();
+        RetryOf { request: self.detail.summary.id, kept: kept.values().copied().collect(), ends }
+    }
+
+    /// A retry belongs to the same trigger, and its steps read the same `request.scheduled_at`.
+    fn origin(&self) -> Option<Origin> {
+        let triggers = self.terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let due = Some(self.terms.scheduled_at(self.detail.summary.created_at));
+        let is_needed = self.terms.frame.is_some() || !triggers.is_empty();
+        is_needed.then_some(Origin { triggers, due, cascade: None })
+    }
+
+    fn complete(&self) -> Result<BTreeSet<JobPlace>, Refused> {
+        if self.detail.summary.state == RequestState::Complete {
+            return Err(Refused::Complete(self.detail.summary.id));
+        }
+        let places = self.detail.created.chain.places().zip(&self.detail.jobs);
+        let complete = places.filter(|(_, job)| job.state == JobState::Complete);
+        let kept = complete.filter(|(place, job)| match self.terms.frame.as_deref() {
+            // The files of a workspace are gone, and `finally` always runs again.
+            Some(frame) if frame.workspace != Workspace::None => place.0 == 0,
+            Some(frame) if frame.shape == Shape::Guarded => place.0 <= 1 && job.mark < Some(Mark::Stopped),
+            _ => true,
+        });
+        Ok(kept.map(|(place, _)| place).collect())
+    }
+
+    fn kept_data(&self) -> Result<&JobData, Refused> {
+        match &self.data {
+            FinishedData::Kept(data) => Ok(data),
+            FinishedData::TooLarge { bytes } => {
+                Err(Refused::DataTooLarge { request: self.detail.summary.id, bytes: *bytes })
+            }
+        }
+    }
+}
+
+impl RequestRetry {
+    /// Leaves out what the nodes of a cluster could not read.
+    pub fn for_cluster(mut self, state: &State) -> Self {
+        if !state.allows(versions::V5) {
+            self.terms.retry_of.iter_mut().for_each(|retry_of| retry_of.ends.clear());
+        }
+        self
+    }
+
+    pub fn into_command(self, id: RequestId, user: Arc<str>) -> Command {
+        Command::CreateWithTerms(self.with_terms(id, user))
+    }
+
+    /// The request for a command that contains one.
+    pub fn with_terms(self, id: RequestId, user: Arc<str>) -> CreateWithTerms {
+        let Self { request_type, args, chain, terms, data, specs } = self;
+        let create =
+            Arc::new(CreateRequest { id, request_type, user, args, chain, specs, trace_parent: None });
+        CreateWithTerms { create, terms: Arc::new(terms), data: Arc::new(data) }
+    }
+}
+
+/// The names of the args whose values differ.
+fn changed_args(before: &[RequestArg], after: &[RequestArg]) -> Vec<Arc<str>> {
+    let is_same = |arg: &RequestArg| before.iter().any(|old| old.name == arg.name && old.value == arg.value);
+    after.iter().filter(|arg| !is_same(arg)).map(|arg| arg.name.clone()).collect()
+}

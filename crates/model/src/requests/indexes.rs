@@ -1,0 +1,375 @@
+//! Indexes over live requests and their jobs. They follow from these, and are not stored.
+
+use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{
+    build::chain::{JobPlace, JobSpec, JobTypes},
+    job::{Job, Phase, takes_slot},
+    placement::{
+        hosts::HostOf,
+        locks::{Claim, Lock, Queues, Rank},
+        parts::Needs,
+    },
+    request::{LiveRequest, RequestState},
+    run::approval::ApprovalPlace,
+    terms::try_deadline,
+};
+use crate::{
+    ids::{Incarnation, JobId, RequestId, TryNo},
+    time::Timestamp,
+};
+
+/// Not above any request's id, for ranges.
+pub(super) const FIRST_REQUEST: RequestId = RequestId([0; 12]);
+/// Not below any request's id, for ranges.
+const LAST_REQUEST: RequestId = RequestId([0xff; 12]);
+/// Not above any job's id, for ranges.
+pub(super) const FIRST_JOB: JobId = JobId([0; 4]);
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Indexes {
+    /// Newest first, then by id: the order of lists.
+    pub(super) by_creation: OrdSet<(Reverse<Timestamp>, RequestId)>,
+    pub(super) by_state: OrdSet<(RequestState, RequestId)>,
+    pub(super) by_owner: OrdSet<(Incarnation, RequestId)>,
+    /// Requests that wait for an owner, by the job types it must offer.
+    pub(super) unowned: OrdSet<(JobTypes, RequestId)>,
+    /// Running tries, by the incarnation that runs them.
+    pub(super) running: OrdSet<OwnedJob>,
+    /// Runnable jobs that wait for a slot, in the order in which they get one; without those of paused
+    /// requests, and those with a lock.
+    pub(super) ready: OrdSet<(Incarnation, Rank, RequestId, JobId)>,
+    /// Running tries with a lock, and runnable jobs that wait for one; without those of paused requests.
+    pub(super) locks: Queues,
+    pub(super) limits: Queues,
+    /// Child requests, by parent.
+    pub(super) children: OrdSet<(RequestId, RequestId)>,
+    /// The sum of [`LiveRequest::grown_bytes`] in each family, by its root; absent if zero.
+    pub(super) family_bytes: OrdMap<RequestId, u64>,
+    /// Roots, by the trigger that they belong to.
+    pub(super) by_trigger: OrdSet<(Arc<str>, RequestId)>,
+    /// Jobs between two tries, by owner and the end of their wait; without those of paused requests.
+    pub(super) retries: OrdSet<(Incarnation, Timestamp, RequestId, JobId)>,
+    /// Approvals that wait for a decision, the oldest first.
+    pub(super) awaiting: OrdSet<ApprovalPlace>,
+    /// Requests, and tries of their jobs, by timeout; without those that are being stopped. Also requests that wait for
+    /// their time.
+    pub(super) deadlines: OrdSet<(Timestamp, RequestId, Option<JobId>)>,
+    /// The number of requests of an owner; absent if none.
+    pub(super) owned: OrdMap<Incarnation, u32>,
+    /// The slots that the running tries of an incarnation take; absent if none.
+    pub(super) slots_taken: OrdMap<Incarnation, u32>,
+    /// The placed ones among the running tries, each with whether its request or its timeout stops it.
+    pub(super) placed: OrdMap<OwnedJob, (TryNo, bool)>,
+    /// Placed jobs that wait on their host, whatever for.
+    pub(super) assigned: OrdSet<OwnedJob>,
+    /// As `ready`, for the jobs that have no host yet. No queue is empty.
+    pub(super) unplaced: OrdMap<Arc<Needs>, OrdSet<Turn>>,
+    /// All runnable jobs without a host that will share one, by its key.
+    pub(super) sharers: OrdSet<((RequestId, HostOf), RequestId, JobId)>,
+    /// Requests with a workspace, by its host.
+    pub(super) workspaces: OrdSet<(Incarnation, RequestId)>,
+}
+
+/// A job under the incarnation that runs it: the owner of its request, or its host.
+pub(super) type OwnedJob = (Incarnation, RequestId, JobId);
+
+/// A job in the order in which jobs get slots.
+pub(crate) type Turn = (Rank, RequestId, JobId);
+
+/// The values of a job and its request under which the indexes have it.
+#[derive(Debug, Clone)]
+pub(super) struct JobKey<'a> {
+    pub(super) owner: Option<Incarnation>,
+    /// See [`LiveRequest::runs_on`].
+    pub(super) runner: Option<Incarnation>,
+    pub(super) request: RequestId,
+    pub(super) job: JobId,
+    pub(super) job_type: &'a str,
+    /// Whether the request is paused, so that the job may not start.
+    paused: bool,
+    /// The time limit of its tries.
+    countdown: Option<Duration>,
+    claim: Claim,
+    lock: Option<Lock>,
+    /// `None` if it runs on the owner.
+    part: Option<PartKey>,
+}
+
+#[derive(Debug, Clone)]
+struct PartKey {
+    needs: Arc<Needs>,
+    shared: Option<(RequestId, HostOf)>,
+    /// Whether the request is being stopped.
+    is_stopped: bool,
+}
+
+impl Indexes {
+    pub(super) fn add_request(&mut self, live: &LiveRequest) {
+        let (progress, id) = (&live.progress, live.id());
+        self.resize_family(live.root(), 0, live.grown_bytes());
+        self.deadlines.extend(live.expires_at().map(|deadline| (deadline, id, None)));
+        self.by_trigger.extend(live.trigger().map(|trigger| (trigger.clone(), id)));
+        self.children.extend(live.terms.parent.map(|parent| (parent.request, id)));
+        if let Some(limit) = live.awaited_limit() {
+            self.limits.wait(limit, live.claim(None));
+        } else if let Some(limit) = live.terms.limit.as_ref().filter(|_| live.control.is_admitted) {
+            self.limits.hold(limit, live.claim(None));
+        }
+        self.workspaces.extend(live.hosts.get(&HostOf::Workspace).map(|host| (host.incarnation, id)));
+        self.by_creation.insert((Reverse(progress.created_at), id));
+        self.by_state.insert((progress.state(), id));
+        if let Some(owner) = progress.owner {
+            self.by_owner.insert((owner, id));
+            *self.owned.entry(owner).or_insert(0) += 1;
+        } else if live.may_begin() {
+            self.unowned.insert((live.owner_types.clone(), id));
+        }
+    }
+
+    pub(super) fn remove_request(&mut self, live: &LiveRequest) {
+        let (progress, id) = (&live.progress, live.id());
+        self.resize_family(live.root(), live.grown_bytes(), 0);
+        if let Some(deadline) = live.expires_at() {
+            self.deadlines.remove(&(deadline, id, None));
+        }
+        if let Some(trigger) = live.trigger() {
+            self.by_trigger.remove(&(trigger.clone(), id));
+        }
+        if let Some(parent) = live.terms.parent {
+            self.children.remove(&(parent.request, id));
+        }
+        let leaks = mutant!("limit-leaks") && live.control.is_admitted && progress.stopped_at.is_some();
+        if let Some(limit) = live.terms.limit.as_ref().filter(|_| !leaks) {
+            self.limits.remove(limit, live.claim(None));
+        }
+        if let Some(host) = live.hosts.get(&HostOf::Workspace) {
+            self.workspaces.remove(&(host.incarnation, id));
+        }
+        self.by_creation.remove(&(Reverse(progress.created_at), id));
+        self.by_state.remove(&(progress.state(), id));
+        if let Some(owner) = progress.owner {
+            self.by_owner.remove(&(owner, id));
+            let owned = self.owned.get_mut(&owner).expect("an owner's requests were counted");
+            *owned -= 1;
+            if *owned == 0 {
+                self.owned.remove(&owner);
+            }
+        } else {
+            self.unowned.remove(&(live.owner_types.clone(), id));
+        }
+    }
+
+    /// One member of a family has changed its size.
+    pub(super) fn resize_family(&mut self, root: RequestId, before: u64, now: u64) {
+        if before != now {
+            let bytes = self.family_bytes.remove(&root).unwrap_or(0) + now - before;
+            self.family_bytes.extend((bytes > 0).then_some((root, bytes)));
+        }
+    }
+
+    /// The requests that wait for an owner, if `is_offered` accepts their job types. It is called once for
+    /// all requests with the same types.
+    pub(super) fn unowned_with<'a>(
+        &'a self,
+        is_offered: impl Fn(&[Arc<str>]) -> bool + 'a,
+    ) -> impl Iterator<Item = RequestId> + 'a {
+        let group_after = |types: &JobTypes| {
+            let behind = (Bound::Excluded((types.clone(), LAST_REQUEST)), Bound::Unbounded);
+            self.unowned.range(behind).next().map(|(types, _)| types)
+        };
+        let first = self.unowned.get_min().map(|(types, _)| types);
+        std::iter::successors(first, move |types| group_after(types))
+            .filter(move |types| is_offered(types))
+            .flat_map(|types| {
+                let group = self.unowned.range((types.clone(), FIRST_REQUEST)..);
+                group.take_while(move |(of, _)| of == types).map(|(_, id)| *id)
+            })
+    }
+
+    pub(super) fn add_job(&mut self, key: &JobKey<'_>, job: &Job) {
+        let deadline = try_deadline(job.phase, key.countdown);
+        self.deadlines.extend(deadline.map(|deadline| (deadline, key.request, Some(key.job))));
+        self.awaiting.extend(key.approval_place(job.phase));
+        if let Some(part) = &key.part {
+            self.add_placed(key, part, job);
+        }
+        match (job.phase, key.owner, key.runner) {
+            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+                self.running.insert((runner, key.request, key.job));
+                key.lock.iter().for_each(|lock| self.locks.hold(lock, key.claim));
+                if takes_slot(key.job_type) {
+                    *self.slots_taken.entry(key.slot_of(runner)).or_insert(0) += 1;
+                }
+            }
+            _ if key.paused => {}
+            (Phase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
+                (Some(lock), ..) => self.locks.wait(lock, key.claim),
+                (None, Some(runner), _) => {
+                    self.ready.insert((runner, key.claim.rank, key.request, key.job));
+                }
+                (None, None, part) => {
+                    let needs =
+                        part.as_ref().expect("only a placed job has an owner and no runner").needs.clone();
+                    self.unplaced.entry(needs).or_default().insert((key.claim.rank, key.request, key.job));
+                }
+            },
+            (Phase::RetryWait { until }, Some(owner), _) => {
+                key.lock
+                    .iter()
+                    .filter(|_| mutant!("lock-kept-by-retry"))
+                    .for_each(|lock| self.locks.hold(lock, key.claim));
+                self.retries.insert((owner, until, key.request, key.job));
+            }
+            _ => {}
+        }
+    }
+
+    fn add_placed(&mut self, key: &JobKey<'_>, part: &PartKey, job: &Job) {
+        match (job.phase, key.runner) {
+            (phase, Some(host)) if phase.runs() => {
+                let has_to_stop = part.is_stopped || matches!(phase, Phase::Overdue { .. });
+                self.placed.insert((host, key.request, key.job), (job.try_no, has_to_stop));
+            }
+            (Phase::Ready, Some(host)) => _ = self.assigned.insert((host, key.request, key.job)),
+            (Phase::Ready, None) => {
+                self.sharers.extend(part.shared.map(|shared| (shared, key.request, key.job)));
+            }
+            _ => {}
+        }
+    }
+
+    fn remove_placed(&mut self, key: &JobKey<'_>, part: &PartKey) {
+        if let Some(host) = key.runner {
+            self.placed.remove(&(host, key.request, key.job));
+            self.assigned.remove(&(host, key.request, key.job));
+            return;
+        }
+        if let Some(shared) = part.shared {
+            self.sharers.remove(&(shared, key.request, key.job));
+        }
+        if let Some(queue) = self.unplaced.get_mut(&part.needs) {
+            queue.remove(&(key.claim.rank, key.request, key.job));
+            if queue.is_empty() {
+                self.unplaced.remove(&part.needs);
+            }
+        }
+    }
+
+    pub(super) fn remove_job(&mut self, key: &JobKey<'_>, job: &Job) {
+        if let Some(deadline) = try_deadline(job.phase, key.countdown) {
+            self.deadlines.remove(&(deadline, key.request, Some(key.job)));
+        }
+        if let Some(place) = key.approval_place(job.phase) {
+            self.awaiting.remove(&place);
+        }
+        key.lock.iter().for_each(|lock| self.locks.remove(lock, key.claim));
+        if let Some(part) = key.part.as_ref().filter(|_| job.phase.is_active()) {
+            self.remove_placed(key, part);
+        }
+        match (job.phase, key.owner, key.runner) {
+            (Phase::Running { .. } | Phase::Overdue { .. }, _, Some(runner)) => {
+                self.running.remove(&(runner, key.request, key.job));
+                if takes_slot(key.job_type) {
+                    self.free_slot(key.slot_of(runner));
+                }
+            }
+            (Phase::Ready, _, Some(runner)) => {
+                self.ready.remove(&(runner, key.claim.rank, key.request, key.job));
+            }
+            (Phase::RetryWait { until }, Some(owner), _) => {
+                self.retries.remove(&(owner, until, key.request, key.job));
+            }
+            _ => {}
+        }
+    }
+
+    fn free_slot(&mut self, owner: Incarnation) {
+        let taken = self.slots_taken.get_mut(&owner).expect("a running try took a slot");
+        *taken -= 1;
+        if *taken == 0 {
+            self.slots_taken.remove(&owner);
+        }
+    }
+
+    pub(super) fn add_all(&mut self, live: &LiveRequest) {
+        self.add_request(live);
+        for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
+            self.add_job(&JobKey::new(live, place, spec), job);
+        }
+    }
+
+    /// Updates the indexes of a request's jobs after a change of the request.
+    pub(super) fn move_jobs(&mut self, before: &LiveRequest, live: &LiveRequest) {
+        if before.keys_of_jobs() == live.keys_of_jobs() {
+            return;
+        }
+        for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
+            if job.phase.is_active() {
+                self.remove_job(&JobKey::new(before, place, spec), job);
+                self.add_job(&JobKey::new(live, place, spec), job);
+            }
+        }
+    }
+}
+
+impl LiveRequest {
+    /// The trigger that has started this root, or the request that it retries.
+    pub(crate) fn trigger(&self) -> Option<&Arc<str>> {
+        self.terms.origin.as_ref().filter(|_| self.terms.parent.is_none())?.triggers.last()
+    }
+
+    /// When the leader has to propose [`super::command::Expire`] for it.
+    fn expires_at(&self) -> Option<Timestamp> {
+        self.deadline().or(self.starts_at()).or(self.control.pause_ends_at)
+    }
+
+    /// The parts of a request on which the indexes of its jobs depend: its owner, and whether it is paused or
+    /// being stopped.
+    fn keys_of_jobs(&self) -> (Option<Incarnation>, bool, bool) {
+        (self.progress.owner, self.control.paused.is_some(), self.progress.stopped_at.is_some())
+    }
+}
+
+impl<'a> JobKey<'a> {
+    pub(super) fn new(live: &LiveRequest, place: JobPlace, spec: &'a JobSpec) -> Self {
+        let part = live.terms.part(place).map(|part| PartKey {
+            needs: part.needs.clone(),
+            shared: live.shared_host(place),
+            is_stopped: live.progress.stopped_at.is_some(),
+        });
+        let mut key = Self {
+            owner: live.progress.owner,
+            runner: if part.is_some() { live.runs_on(place) } else { live.progress.owner },
+            part,
+            request: live.id(),
+            job: spec.id,
+            job_type: &spec.job_type,
+            paused: live.control.paused.is_some(),
+            countdown: live.countdown(place),
+            claim: live.claim(Some(spec.id)),
+            lock: live.terms.lock(place).cloned(),
+        };
+        if mutant!("paused-waits-in-line") {
+            key.paused = false;
+        }
+        key
+    }
+
+    pub(super) fn is_placed(&self) -> bool {
+        self.part.is_some()
+    }
+
+    /// The incarnation of which a running try takes a slot.
+    fn slot_of(&self, runner: Incarnation) -> Incarnation {
+        self.owner.filter(|_| mutant!("slots-counted-on-owner")).unwrap_or(runner)
+    }
+
+    /// The place of the job among the approvals; `None` if it does not wait for a decision.
+    fn approval_place(&self, phase: Phase) -> Option<ApprovalPlace> {
+        let Phase::Awaiting { since } = phase else { return None };
+        Some(ApprovalPlace { since, request: self.request, job: self.job })
+    }
+}

@@ -1,0 +1,276 @@
+//! The rows of live requests: their keys, and a load from them.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use imbl::{OrdMap, ordmap::DiffItem};
+use serde::Serialize;
+
+use super::{
+    LiveRequests,
+    build::chain::{JobPlace, JobSpec, SequencePlace},
+    command::CreateRequest,
+    job::Job,
+    live::tally,
+    placement::hosts::HostOf,
+    request::LiveRequest,
+    run::{parallel::ParallelPlace, sequence},
+    terms::Terms,
+};
+use crate::{
+    ids::{JobId, RequestId},
+    machine::rows::{self, Key, KeyReader, LoadError, RowSink, Table},
+};
+
+impl LiveRequests {
+    /// Writes every row as if it were new.
+    pub(crate) fn dump(&self, sink: &mut RowSink) {
+        self.iter().for_each(|live| write_new(live, sink));
+    }
+
+    /// Writes the rows of these requests that differ from an earlier state. So an entry that ends a thousand
+    /// parents of a job writes the row of that job once.
+    pub(crate) fn write_changes(&self, before: &Self, changed: &BTreeSet<RequestId>, sink: &mut RowSink) {
+        for request in changed {
+            match (before.get(request), self.get(request)) {
+                (Some(before), Some(live)) => write_changed(before, live, sink),
+                (Some(before), None) => remove_all(before, sink),
+                (None, Some(live)) => write_new(live, sink),
+                (None, None) => {} // It was created and has ended.
+            }
+        }
+    }
+
+    /// Reads one row of the tables Request, Chain, Job, Sequence, Parallel, Terms, Control, Host; they come in key
+    /// order.
+    pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let mut parts = KeyReader::new(key);
+        let request = RequestId(parts.fixed()?);
+        match Table::of(key) {
+            Some(Table::Request) => {
+                parts.end()?;
+                self.loading.insert(request, rows::decode(key, value)?);
+            }
+            Some(Table::Chain) => {
+                parts.end()?;
+                let created: CreateRequest = rows::decode(key, value)?;
+                let progress =
+                    self.loading.remove(&request).ok_or_else(|| contradiction(request, "no progress"))?;
+                self.by_id.insert(request, Arc::new(LiveRequest::new(Arc::new(created), progress)));
+            }
+            Some(Table::Job) => {
+                let job = JobId(parts.fixed()?);
+                parts.end()?;
+                self.load_job(request, job, rows::decode(key, value)?)?;
+            }
+            Some(Table::Sequence) => {
+                let place = SequencePlace(parts.u32()?);
+                parts.end()?;
+                let live = self.loaded(request)?;
+                if !live.chain().sequences().any(|sequence| sequence == place) {
+                    return Err(contradiction(request, "a sequence that is not in its chain"));
+                }
+                live.sequences.insert(place, rows::decode(key, value)?);
+            }
+            Some(Table::Parallel) => {
+                let place = ParallelPlace(parts.u32()?);
+                parts.end()?;
+                let live = self.loaded(request)?;
+                if !live.chain().parallels().holds(place) {
+                    return Err(contradiction(request, "expansions that are not in its chain"));
+                }
+                live.parallels.insert(place, rows::decode(key, value)?);
+            }
+            Some(Table::Terms) => {
+                parts.end()?;
+                let terms: Terms = rows::decode(key, value)?;
+                let live = self.loaded(request)?;
+                terms.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
+                live.set_terms(Arc::new(terms));
+            }
+            Some(Table::Control) => {
+                parts.end()?;
+                self.loaded(request)?.control = rows::decode(key, value)?;
+            }
+            Some(Table::Host) => {
+                let numbers = (parts.u32()?, parts.u32()?);
+                parts.end()?;
+                let live = self.loaded(request)?;
+                let of = HostOf::from_numbers(numbers, live);
+                let of = of.ok_or_else(|| contradiction(request, "a host for no part of it"))?;
+                live.hosts.insert(of, rows::decode(key, value)?);
+            }
+            _ => return Err(LoadError::unknown_key(key)),
+        }
+        Ok(())
+    }
+
+    fn loaded(&mut self, request: RequestId) -> Result<&mut LiveRequest, LoadError> {
+        let live = self.by_id.get_mut(&request);
+        live.map(Arc::make_mut).ok_or_else(|| contradiction(request, "progress but no chain"))
+    }
+
+    fn load_job(&mut self, request: RequestId, id: JobId, job: Job) -> Result<(), LoadError> {
+        let live = self.loaded(request)?;
+        let place =
+            live.chain().place(id).ok_or_else(|| contradiction(request, "a job that is not in its chain"))?;
+        live.jobs.set(place.0 as usize, job);
+        Ok(())
+    }
+
+    /// Computes the counts and indexes that follow from the rows.
+    pub(crate) fn finish_load(&mut self) -> Result<(), LoadError> {
+        if let Some(request) = self.loading.keys().next() {
+            return Err(contradiction(*request, "no chain"));
+        }
+        let ids: Vec<RequestId> = self.by_id.keys().copied().collect();
+        for id in ids {
+            let live = Arc::make_mut(self.by_id.get_mut(&id).expect("the key was just read"));
+            live.tally = tally(live);
+            live.failing = sequence::failing(live);
+            if mutant!("failing-sequences-not-rebuilt") {
+                live.failing.clear();
+            }
+        }
+        self.indexes = self.rebuild_indexes();
+        Ok(())
+    }
+}
+
+fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
+    let request = live.id();
+    if before.progress != live.progress {
+        sink.replace(&request_key(request), Some(&before.progress), Some(&live.progress));
+    }
+    if before.control != live.control {
+        replace_control(before, live, sink);
+    }
+    for place in live.changed_jobs(before, |then, now| then != now) {
+        let key = job_key(request, live.chain().job(place).id);
+        sink.replace(&key, job_row(before, place), job_row(live, place));
+    }
+    replace_each(&before.sequences, &live.sequences, |place| sequence_key(request, place), sink);
+    replace_each(&before.parallels, &live.parallels, |place| parallel_key(request, place), sink);
+    if !live.terms.parts.is_empty() || live.has_workspace() {
+        replace_each(&before.hosts, &live.hosts, |of| host_key(request, of), sink);
+    }
+}
+
+/// Replaces the control row of a request.
+fn replace_control(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
+    if mutant!("pause-not-stored") {
+        return;
+    }
+    sink.replace(&control_key(live.id()), before.control.row(), live.control.row());
+}
+
+/// Replaces the rows of the values that differ between two versions of a map.
+fn replace_each<P: Ord + Copy, V: PartialEq + Serialize>(
+    before: &OrdMap<P, V>,
+    now: &OrdMap<P, V>,
+    key: impl Fn(P) -> Key,
+    sink: &mut RowSink,
+) {
+    for item in before.diff(now) {
+        let (place, before, now) = match item {
+            DiffItem::Add(place, now) => (place, None, Some(now)),
+            DiffItem::Update { old: (_, before), new: (place, now) } => (place, Some(before), Some(now)),
+            DiffItem::Remove(place, before) => (place, Some(before), None),
+        };
+        sink.replace(&key(*place), before, now);
+    }
+}
+
+fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
+    sink.replace(&request_key(live.id()), Some(&live.progress), None);
+    sink.replace(&chain_key(live.id()), Some(&*live.created), None);
+    sink.replace(&terms_key(live.id()), live.terms.row(), None);
+    sink.replace(&control_key(live.id()), live.control.row(), None);
+    remove_jobs(live, sink);
+    for (sequence, progress) in &live.sequences {
+        sink.replace(&sequence_key(live.id(), *sequence), Some(progress), None);
+    }
+    for (parallel, progress) in &live.parallels {
+        sink.replace(&parallel_key(live.id(), *parallel), Some(progress), None);
+    }
+    for (of, host) in &live.hosts {
+        sink.replace(&host_key(live.id(), *of), Some(host), None);
+    }
+}
+
+fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
+    if mutant!("job-rows-left-behind") {
+        return;
+    }
+    for (spec, job) in touched(live) {
+        sink.replace(&job_key(live.id(), spec.id), Some(job), None);
+    }
+}
+
+/// Writes every row of a request as if it were new.
+fn write_new(live: &LiveRequest, sink: &mut RowSink) {
+    sink.replace(&request_key(live.id()), None, Some(&live.progress));
+    sink.replace(&chain_key(live.id()), None, Some(&*live.created));
+    sink.replace(&terms_key(live.id()), None, live.terms.row());
+    sink.replace(&control_key(live.id()), None, live.control.row());
+    for (spec, job) in touched(live) {
+        sink.replace(&job_key(live.id(), spec.id), None, Some(job));
+    }
+    for (sequence, progress) in &live.sequences {
+        sink.replace(&sequence_key(live.id(), *sequence), None, Some(progress));
+    }
+    for (parallel, progress) in &live.parallels {
+        sink.replace(&parallel_key(live.id(), *parallel), None, Some(progress));
+    }
+    for (of, host) in &live.hosts {
+        sink.replace(&host_key(live.id(), *of), None, Some(host));
+    }
+}
+
+/// The jobs that have a row.
+fn touched(live: &LiveRequest) -> impl Iterator<Item = (&JobSpec, &Job)> {
+    let chain = live.chain();
+    chain.places().filter_map(move |place| Some((chain.job(place), job_row(live, place)?)))
+}
+
+/// The row of a job; `None` until something has happened to it.
+fn job_row(live: &LiveRequest, place: JobPlace) -> Option<&Job> {
+    let job = live.job_at(place);
+    (*job != Job::new(live.chain().parents(place))).then_some(job)
+}
+
+fn contradiction(request: RequestId, what: &str) -> LoadError {
+    LoadError::Contradiction { reason: format!("request {request} has {what}") }
+}
+
+fn request_key(request: RequestId) -> Key {
+    Key::new(Table::Request).fixed(&request.0)
+}
+
+fn chain_key(request: RequestId) -> Key {
+    Key::new(Table::Chain).fixed(&request.0)
+}
+
+fn terms_key(request: RequestId) -> Key {
+    Key::new(Table::Terms).fixed(&request.0)
+}
+
+fn control_key(request: RequestId) -> Key {
+    Key::new(Table::Control).fixed(&request.0)
+}
+
+fn sequence_key(request: RequestId, sequence: SequencePlace) -> Key {
+    Key::new(Table::Sequence).fixed(&request.0).u32(sequence.0)
+}
+
+fn parallel_key(request: RequestId, parallel: ParallelPlace) -> Key {
+    Key::new(Table::Parallel).fixed(&request.0).u32(parallel.0)
+}
+
+fn host_key(request: RequestId, of: HostOf) -> Key {
+    let (kind, place) = of.numbers();
+    Key::new(Table::Host).fixed(&request.0).u32(kind).u32(place)
+}
+
+fn job_key(request: RequestId, job: JobId) -> Key {
+    Key::new(Table::Job).fixed(&request.0).fixed(&job.0)
+}

@@ -1,0 +1,199 @@
+//! Finds the `noop`s that the builder added to a chain, by their places in the graph and their names.
+//!
+//! Four of them enclose a called sequence, and four enclose the elements of a list: two before, and two
+//! behind. The two before a list have the same name, and so have the two behind it. An author may use such
+//! names too. But the names of nodes are unique in a sequence, so an author never writes two `noop`s of one
+//! name in a row. Two other `noop`s stand in place of a node with empty lists. An author could write the
+//! same, so only a [`Label`] tells them apart.
+
+use std::sync::Arc;
+
+use super::{Step, StepKind};
+use crate::requests::{
+    build::{
+        chain::{JobPlace, SequencePlace, ValidChain},
+        label::Label,
+    },
+    job::is_noop,
+    json::JsonMap,
+};
+
+pub(super) struct Frame<'a> {
+    chain: &'a ValidChain,
+    /// By place.
+    parts: Vec<Part>,
+    /// By place: a job on which the job directly depends.
+    before: Vec<Option<JobPlace>>,
+    /// By sequence: its last job.
+    lasts: Vec<JobPlace>,
+    /// By sequence: the first job of the group with its steps; `None` for the request itself.
+    groups: Vec<Option<JobPlace>>,
+    /// By place: the first job of the list around an element that begins with the job.
+    lists: Vec<Option<JobPlace>>,
+}
+
+/// The part of a job in the outline.
+#[derive(Clone)]
+enum Part {
+    /// An author wrote it.
+    Written,
+    /// It begins a group.
+    Begin(Group),
+    /// The builder added it for another reason.
+    Added,
+}
+
+#[derive(Clone)]
+struct Group {
+    kind: StepKind,
+    name: Arc<str>,
+    called: Arc<str>,
+    parallel: Option<u32>,
+    last: JobPlace,
+}
+
+impl<'a> Frame<'a> {
+    pub(super) fn of(chain: &'a ValidChain) -> Self {
+        let mut before = vec![None; chain.len()];
+        for place in chain.places() {
+            chain.job(place).successors.iter().for_each(|next| before[next.at()] = Some(place));
+        }
+        let (parts, lists) = (vec![Part::Written; chain.len()], vec![None; chain.len()]);
+        let mut frame = Self { chain, parts, before, lasts: lasts(chain), groups: Vec::new(), lists };
+        chain.sequences().for_each(|sequence| frame.find_sequence(sequence));
+        for place in chain.places() {
+            frame.find_list(place);
+            frame.find_empty_list(place);
+        }
+        frame
+    }
+
+    /// The step that begins with a job, without the group around it.
+    pub(super) fn step(&self, first: JobPlace) -> Option<Step> {
+        let spec = self.chain.job(first);
+        let group = match &self.parts[first.at()] {
+            Part::Written => Group {
+                kind: StepKind::Job,
+                name: spec.name.clone(),
+                called: spec.job_type.clone(),
+                parallel: None,
+                last: first,
+            },
+            Part::Begin(group) => group.clone(),
+            Part::Added => return None,
+        };
+        let Group { kind, name, called, parallel, last } = group;
+        let (element, after) = (JsonMap::new(), Vec::new());
+        Some(Step { kind, group: None, name, called, element, after, parallel, first, last })
+    }
+
+    /// The first job of the group around the step that begins with a job.
+    pub(super) fn around(&self, first: JobPlace) -> Option<JobPlace> {
+        let own = self.chain.job(first).sequence;
+        let sequence = self.chain.sequence(own);
+        let outer = if sequence.begin == first { sequence.parent } else { Some(own) };
+        self.lists[first.at()].or_else(|| self.groups[outer?.at()])
+    }
+
+    /// Finds the four jobs around the steps of a sequence.
+    fn find_sequence(&mut self, sequence: SequencePlace) {
+        let spec = self.chain.sequence(sequence);
+        let (first, last) = (spec.begin, self.lasts[sequence.at()]);
+        let mut group = spec.parent.and_then(|parent| self.groups[parent.at()]);
+        if Label::of(self.chain.job(first)) == Some(Label::Frame) {
+            (self.parts[first.at()], self.parts[last.at()]) = (Part::Added, Part::Added);
+        } else if let Some((node, called, inner)) = self.inside(first, last) {
+            inner.into_iter().chain([first, last]).for_each(|place| self.parts[place.at()] = Part::Added);
+            if spec.parent.is_some() {
+                let name = ["sequence_", "conditional_"].iter().find_map(|kind| node.strip_prefix(kind));
+                let (name, called) = (name.unwrap_or(node).into(), called.into());
+                let kind = StepKind::Sequence;
+                self.parts[first.at()] = Part::Begin(Group { kind, name, called, parallel: None, last });
+                group = Some(first);
+            }
+        }
+        self.groups.push(group);
+    }
+
+    /// The jobs directly inside the first and the last one of a sequence, with the names in both pairs.
+    fn inside(&self, first: JobPlace, last: JobPlace) -> Option<(&'a str, &'a str, [JobPlace; 2])> {
+        let [second] = self.chain.job(first).successors[..] else { return None };
+        let third = self.before[last.at()]?;
+        Some((self.stem(first, last)?, self.stem(second, third)?, [second, third]))
+    }
+
+    /// Finds the four jobs around the elements of a list, if this is the second of them.
+    fn find_list(&mut self, second: JobPlace) {
+        let Some((places, group)) = self.list(second) else { return };
+        let [first, ..] = places;
+        for element in &self.chain.job(second).successors {
+            self.lists[element.at()] = Some(first);
+        }
+        places.into_iter().for_each(|place| self.parts[place.at()] = Part::Added);
+        self.parts[first.at()] = Part::Begin(group);
+    }
+
+    fn list(&self, second: JobPlace) -> Option<([JobPlace; 4], Group)> {
+        let spec = self.chain.job(second);
+        let [element, _, ..] = spec.successors[..] else { return None };
+        let is_written = |place: &JobPlace| matches!(self.parts[place.at()], Part::Written);
+        let first = self.before[second.at()].filter(|first| self.chain.job(*first).name == spec.name)?;
+        let third = *self.chain.job(self.last_of(element)).successors.first()?;
+        let last = *self.chain.job(third).successors.first()?;
+        let places = [first, second, third, last];
+        let name = self.stem(second, third)?.strip_prefix("repeat_")?;
+        if !places.iter().all(is_written) || self.stem(first, last).is_none() {
+            return None;
+        }
+        let parallel = self.chain.parallels().behind(second);
+        let parallel = parallel.map(|place| self.chain.parallel(place).running_max);
+        let (kind, called) = (StepKind::Repeat, Arc::default());
+        Some((places, Group { kind, name: name.into(), called, parallel, last }))
+    }
+
+    /// Finds the two jobs in place of a node with empty lists, if this is the first of them.
+    fn find_empty_list(&mut self, first: JobPlace) {
+        let Part::Written = self.parts[first.at()] else { return };
+        let spec = self.chain.job(first);
+        let Some(Label::Empty(called)) = Label::of(spec) else { return };
+        let Some(last) = spec.successors.first().copied() else { return };
+        let Some(name) = self.stem(first, last).and_then(|stem| stem.strip_prefix("noop_")) else { return };
+        let group = Group { kind: StepKind::Repeat, name: name.into(), called, parallel: None, last };
+        self.parts[first.at()] = Part::Begin(group);
+        self.parts[last.at()] = Part::Added;
+    }
+
+    /// The last job of the step that begins with a job.
+    fn last_of(&self, first: JobPlace) -> JobPlace {
+        let own = self.chain.job(first).sequence;
+        if self.chain.sequence(own).begin == first { self.lasts[own.at()] } else { first }
+    }
+
+    /// The common part of the names of two jobs that the builder adds before and behind others; `None` for
+    /// other jobs.
+    fn stem(&self, before: JobPlace, behind: JobPlace) -> Option<&'a str> {
+        let (before, behind) = (self.chain.job(before), self.chain.job(behind));
+        let stem = before.name.strip_suffix("_begin")?;
+        let is_pair = behind.name.strip_suffix("_end") == Some(stem);
+        (is_pair && is_noop(&before.job_type) && is_noop(&behind.job_type)).then_some(stem)
+    }
+}
+
+/// The last job of each sequence: the one that leads out of it.
+fn lasts(chain: &ValidChain) -> Vec<JobPlace> {
+    let mut lasts: Vec<JobPlace> = chain.sequences().map(|place| chain.sequence(place).begin).collect();
+    for place in chain.places() {
+        let spec = chain.job(place);
+        let stays = spec.successors.first().is_some_and(|next| {
+            let own = chain.job(*next).sequence;
+            let sequence = chain.sequence(own);
+            // Only the first job of a sequence is reached from the one around it.
+            let from = if sequence.begin == *next { sequence.parent } else { Some(own) };
+            from == Some(spec.sequence)
+        });
+        if !stays {
+            lasts[spec.sequence.at()] = place;
+        }
+    }
+    lasts
+}

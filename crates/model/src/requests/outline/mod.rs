@@ -1,0 +1,133 @@
+//! The steps of a request as the author of its specs wrote them: its chain without the `noop`s that the
+//! builder added around sequences and lists.
+//!
+//! `frame` finds these `noop`s, and `waits` the reasons why a step does not run yet.
+
+mod frame;
+#[cfg(test)]
+mod tests;
+mod waits;
+
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+
+use self::frame::Frame;
+pub use self::waits::Waits;
+use super::{
+    build::{
+        chain::{JobPlace, JobSpec, ValidChain},
+        label::{Label, is_name},
+    },
+    json::JsonMap,
+};
+
+/// All steps of a request. A group comes before its steps.
+///
+/// The steps of a group are in the order of their spec. Chains from before [`crate::machine::versions::MEMBERS`] do
+/// not have this order: each step only follows those on which it depends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outline {
+    pub steps: Vec<Step>,
+}
+
+/// A job of an author, or a group of steps.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub kind: StepKind,
+    /// The group that it belongs to, by position; `None` for a step of the request itself.
+    pub group: Option<usize>,
+    /// The name of its node.
+    pub name: Arc<str>,
+    /// The job type, or the sequence that runs.
+    pub called: Arc<str>,
+    /// The args in which an element differs from the others of its list; empty for other steps.
+    pub element: JsonMap,
+    /// The steps of the same group on which it directly depends, by position, ascending.
+    pub after: Vec<usize>,
+    /// The most elements that run at a time; `None` without a limit.
+    pub parallel: Option<u32>,
+    /// Its first job. That of a group is a `noop` of the builder.
+    pub first: JobPlace,
+    /// Its last job, with which it is complete.
+    pub last: JobPlace,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepKind {
+    Job,
+    /// The steps of a called sequence.
+    Sequence,
+    /// The elements of a list.
+    Repeat,
+}
+
+impl Outline {
+    pub fn of(chain: &ValidChain) -> Self {
+        let frame = Frame::of(chain);
+        let mut steps = Vec::new();
+        // By place: the step that begins with the job.
+        let mut begun: Vec<Option<usize>> = vec![None; chain.len()];
+        for first in in_spec_order(chain) {
+            let Some(step) = frame.step(first) else { continue };
+            let group = frame.around(first).and_then(|around| begun[around.at()]);
+            begun[first.at()] = Some(steps.len());
+            steps.push(Step { group, ..step });
+        }
+        let mut outline = Self { steps };
+        outline.link(chain, &begun);
+        outline.name_elements(chain);
+        outline
+    }
+
+    fn link(&mut self, chain: &ValidChain, begun: &[Option<usize>]) {
+        for at in 0..self.steps.len() {
+            let (group, last) = (self.steps[at].group, self.steps[at].last);
+            for next in chain.job(last).successors.iter().filter_map(|next| begun[next.at()]) {
+                if self.steps[next].group == group {
+                    self.steps[next].after.push(at);
+                }
+            }
+        }
+    }
+
+    /// Names elements by the args in which they differ, and lists by the work of their elements.
+    fn name_elements(&mut self, chain: &ValidChain) {
+        let mut lists = vec![Vec::new(); self.steps.len()];
+        for (at, step) in self.steps.iter().enumerate() {
+            if let Some(list) = step.group.filter(|group| self.steps[*group].kind == StepKind::Repeat) {
+                lists[list].push(at);
+            }
+        }
+        for (list, elements) in lists.into_iter().enumerate() {
+            let Some(first) = elements.first() else { continue };
+            self.steps[list].called = self.steps[*first].called.clone();
+            let args: Vec<Cow<'_, JsonMap>> =
+                elements.iter().map(|at| element_args(chain.job(self.steps[*at].first))).collect();
+            let names = differing(&args);
+            for (at, args) in elements.iter().zip(&args) {
+                let named = args.iter().filter(|(name, value)| names.contains(*name) && is_name(value));
+                self.steps[*at].element = named.map(|(name, value)| (name.clone(), value.clone())).collect();
+            }
+        }
+    }
+}
+
+/// All jobs, each after those on which it depends: in the order of the specs, if the chain has it.
+fn in_spec_order(chain: &ValidChain) -> Vec<JobPlace> {
+    let is_ordered = |place: JobPlace| chain.job(place).successors.first().is_none_or(|next| *next > place);
+    if chain.places().all(is_ordered) { chain.places().collect() } else { chain.in_order() }
+}
+
+/// The args that may tell an element from others, by its first job.
+fn element_args(first: &JobSpec) -> Cow<'_, JsonMap> {
+    match Label::of(first) {
+        Some(Label::Element(args)) => Cow::Owned(args),
+        _ => Cow::Borrowed(&first.args),
+    }
+}
+
+/// The names of the args that are not the same in all elements.
+fn differing<'a>(elements: &'a [Cow<'_, JsonMap>]) -> BTreeSet<&'a Arc<str>> {
+    let names: BTreeSet<&Arc<str>> = elements.iter().flat_map(|args| args.keys()).collect();
+    let differs = |name: &&Arc<str>| elements.iter().any(|args| args.get(*name) != elements[0].get(*name));
+    names.into_iter().filter(differs).collect()
+}

@@ -1,0 +1,228 @@
+//! The hosts of [parts](super::parts): their rows, and what happens when a host is lost, drained or relabelled.
+//!
+//! A shared part has a row for as long as its request lives. Each job has one more while it waits for a slot of
+//! its host or runs there, so the indexes of a job follow from its own request. A host has an epoch of its own:
+//! a new owner of the request neither stops nor repeats its tries.
+
+use std::collections::BTreeSet;
+
+use imbl::{ordmap, ordset};
+use serde::{Deserialize, Serialize};
+
+use super::{offers::Offer, ownership, parts::PartPlace};
+use crate::{
+    ids::{Epoch, Incarnation, NodeId, RequestId},
+    machine::{encoding::added, state::State},
+    requests::{
+        LiveRequests,
+        build::chain::JobPlace,
+        event::WorkflowEvent,
+        indexes::{FIRST_JOB, FIRST_REQUEST, JobKey, OwnedJob},
+        request::LiveRequest,
+        run::draft::Draft,
+        steps::Workspace,
+    },
+};
+
+/// One row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    pub incarnation: Incarnation,
+    /// Counts the hosts of the part. Each try of a job that shares no host has the next one.
+    pub epoch: Epoch,
+    /// Whether the tries run in the directory of a workspace.
+    pub has_workspace: bool,
+    /// `None` if the host starts without an acceptance.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub offer: Option<Offer>,
+}
+
+/// The key of a [`Host`] in its request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostOf {
+    Workspace,
+    Part(PartPlace),
+    /// The running or next try of a job.
+    Job(JobPlace),
+}
+
+/// The host that earlier jobs of its part leave for a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// Any machine that fits.
+    Free,
+    To(Host),
+    /// It needs a workspace that is gone.
+    Lost,
+}
+
+impl HostOf {
+    /// The last two numbers in the key of its row.
+    pub(crate) fn numbers(self) -> (u32, u32) {
+        match self {
+            Self::Workspace => (0, 0),
+            Self::Part(part) => (1, part.0),
+            Self::Job(job) => (2, job.0),
+        }
+    }
+
+    /// `None` if the request has no such part or job.
+    pub(crate) fn from_numbers(numbers: (u32, u32), live: &LiveRequest) -> Option<Self> {
+        match numbers {
+            (0, 0) => Some(Self::Workspace),
+            (1, part) if (part as usize) < live.terms.parts.len() => Some(Self::Part(PartPlace(part))),
+            (2, job) if live.is_placed(JobPlace(job)) => Some(Self::Job(JobPlace(job))),
+            _ => None,
+        }
+    }
+}
+
+impl LiveRequest {
+    /// The host on which a placed job runs, or waits for a slot or its lock.
+    pub fn host(&self, job: JobPlace) -> Option<Host> {
+        self.hosts.get(&HostOf::Job(job)).copied()
+    }
+
+    /// The incarnation that runs the tries of a job: its host, or the owner.
+    pub fn runs_on(&self, job: JobPlace) -> Option<Incarnation> {
+        if self.is_placed(job) { self.host(job).map(|host| host.incarnation) } else { self.progress.owner }
+    }
+
+    /// The nodes on which its tries run now; some more than once.
+    pub fn runners(&self) -> impl Iterator<Item = NodeId> {
+        let hosts = self.hosts.iter().filter_map(|(of, host)| match of {
+            HostOf::Job(job) if self.job_at(*job).phase.runs() => Some(host.incarnation),
+            _ => None,
+        });
+        let owner = self.progress.owner.filter(|_| self.tally.running_on_owner() > 0);
+        hosts.chain(owner).map(|incarnation| incarnation.node)
+    }
+}
+
+impl LiveRequests {
+    /// Whether placed jobs run on an incarnation, or wait there.
+    pub fn is_host(&self, host: Incarnation) -> bool {
+        self.placed_on(host.node).chain(self.assigned_to(host.node)).any(|(of, ..)| of == host)
+    }
+
+    /// The incarnations whose placed tries, stops of those, or workspaces may differ from an earlier state.
+    pub fn hosts_changed_since(&self, before: &Self) -> BTreeSet<Incarnation> {
+        let (then, now) = (&before.indexes, &self.indexes);
+        let tries = then.placed.diff(&now.placed).map(|item| match item {
+            ordmap::DiffItem::Add(job, _) | ordmap::DiffItem::Remove(job, _) => job.0,
+            ordmap::DiffItem::Update { new: (job, _), .. } => job.0,
+        });
+        let workspaces = then.workspaces.diff(&now.workspaces).map(|item| match item {
+            ordset::DiffItem::Add(workspace) | ordset::DiffItem::Remove(workspace) => workspace.0,
+        });
+        tries.chain(workspaces).collect()
+    }
+
+    /// The nodes with placed jobs.
+    pub(crate) fn hosts(&self) -> BTreeSet<NodeId> {
+        self.indexes.placed.keys().chain(&self.indexes.assigned).map(|(host, ..)| host.node).collect()
+    }
+
+    /// The placed tries of all incarnations of a node.
+    pub(crate) fn placed_on(&self, node: NodeId) -> impl Iterator<Item = OwnedJob> {
+        let from = self.indexes.placed.range(first_job_of(node)..).map(|(job, _)| *job);
+        from.take_while(move |(host, ..)| host.node == node)
+    }
+
+    fn assigned_to(&self, node: NodeId) -> impl Iterator<Item = OwnedJob> {
+        self.indexes
+            .assigned
+            .range(first_job_of(node)..)
+            .copied()
+            .take_while(move |(host, ..)| host.node == node)
+    }
+
+    pub(crate) fn change_host(&mut self, request: RequestId, of: HostOf, host: Option<Host>) {
+        let live = self.by_id.get_mut(&request).expect("events are about live requests");
+        let live = std::sync::Arc::make_mut(live);
+        match of {
+            HostOf::Job(job) => {
+                self.indexes.remove_job(&JobKey::new(live, job, live.chain().job(job)), live.job_at(job));
+            }
+            HostOf::Workspace => self.indexes.remove_request(live),
+            HostOf::Part(_) => {}
+        }
+        match host {
+            Some(host) => live.hosts.insert(of, host),
+            None => live.hosts.remove(&of),
+        };
+        match of {
+            HostOf::Job(job) => {
+                self.indexes.add_job(&JobKey::new(live, job, live.chain().job(job)), live.job_at(job));
+            }
+            HostOf::Workspace => self.indexes.add_request(live),
+            HostOf::Part(_) => {}
+        }
+    }
+}
+
+fn first_job_of(node: NodeId) -> OwnedJob {
+    (Incarnation { node, boot: 0, nonce: 0 }, FIRST_REQUEST, FIRST_JOB)
+}
+
+impl State {
+    /// The requests whose workspaces an incarnation has to keep, by id.
+    pub fn workspaces_of(&self, host: Incarnation) -> impl Iterator<Item = RequestId> {
+        let from = self.requests.indexes.workspaces.range((host, FIRST_REQUEST)..);
+        from.take_while(move |(of, _)| *of == host).map(|(_, request)| *request)
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn binding(&self, request: RequestId, job: JobPlace) -> Binding {
+        let live = self.request(request);
+        let Some((part, host)) = live.terms.part(job).zip(self.shared_host(request, job)) else {
+            return Binding::Free;
+        };
+        let fits = |record| part.needs.fit(self.machines, record);
+        if ownership::may_run(self.machines, live, host.incarnation)
+            && self.machines.record(host.incarnation.node).is_some_and(fits)
+        {
+            return Binding::To(host);
+        }
+        let is_optional =
+            live.terms.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
+        if is_optional || mutant!("workspace-continued-elsewhere") { Binding::Free } else { Binding::Lost }
+    }
+
+    /// The last host of the part of a job, if its jobs share one.
+    pub(crate) fn shared_host(&self, request: RequestId, job: JobPlace) -> Option<Host> {
+        let (holder, of) = self.request(request).shared_host(job)?;
+        self.live.get(&holder)?.hosts.get(&of).copied()
+    }
+
+    /// Sets the host of a job. Without one, it waits for none in particular.
+    pub(super) fn assign(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
+        if self.request(request).host(job) != host {
+            self.record(WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host });
+        }
+    }
+
+    /// After a change of a node: ends the placed tries of its ended incarnations, and finds other hosts for
+    /// the jobs that may no longer wait there.
+    pub(crate) fn vacate(&mut self, node: NodeId) {
+        let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
+        for (_, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
+            let job = self.place_of(request, job);
+            if !matches!(self.binding(request, job), Binding::To(host) if host.incarnation.node == node) {
+                sometimes!("a waiting job loses its host");
+                self.assign(request, job, None);
+                self.make_runnable(request, job);
+                changed.insert(request);
+            }
+        }
+        let lost =
+            self.live.placed_on(node).filter(|(host, ..)| !ownership::is_current(self.machines, *host));
+        for (_, request, job) in lost.collect::<Vec<_>>() {
+            sometimes!("a placed try is lost with its host");
+            self.lose_try(request, self.place_of(request, job), node);
+            changed.insert(request);
+        }
+        changed.into_iter().for_each(|request| self.settle(request));
+    }
+}

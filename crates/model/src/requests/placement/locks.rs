@@ -1,0 +1,233 @@
+//! Locks of jobs, limits of requests, and the order in which waiting work gets them.
+//!
+//! Neither is stored. The holders of a lock are the running tries that name it, and those of a limit are the
+//! live requests that it has admitted. So the entry that ends a try or a request frees them, and none can
+//! leak. A job has one lock at most, a request one limit, and a running try waits for nothing: there is no
+//! deadlock.
+//!
+//! Apply gives a lock to its first waiter. If that one cannot run, [the auction](crate::placement::auction::parts) finds the next.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::ownership;
+use crate::{
+    ids::{Incarnation, JobId, RequestId},
+    machine::state::State,
+    requests::{
+        LiveRequests, event::WorkflowEvent, indexes::Turn, job::takes_slot, json::JsonText,
+        request::LiveRequest, run::draft::Draft,
+    },
+    time::Timestamp,
+};
+
+/// Priorities go from 0 to this. Higher ones go first.
+pub const PRIORITY_MAX: u8 = 9;
+pub const PRIORITY_DEFAULT: u8 = 5;
+/// The most bytes of all values that `by` names.
+pub const BY_BYTES_MAX: usize = 256;
+
+/// A lock or a limit as a spec declares it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockRule {
+    pub name: Arc<str>,
+    /// There is a lock for each combination of the values of these args.
+    pub by: Vec<Arc<str>>,
+    pub max: u32,
+}
+
+/// The lock of one job, or the limit of one request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lock {
+    /// With the values of `by`, as in `database "db1"`.
+    pub name: Arc<str>,
+    /// It waits while the lock has this many holders.
+    pub max: u32,
+}
+
+/// Sorts work by priority, the highest first.
+pub(crate) type Rank = Reverse<u8>;
+
+/// A holder, or the place of one that waits: by priority, then by age.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Claim {
+    pub(crate) rank: Rank,
+    pub(crate) created_at: Timestamp,
+    pub(crate) request: RequestId,
+    /// `None` for a limit.
+    pub(crate) job: Option<JobId>,
+}
+
+/// An index of holders and waiters.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Queues {
+    by_name: OrdMap<Arc<str>, Queue>,
+    /// The locks that have room for their first waiter. Between commands, such a job waits only for a slot or a host.
+    open: OrdSet<Arc<str>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Queue {
+    holders: OrdSet<Claim>,
+    /// Each with its `max`.
+    waiters: OrdMap<Claim, u32>,
+}
+
+impl LockRule {
+    /// # Errors
+    /// The values are too long.
+    pub fn resolve<'a>(&self, value_of: impl Fn(&str) -> Option<&'a JsonText>) -> Result<Lock, String> {
+        let values: Vec<String> =
+            self.by.iter().map(|arg| value_of(arg).map(JsonText::to_plain).unwrap_or_default()).collect();
+        if values.iter().map(String::len).sum::<usize>() > BY_BYTES_MAX {
+            return Err(format!(
+                "the values of {} in 'by' have more than {BY_BYTES_MAX} bytes",
+                self.by.join(", ")
+            ));
+        }
+        let values: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
+        Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max })
+    }
+}
+
+impl Claim {
+    /// `None` for a limit.
+    pub(crate) fn turn(self) -> Option<Turn> {
+        Some((self.rank, self.request, self.job?))
+    }
+}
+
+impl Queues {
+    pub(crate) fn hold(&mut self, lock: &Lock, claim: Claim) {
+        self.change(lock, |queue| _ = queue.holders.insert(claim));
+    }
+
+    pub(crate) fn wait(&mut self, lock: &Lock, claim: Claim) {
+        self.change(lock, |queue| _ = queue.waiters.insert(claim, lock.max));
+    }
+
+    pub(crate) fn remove(&mut self, lock: &Lock, claim: Claim) {
+        self.change(lock, |queue| {
+            queue.holders.remove(&claim);
+            queue.waiters.remove(&claim);
+        });
+    }
+
+    fn change(&mut self, lock: &Lock, change: impl FnOnce(&mut Queue)) {
+        let queue = self.by_name.entry(lock.name.clone()).or_default();
+        change(queue);
+        if queue.waiters.get_min().is_some_and(|(_, max)| queue.holders.len() < *max as usize) {
+            self.open.insert(lock.name.clone());
+        } else {
+            self.open.remove(&lock.name);
+        }
+        if queue.holders.is_empty() && queue.waiters.is_empty() {
+            self.by_name.remove(&lock.name);
+        }
+    }
+
+    /// The first waiter of each lock that has room for it.
+    pub(crate) fn next(&self) -> impl Iterator<Item = Claim> {
+        self.open.iter().filter_map(|name| Some(self.by_name.get(name)?.waiters.get_min()?.0))
+    }
+
+    /// For each lock with room: the number of its holders, and its waiters.
+    pub(super) fn open(&self) -> impl Iterator<Item = (usize, impl Iterator<Item = Claim>)> {
+        let queues = self.open.iter().filter_map(|name| self.by_name.get(name));
+        queues.map(|queue| (queue.holders.len(), queue.waiters.keys().copied()))
+    }
+
+    /// Whether a lock has room for a waiter. Unless that `overtakes` others, it must be the first.
+    pub(super) fn admits(&self, lock: &Lock, claim: Claim, overtakes: bool) -> bool {
+        self.by_name.get(&lock.name).is_some_and(|queue| {
+            queue.waiters.get(&claim).is_some_and(|max| queue.holders.len() < *max as usize)
+                && (overtakes || queue.waiters.get_min().is_some_and(|(first, _)| *first == claim))
+        })
+    }
+
+    pub(crate) fn has_next(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    fn holders(&self, name: &str) -> impl Iterator<Item = RequestId> {
+        self.by_name.get(name).into_iter().flat_map(|queue| &queue.holders).map(|claim| claim.request)
+    }
+}
+
+impl LiveRequest {
+    pub(crate) fn rank(&self) -> Rank {
+        Reverse(self.terms.priority.unwrap_or(PRIORITY_DEFAULT))
+    }
+
+    pub(crate) fn claim(&self, job: Option<JobId>) -> Claim {
+        Claim { rank: self.rank(), created_at: self.progress.created_at, request: self.id(), job }
+    }
+
+    /// The time for which it waits.
+    pub fn starts_at(&self) -> Option<Timestamp> {
+        self.terms.not_before.filter(|_| !self.control.is_due)
+    }
+
+    /// The limit for which it waits, once its time has come.
+    pub fn awaited_limit(&self) -> Option<&Lock> {
+        self.terms.limit.as_ref().filter(|_| !self.control.is_admitted && self.starts_at().is_none())
+    }
+
+    /// Whether it may get an owner.
+    pub fn may_begin(&self) -> bool {
+        self.starts_at().is_none() && self.awaited_limit().is_none()
+    }
+}
+
+impl LiveRequests {
+    /// The requests whose tries hold a lock, one for each try. For a child, this names its root.
+    pub fn lock_holders(&self, name: &str) -> impl Iterator<Item = RequestId> {
+        self.indexes.locks.holders(name).filter_map(|id| Some(self.get(&id)?.root()))
+    }
+
+    /// The requests that a limit has admitted. For a child, this names its root.
+    pub fn limit_holders(&self, name: &str) -> impl Iterator<Item = RequestId> {
+        self.indexes.limits.holders(name).filter_map(|id| Some(self.get(&id)?.root()))
+    }
+
+    /// The jobs whose locks are free, and whose owners or hosts can start them now.
+    pub(crate) fn lock_takers<'a>(
+        &'a self,
+        machines: &'a State,
+    ) -> impl Iterator<Item = (Claim, Incarnation)> {
+        self.indexes
+            .locks
+            .next()
+            .filter_map(|claim| Some((claim, self.free_runner(machines, claim.turn()?)?)))
+    }
+
+    /// The owner or the host of a waiting job, if it can start the job now.
+    pub(crate) fn free_runner(&self, machines: &State, (_, request, job): Turn) -> Option<Incarnation> {
+        let live = self.get(&request)?;
+        let job = live.chain().place(job)?;
+        let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
+        let has_slot =
+            !takes_slot(&live.chain().job(job).job_type) || ownership::slots_left(machines, self, runner) > 0;
+        has_slot.then_some(runner)
+    }
+}
+
+impl Draft<'_> {
+    /// Gives free locks and limits to those that wait. A command of one request may free them for any other.
+    pub(crate) fn hand_out_locks(&mut self) {
+        while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
+            let (admitted, taker) =
+                (self.live.indexes.limits.next().next(), self.live.lock_takers(self.machines).min());
+            if let Some(Claim { request, .. }) = admitted {
+                self.record(WorkflowEvent::RequestAdmitted { request });
+                self.begin(request);
+            } else if let Some((Claim { request, job: Some(job), .. }, _)) = taker {
+                self.start(request, self.place_of(request, job));
+            } else {
+                return;
+            }
+        }
+    }
+}

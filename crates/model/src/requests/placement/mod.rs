@@ -1,0 +1,8 @@
+//! Where and when jobs may run: owners, hosts, locks and limits.
+
+pub mod hosts;
+pub mod locks;
+pub mod offers;
+pub(super) mod ownership;
+pub mod parts;
+pub(crate) mod placing;

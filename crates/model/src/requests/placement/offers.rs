@@ -1,0 +1,129 @@
+//! Offers: placed tries that start only after their host's acceptance is committed.
+//!
+//! Silence does not tell whether a machine has started a try, so a lost try cannot run again. But apply refuses
+//! the acceptance of an offer that it has withdrawn. So an open offer has not run, and can move at any time
+//! (`docs/design/adr/0046-hosts-accept-tries.md`).
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    hosts::{Binding, Host},
+    ownership,
+};
+use crate::{
+    ids::{Incarnation, NodeId, RequestId},
+    machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
+    requests::{
+        build::chain::JobPlace,
+        command::{TryEnd, TryId, TryReport},
+        event::WorkflowEvent,
+        request::LiveRequest,
+        run::{
+            draft::{Draft, EndOfTry},
+            handle::{self, Decision},
+            retry::Cause,
+        },
+        steps::Shape,
+    },
+    time::Timestamp,
+};
+
+/// The state of an offer. That of a shared part is open until its host accepts one of its tries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Offer {
+    Open,
+    Accepted,
+}
+
+impl Host {
+    pub fn has_open_offer(&self) -> bool {
+        self.offer == Some(Offer::Open)
+    }
+}
+
+impl LiveRequest {
+    /// Whether the host of a job has yet to accept its try.
+    pub fn is_offered(&self, job: JobPlace) -> bool {
+        self.host(job).is_some_and(|host| host.has_open_offer())
+    }
+}
+
+/// Lets a host start a try. A repeat succeeds for as long as the try runs.
+pub(crate) fn accept_try(state: &State, at: Timestamp, id: &TryId) -> Decision {
+    let (live, job) = handle::find_try(state, id)?;
+    if !live.job_at(job).phase.runs() {
+        return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
+    }
+    let mut draft = Draft::new(state, at);
+    draft.accept(id.request, job);
+    Ok((CommandOutput::Done, draft.into_events()))
+}
+
+impl Draft<'_> {
+    /// The offer with which a try begins. A host that has proposed this command was alive a moment ago, so it needs
+    /// one only for `finally`. That saves a commit for each further step of a sequence.
+    pub(super) fn new_offer(&self, request: RequestId, host: Incarnation) -> Option<Offer> {
+        let knows_offers = self.machines.allows(versions::V5)
+            && self.machines.workers.get(host.node).is_none_or(|worker| worker.newest >= versions::V5);
+        let is_finally = || self.live.shapes_around(request).any(|shape| *shape == Shape::Finally);
+        (knows_offers && (self.proposer != Some(host) || is_finally())).then_some(Offer::Open)
+    }
+
+    /// Decides whether the next try of a job is an offer.
+    pub(crate) fn offer(&mut self, request: RequestId, job: JobPlace) {
+        if let Some(host) = self.request(request).host(job).filter(|host| !host.has_open_offer()) {
+            self.assign(
+                request,
+                job,
+                Some(Host { offer: self.new_offer(request, host.incarnation), ..host }),
+            );
+        }
+    }
+
+    /// Counts all offers to a node as accepted.
+    pub(crate) fn accept_all(&mut self, node: NodeId) {
+        for (_, request, job) in self.live.placed_on(node).collect::<Vec<_>>() {
+            self.accept(request, self.place_of(request, job));
+        }
+    }
+
+    fn accept(&mut self, request: RequestId, job: JobPlace) {
+        let Some(host) = self.request(request).host(job).filter(Host::has_open_offer) else { return };
+        let accepted = Some(Host { offer: Some(Offer::Accepted), ..host });
+        self.close_shared_offer(request, job, accepted);
+        self.assign(request, job, accepted);
+    }
+
+    /// Takes back the open offers of a node that takes no parts any more. Returns their requests.
+    pub(super) fn withdraw_offers(&mut self, node: NodeId) -> Vec<RequestId> {
+        let mut changed = Vec::new();
+        for (host, request, job) in self.live.placed_on(node).collect::<Vec<_>>() {
+            let job = self.place_of(request, job);
+            let is_usable = ownership::is_current(self.machines, host) && self.machines.takes_parts(node);
+            if is_usable || !self.request(request).is_offered(job) || mutant!("offer-not-withdrawn") {
+                continue;
+            }
+            self.close_shared_offer(request, job, None);
+            if matches!(self.binding(request, job), Binding::To(bound) if bound.incarnation == host) {
+                continue; // The files of its part are there.
+            }
+            sometimes!("an open offer moves");
+            let error = format!("{} became unavailable before it started the job", self.machines.name(node));
+            let report = TryReport::without_output(TryEnd::Stopped, error.into(), self.at, self.at);
+            let try_no = self.job(request, job).1.try_no;
+            self.end_try(request, job, try_no, EndOfTry { report, cause: Cause::Drained });
+            changed.push(request);
+        }
+        changed
+    }
+
+    /// Replaces the host of an offered job's part, if the offer covers the whole part.
+    fn close_shared_offer(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
+        let live = self.request(request);
+        if let Some((holder, of)) =
+            live.shared_host(job).filter(|_| self.shared_host(request, job) == live.host(job))
+        {
+            self.record(WorkflowEvent::HostChanged { request: holder, of, host });
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Chooses the node that runs a request, and gives the request to another node when necessary.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    cluster::nodes::NodeRecord,
+    ids::{Incarnation, NodeId, RequestId},
+    machine::{state::State, versions},
+    requests::{
+        LiveRequests,
+        build::chain::JobPlace,
+        command::{TryEnd, TryReport},
+        event::WorkflowEvent,
+        job::{Phase, is_child, takes_slot},
+        request::{LiveRequest, RequestState},
+        run::{
+            draft::{Draft, EndOfTry},
+            retry::Cause,
+        },
+        steps::{CONTAINER, Workspace},
+    },
+    time::Timestamp,
+};
+
+/// The most requests that one command takes over.
+pub const TAKEN_OVER_MAX: usize = 256;
+
+/// Whether an incarnation is its node's newest and not lost, so that it can still own requests and host parts.
+pub(crate) fn is_current(machines: &State, owner: Incarnation) -> bool {
+    machines.record(owner.node).is_some_and(|record| record.incarnation == owner && !record.lost)
+}
+
+/// Whether an owner may start jobs: it is current, and not about to hand over its requests.
+pub(crate) fn may_start(machines: &State, owner: Incarnation) -> bool {
+    if mutant!("drained-node-starts") {
+        return is_current(machines, owner);
+    }
+    is_current(machines, owner) && machines.record(owner.node).is_some_and(NodeRecord::is_available)
+}
+
+/// Whether an owner is drained and keeps running. It lets work end that cannot move.
+pub(crate) fn lingers(machines: &State, owner: Incarnation) -> bool {
+    is_current(machines, owner)
+        && machines.record(owner.node).is_some_and(|record| record.draining && !record.leaving)
+}
+
+/// Whether an owner or a host may start the jobs of a request. A drain waits for a request in a workspace.
+pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) -> bool {
+    may_start(machines, owner) || live.has_workspace() && lingers(machines, owner)
+}
+
+impl LiveRequest {
+    /// Whether its steps share a directory.
+    pub fn has_workspace(&self) -> bool {
+        self.terms.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
+    }
+}
+
+/// The free slots of an incarnation; zero if it may not start jobs.
+pub(crate) fn free_slots(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
+    if may_start(machines, owner) { slots_left(machines, live, owner) } else { 0 }
+}
+
+/// The slots of an incarnation that no try takes.
+pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnation) -> u32 {
+    let Some(mut slots) = machines.record(owner.node).map(|record| record.slots) else { return 0 };
+    if mutant!("slots-off-by-one") {
+        slots += 1;
+    }
+    slots.saturating_sub(live.slots_taken(owner))
+}
+
+/// The owner of a request: of the live servers that offer the types of the jobs that it has to run, a
+/// reachable and unimpaired one with the most free slots, then the fewest requests, then the lowest id.
+fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
+    let avoids_unreachable = machines.allows(versions::BUDGETS);
+    able(machines, request.owner_types())
+        .min_by_key(|record| {
+            let incarnation = record.incarnation;
+            let is_unreachable = avoids_unreachable && machines.is_unreachable(incarnation.node);
+            let taken = u32::MAX - free_slots(machines, live, incarnation);
+            (is_unreachable, record.is_impaired, taken, live.owned_count(incarnation), incarnation.node)
+        })
+        .map(|record| record.incarnation)
+}
+
+/// The live nodes that could run jobs of these types.
+fn able<'a>(machines: &'a State, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
+    let needs_slots = job_types.iter().any(|kind| takes_slot(kind));
+    let can_run = move |record: &&NodeRecord| {
+        (record.slots > 0 || !needs_slots) && job_types.iter().all(|kind| offers(record, kind))
+    };
+    machines.nodes.values().map(|record| &**record).filter(|record| record.is_available()).filter(can_run)
+}
+
+pub(crate) fn offers(record: &NodeRecord, job_type: &str) -> bool {
+    record.offers(job_type) || job_type == CONTAINER && mutant!("job-on-node-without-images")
+}
+
+/// Whether some node could run a request that has no owner.
+fn can_run(machines: &State, job_types: &[Arc<str>]) -> bool {
+    if mutant!("suspended-forgotten") {
+        return false;
+    }
+    able(machines, job_types).next().is_some()
+}
+
+/// Whether none of a request's jobs runs on its owner.
+fn is_idle(live: &LiveRequest) -> bool {
+    if mutant!("handed-over-while-running") {
+        return true;
+    }
+    live.tally().running_on_owner() == 0
+}
+
+impl LiveRequests {
+    /// The requests that need another owner: those of ended incarnations, those of drained owners if none of
+    /// their jobs runs, and those without an owner that some node can run.
+    pub fn to_take_over<'a>(&'a self, machines: &'a State) -> impl Iterator<Item = RequestId> + 'a {
+        let of_node = move |record: &'a Arc<NodeRecord>| {
+            let incarnation = record.incarnation;
+            let gone = self.owned_by_earlier(incarnation);
+            let newest = self
+                .owned_by(incarnation)
+                .filter(move |live| record.lost || !may_run(machines, live, incarnation) && is_idle(live));
+            // A node that can get work keeps its requests, and need not be searched.
+            gone.chain(newest.take(if record.is_available() { 0 } else { usize::MAX }))
+        };
+        let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
+        machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
+    }
+}
+
+impl LiveRequests {
+    /// The requests of an incarnation that would wait if its node were drained, because no other node can run
+    /// them.
+    pub fn bound_to<'a>(
+        &'a self,
+        machines: &'a State,
+        owner: Incarnation,
+    ) -> impl Iterator<Item = &'a LiveRequest> {
+        let is_bound = move |live: &&LiveRequest| {
+            able(machines, live.owner_types()).all(|record| record.incarnation == owner)
+        };
+        self.owned_by(owner).filter(is_bound)
+    }
+
+    /// The requests that have waited too long for a node that can continue them; none without a bound.
+    pub fn overdue(&self, wait_max: Option<Duration>, now: Timestamp) -> impl Iterator<Item = RequestId> {
+        let suspended = self.in_state(RequestState::Suspended);
+        let overdue = move |max| suspended.filter(move |live| live.progress.is_overdue(max, now));
+        wait_max.map(overdue).into_iter().flatten().map(LiveRequest::id)
+    }
+}
+
+impl Draft<'_> {
+    /// Gives a new request its first owner, unless it waits for its time or its limit. A child in the workspace
+    /// of its parent gets the parent's owner, which continues during a drain.
+    pub(crate) fn begin(&mut self, request: RequestId) {
+        let live = self.request(request);
+        if !live.may_begin() {
+            return;
+        }
+        let shares = live
+            .terms
+            .frame
+            .as_ref()
+            .is_some_and(|frame| matches!(frame.workspace, Workspace::Of(_) | Workspace::IfAlive(_)));
+        let of_parent = live
+            .terms
+            .parent
+            .filter(|_| shares)
+            .and_then(|parent| self.request(parent.request).progress.owner);
+        let of_parent = of_parent.filter(|owner| may_run(self.machines, live, *owner));
+        let owner = of_parent.or_else(|| choose(self.machines, &self.live, live));
+        sometimes!("no node can run a request", owner.is_none());
+        if let Some(owner) = owner {
+            self.own(request, owner);
+        }
+    }
+
+    /// Finds an owner for a request that has none, if a node can run it.
+    pub(super) fn find_owner(&mut self, request: RequestId) {
+        let chosen = choose(self.machines, &self.live, self.request(request));
+        if let Some(owner) = chosen {
+            self.own(request, owner);
+        } else {
+            sometimes!("no node can take over a request");
+        }
+    }
+
+    /// Takes over as many requests as one command may.
+    pub(crate) fn take_over_some(&mut self) {
+        let requests: Vec<RequestId> = self.live.to_take_over(self.machines).take(TAKEN_OVER_MAX).collect();
+        for request in requests {
+            // The end of a child may have ended its parent, or moved it.
+            let Some(live) = self.live.get(&request) else { continue };
+            match live.progress.owner {
+                None => self.find_owner(request),
+                Some(owner) if may_run(self.machines, live, owner) => {}
+                Some(owner) if is_current(self.machines, owner) => {
+                    sometimes!("a living node hands a request over");
+                    self.hand_over(request);
+                }
+                Some(owner) => self.take_over(request, owner.node),
+            }
+        }
+    }
+
+    /// Starts the jobs of a node's requests that could not start while it was drained.
+    pub(crate) fn continue_after_drain(&mut self, node: NodeId) {
+        if mutant!("undrain-resumes-nothing") {
+            return;
+        }
+        let Some(owner) = self.machines.nodes.get(&node).map(|record| record.incarnation) else { return };
+        let owned: Vec<RequestId> = self.live.owned_by(owner).map(LiveRequest::id).collect();
+        for request in owned {
+            let frontier: Vec<JobPlace> =
+                self.live.get(&request).into_iter().flat_map(LiveRequest::frontier).collect();
+            sometimes!("an undrained node starts the jobs that waited", !frontier.is_empty());
+            frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+            self.settle(request);
+        }
+    }
+
+    /// Ends the tries that ran on a lost node, and gives the request to another.
+    fn take_over(&mut self, request: RequestId, lost: NodeId) {
+        let live = self.request(request);
+        let is_lost = |job: &JobPlace| {
+            lost_try(live.job_at(*job).phase).is_some()
+                && (!live.is_placed(*job) || mutant!("take-over-ends-placed-tries"))
+        };
+        let lost_tries: Vec<JobPlace> = live.chain().places().filter(is_lost).collect();
+        sometimes!("a takeover ends tries that ran", !lost_tries.is_empty());
+        sometimes!("a takeover finds no try that ran", lost_tries.is_empty());
+        if mutant!("lost-tries-not-ended") {
+            return self.hand_over(request);
+        }
+        lost_tries.into_iter().for_each(|job| self.lose_try(request, job, lost));
+        self.hand_over(request);
+    }
+
+    /// Ends a try that ran on a lost node.
+    pub(super) fn lose_try(&mut self, request: RequestId, job: JobPlace, lost: NodeId) {
+        let current = self.request(request).job_at(job);
+        let (Some((since, cause)), try_no) = (lost_try(current.phase), current.try_no) else { return };
+        let has_run_nothing = cause == Cause::Lost && is_child(&self.job(request, job).0.job_type);
+        let (end, cause, when) = if has_run_nothing && self.machines.allows(versions::V5) {
+            (TryEnd::Stopped, Cause::Drained, "before it started the job")
+        } else {
+            (TryEnd::Failed, cause, "while the job ran")
+        };
+        let report =
+            TryReport::without_output(end, format!("node {lost} was lost {when}").into(), since, self.at);
+        self.end_try(request, job, try_no, EndOfTry { report, cause });
+    }
+
+    /// Takes a request from its owner if none of its jobs runs there. Another node gets it, or it waits for one.
+    pub(crate) fn hand_over(&mut self, request: RequestId) {
+        self.record(WorkflowEvent::RequestSuspended { request, at: self.at });
+        let live = self.request(request);
+        sometimes!("a paused request changes its owner", live.control.paused.is_some());
+        sometimes!("an approval waits while its request changes its owner", live.awaiting().next().is_some());
+        sometimes!("placed tries continue while their request changes its owner", live.tally().placed > 0);
+        if live.is_over() {
+            // No job is left to run, so the request needs no other owner.
+            self.end(request);
+        } else {
+            self.find_owner(request);
+        }
+    }
+}
+
+/// The start of a try that is lost with its node, and the cause of its end; `None` for a job that runs
+/// nowhere.
+fn lost_try(phase: Phase) -> Option<(Timestamp, Cause)> {
+    if mutant!("approval-lost-with-owner")
+        && let Phase::Awaiting { since } = phase
+    {
+        return Some((since, Cause::Lost));
+    }
+    match phase {
+        Phase::Running { since } => Some((since, Cause::Lost)),
+        Phase::Overdue { since } => Some((since, Cause::Overdue)),
+        _ => None,
+    }
+}

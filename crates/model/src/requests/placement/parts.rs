@@ -1,0 +1,253 @@
+//! Parts: jobs that run on a *host* instead of the owner of their request, and the machines that can host them.
+//!
+//! A part is one try of a job, all jobs of a sequence with `where`, or all steps of a workspace. The terms of a
+//! request list its parts. [`crate::placement::auction::parts`] chooses their hosts, and `placing` has the rules of apply.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{hosts::HostOf, ownership};
+use crate::{
+    cluster::{
+        labels::{NAME, Selector},
+        nodes::NodeRecord,
+    },
+    ids::{NodeId, RequestId},
+    machine::state::State,
+    requests::{
+        build::chain::{JobPlace, JobTypes, ValidChain},
+        job::is_noop,
+        request::LiveRequest,
+        steps::Workspace,
+        terms::Terms,
+    },
+};
+
+/// The most machines that a message names.
+const NAMED: usize = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Part {
+    pub needs: Arc<Needs>,
+    pub sharing: Sharing,
+}
+
+/// The position of a [`Part`] in its terms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartPlace(pub u32);
+
+/// The jobs that run on the same host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Sharing {
+    /// None: each try gets a host of its own.
+    Alone,
+    /// All jobs of this part. Without their host, they continue on another one.
+    Part,
+    /// All steps of the frame's workspace, in whichever request.
+    Workspace,
+}
+
+/// What a host must have. Waiting jobs with equal needs share a queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Needs {
+    /// The only machine that the selector names. It sorts first, so that a machine finds its own queues.
+    pub name: Option<Arc<str>>,
+    pub selector: Selector,
+    /// Sorted.
+    pub job_types: Vec<Arc<str>>,
+}
+
+/// The parts of a request that is being built. Equal ones are stored once, unless their jobs share a host.
+#[derive(Default)]
+pub(crate) struct PartList {
+    pub(crate) parts: Vec<Part>,
+    known: BTreeMap<Part, PartPlace>,
+}
+
+/// A machine on which `everywhere` runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) name: Arc<str>,
+    /// Whether it takes no jobs now.
+    pub(crate) is_down: bool,
+}
+
+/// The reason why a machine gets no new part.
+enum Obstacle<'a> {
+    Unreachable,
+    Drained,
+    NoSlots,
+    NoJobType(&'a str),
+}
+
+impl fmt::Display for Obstacle<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable => f.write_str("is unreachable"),
+            Self::Drained => f.write_str("is drained or stopping"),
+            Self::NoSlots => f.write_str("has no job slots"),
+            Self::NoJobType(job_type) => write!(f, "lacks the job type {job_type}"),
+        }
+    }
+}
+
+impl Needs {
+    pub(crate) fn new(selector: Selector, job_types: Vec<Arc<str>>) -> Self {
+        let names = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
+        let name = names.map(|(_, names)| names[0].clone());
+        Self { name, selector, job_types }
+    }
+
+    /// Whether a machine has the labels and the job types.
+    pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
+        (state.matches(record.incarnation.node, &self.selector) || mutant!("part-labels-not-rechecked"))
+            && self.job_types.iter().all(|job_type| ownership::offers(record, job_type))
+    }
+}
+
+impl PartList {
+    pub(crate) fn add(&mut self, needs: Needs, sharing: Sharing) -> PartPlace {
+        let part = Part { needs: Arc::new(needs), sharing };
+        let next = PartPlace(u32::try_from(self.parts.len()).expect("parts are fewer than jobs"));
+        let place =
+            if sharing == Sharing::Part { next } else { *self.known.entry(part.clone()).or_insert(next) };
+        self.parts.extend((place == next).then_some(part));
+        place
+    }
+
+    /// Adds the type of one more job to the needs of a part.
+    pub(crate) fn require(&mut self, part: PartPlace, job_type: &Arc<str>) {
+        let job_types = &mut Arc::make_mut(&mut self.parts[part.0 as usize].needs).job_types;
+        if let Err(at) = job_types.binary_search(job_type) {
+            job_types.insert(at, job_type.clone());
+        }
+    }
+}
+
+impl Terms {
+    /// `None` for a job that runs on the owner.
+    pub fn part(&self, job: JobPlace) -> Option<&Part> {
+        self.parts.get(self.jobs.get(&job)?.part?.0 as usize)
+    }
+
+    /// The job types that a node must offer to own the request, sorted.
+    pub(crate) fn owner_types(&self, chain: &ValidChain) -> JobTypes {
+        if self.parts.is_empty() {
+            return chain.shared_job_types().clone();
+        }
+        let own = chain.places().filter(|job| self.part(*job).is_none()).map(|job| &chain.job(job).job_type);
+        let mut types: Vec<Arc<str>> = own.filter(|job_type| !is_noop(job_type)).cloned().collect();
+        types.sort();
+        types.dedup();
+        types.into()
+    }
+}
+
+impl LiveRequest {
+    /// Whether a job runs on a host, and not on the owner.
+    pub fn is_placed(&self, job: JobPlace) -> bool {
+        self.terms.part(job).is_some()
+    }
+
+    /// The request that has the host of all jobs of this job's part, and its key there. `None` for a job that
+    /// shares no host.
+    pub(crate) fn shared_host(&self, job: JobPlace) -> Option<(RequestId, HostOf)> {
+        match self.terms.part(job)?.sharing {
+            Sharing::Alone => None,
+            Sharing::Part => Some((self.id(), HostOf::Part(self.terms.jobs.get(&job)?.part?))),
+            Sharing::Workspace => Some((self.workspace_holder()?, HostOf::Workspace)),
+        }
+    }
+
+    /// The request whose workspace its steps share: this one, or an ancestor.
+    pub fn workspace_holder(&self) -> Option<RequestId> {
+        match self.terms.frame.as_ref()?.workspace {
+            Workspace::None => None,
+            Workspace::Own => Some(self.id()),
+            Workspace::Of(holder) | Workspace::IfAlive(holder) => Some(holder),
+        }
+    }
+}
+
+impl State {
+    /// The machines that can host a new part with these needs, with or without a free slot.
+    pub(crate) fn hosts_for<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a NodeRecord> {
+        let able =
+            self.matching(&needs.selector).filter(|node| self.obstacle(*node, &needs.job_types).is_none());
+        able.filter_map(|node| self.record(node))
+    }
+
+    /// Whether a machine takes new parts at all.
+    pub(super) fn takes_parts(&self, node: NodeId) -> bool {
+        self.obstacle(node, &[]).is_none()
+    }
+
+    /// Why no machine can host a part; `None` if one can, as soon as it has a free slot.
+    pub fn why_no_host(&self, needs: &Needs) -> Option<String> {
+        if self.hosts_for(needs).next().is_some() {
+            return None;
+        }
+        let Some(obstacles) = self.obstacles(&needs.selector, &needs.job_types) else {
+            return Some(self.why_unmatched(&needs.selector));
+        };
+        Some(match needs.selector.is_empty() {
+            true => format!("no machine can run it: {obstacles}"),
+            false => format!("no machine with {} can run it: {obstacles}", needs.selector),
+        })
+    }
+
+    /// The machines that match the selector of `everywhere`, by name.
+    ///
+    /// # Errors
+    /// None of them is up, or one is down without `skip_down`.
+    pub(crate) fn targets(&self, selector: &Selector, skip_down: bool) -> Result<Vec<Target>, String> {
+        let target = |node| Target { name: self.name(node), is_down: !self.takes_parts(node) };
+        let mut targets: Vec<Target> = self.matching(selector).map(target).collect();
+        targets.sort_by(|a, b| a.name.cmp(&b.name));
+        match self.obstacles(selector, &[]) {
+            None if targets.is_empty() => Err(format!("everywhere: {}", self.why_unmatched(selector))),
+            Some(down) if targets.iter().all(|target| target.is_down) => {
+                Err(format!("everywhere: no matching machine is up: {down}"))
+            }
+            Some(down) if !skip_down => {
+                Err(format!("everywhere: {down}; skip_down leaves such machines out"))
+            }
+            _ => Ok(targets),
+        }
+    }
+
+    /// Lists the matching machines that cannot run jobs of these types; `None` if there are none.
+    fn obstacles(&self, selector: &Selector, job_types: &[Arc<str>]) -> Option<String> {
+        let mut all =
+            self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, job_types)?)));
+        let mut named: Vec<String> = all
+            .by_ref()
+            .take(NAMED)
+            .map(|(node, obstacle)| format!("{} {obstacle}", self.name(node)))
+            .collect();
+        named.extend(Some(all.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
+        (!named.is_empty()).then(|| named.join(", "))
+    }
+
+    fn obstacle<'a>(&self, node: NodeId, job_types: &'a [Arc<str>]) -> Option<Obstacle<'a>> {
+        let Some(record) = self.record(node).filter(|record| !record.lost && !self.is_unreachable(node))
+        else {
+            return Some(Obstacle::Unreachable);
+        };
+        if !record.is_available() {
+            return Some(Obstacle::Drained);
+        }
+        if record.slots == 0 {
+            return Some(Obstacle::NoSlots);
+        }
+        let missing = job_types.iter().find(|job_type| !ownership::offers(record, job_type));
+        missing.map(|job_type| Obstacle::NoJobType(job_type))
+    }
+
+    /// Whether the leader has marked the cell of a node as unreachable. That happens before the node is lost.
+    pub fn is_unreachable(&self, node: NodeId) -> bool {
+        let current = self.record(node).map(|record| record.incarnation);
+        self.lrps.cell_on(node).is_some_and(|cell| cell.silent && Some(cell.incarnation) == current)
+    }
+}

@@ -1,0 +1,299 @@
+//! Gives waiting [parts](super::parts) their hosts, and fails those that no machine matches.
+//!
+//! Apply never searches the machines. It checks the choice of the leader's auction, or hands out one slot of a
+//! machine that it has at hand: the slot that a try has just freed, or one of the owner for a lone job. So a
+//! sequence of steps costs one commit a step, and so does each item of a list that keeps the cluster full.
+
+use std::{iter::Peekable, sync::Arc, time::Duration};
+
+use super::{
+    hosts::{Binding, Host, HostOf},
+    locks::Claim,
+    ownership,
+    parts::Needs,
+};
+use crate::{
+    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    machine::{rejection::Rejection, reply::CommandOutput, state::State},
+    requests::{
+        LiveRequests,
+        build::chain::JobPlace,
+        command::{FailUnmatched, PartPlacement, TryEnd, TryReport, WaitingTry},
+        event::WorkflowEvent,
+        indexes::{FIRST_JOB, FIRST_REQUEST, Turn},
+        job::Phase,
+        request::LiveRequest,
+        run::{
+            draft::{Draft, EndOfTry, may_start_jobs},
+            handle::Decision,
+        },
+        steps::Shape,
+    },
+    time::Timestamp,
+};
+
+/// A part fails after no machine could host it for this long.
+pub const UNMATCHED_WAIT_MAX: Duration = Duration::from_secs(600);
+/// A free slot is compared with this many queues that name no machine. The auction serves the others.
+const QUEUES_COMPARED: usize = 32;
+
+/// A job that waits for a host, or for a lock that has room.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Waiter<'a> {
+    pub(crate) turn: Turn,
+    /// `None` if it has a host, or runs on the owner.
+    pub(crate) needs: Option<&'a Arc<Needs>>,
+    /// The `max` of its lock.
+    pub(crate) holders_max: Option<usize>,
+    /// Its newest try.
+    pub(crate) try_no: TryNo,
+    /// Equal for all jobs that get the same host.
+    pub(crate) shared: Option<(RequestId, HostOf)>,
+}
+
+/// The jobs with equal needs, or with one lock, in order.
+pub(crate) struct WaitQueue<'a> {
+    pub(crate) waiters: Peekable<Box<dyn Iterator<Item = Waiter<'a>> + 'a>>,
+    /// The number of holders of the lock.
+    pub(crate) holders: Option<usize>,
+}
+
+impl LiveRequest {
+    /// The needs of a job that is ready and has no host yet.
+    pub fn awaited_host(&self, job: JobPlace) -> Option<&Arc<Needs>> {
+        let waits = self.job_at(job).phase == Phase::Ready && self.host(job).is_none();
+        let is_queued = waits && self.progress.owner.is_some() && self.control.paused.is_none();
+        self.terms.part(job).filter(|_| is_queued).map(|part| &part.needs)
+    }
+}
+
+impl LiveRequests {
+    /// Whether any job may wait for a host.
+    pub fn has_waiting_parts(&self) -> bool {
+        !self.indexes.unplaced.is_empty() || self.indexes.locks.has_next()
+    }
+
+    /// A queue for the jobs with equal needs, and one for each lock with room.
+    pub(crate) fn wait_queues(&self) -> impl Iterator<Item = WaitQueue<'_>> {
+        let by_needs =
+            self.indexes.unplaced.values().map(move |turns| self.queue(turns.iter().copied(), None));
+        let locks = self.indexes.locks.open();
+        by_needs.chain(
+            locks.map(move |(holders, claims)| self.queue(claims.filter_map(Claim::turn), Some(holders))),
+        )
+    }
+
+    fn queue<'a>(&'a self, turns: impl Iterator<Item = Turn> + 'a, holders: Option<usize>) -> WaitQueue<'a> {
+        let waiters: Box<dyn Iterator<Item = _>> = Box::new(turns.map_while(move |turn| self.waiter(turn)));
+        WaitQueue { waiters: waiters.peekable(), holders }
+    }
+
+    fn waiter(&self, turn: Turn) -> Option<Waiter<'_>> {
+        let (live, job) = self.find(turn.1, turn.2)?;
+        let (try_no, shared) = (live.job_at(job).try_no, live.shared_host(job));
+        let holders_max = live.terms.lock(job).map(|lock| lock.max as usize);
+        Some(Waiter { turn, needs: live.awaited_host(job), holders_max, try_no, shared })
+    }
+
+    /// The waiter of a placement, if nothing but a machine keeps it from starting.
+    fn next_waiter(
+        &self,
+        PartPlacement { request, job, overtakes, .. }: PartPlacement,
+    ) -> Option<(Waiter<'_>, JobPlace)> {
+        let (live, place) = self.find(request, job)?;
+        let claim = live.claim(Some(job));
+        let has_turn = match live.terms.lock(place) {
+            Some(lock) => self.indexes.locks.admits(lock, claim, overtakes),
+            None => live.awaited_host(place).is_some(),
+        };
+        Some((self.waiter((claim.rank, request, job)).filter(|_| has_turn)?, place))
+    }
+
+    /// The shapes of the frames of a request and of its ancestors.
+    pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &Shape> {
+        let family = std::iter::successors(self.get(&request), |live| self.get(&live.terms.parent?.request));
+        family.filter_map(|live| Some(&live.terms.frame.as_ref()?.shape))
+    }
+
+    fn find(&self, request: RequestId, job: JobId) -> Option<(&LiveRequest, JobPlace)> {
+        let live = self.get(&request)?;
+        Some((live, live.chain().place(job)?))
+    }
+}
+
+/// Starts jobs on the hosts that the auction chose. Choices that are out of date are left out.
+pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacement]) -> Vec<WorkflowEvent> {
+    let mut draft = Draft::new(state, at);
+    for &placement @ PartPlacement { request, host, overtakes, .. } in placements {
+        let Some((waiter, job)) = draft.live.next_waiter(placement) else { continue };
+        sometimes!("a lock passes a waiter that cannot run", overtakes);
+        let Some(needs) = waiter.needs.cloned() else {
+            if overtakes && draft.live.free_runner(state, waiter.turn) == Some(host) {
+                draft.start(request, job);
+            }
+            continue;
+        };
+        if draft.binding(request, job) != Binding::Free {
+            // The earlier host of its part can be used again.
+            draft.make_runnable(request, job);
+            draft.settle(request);
+        } else if draft.has_room(host) && draft.fits(&needs, host) {
+            draft.start_on(request, job, host);
+            draft.hand_out_slots(host, false);
+        } else {
+            sometimes!("the placement of a part is out of date");
+        }
+    }
+    draft.into_events()
+}
+
+/// Fails the jobs that still wait, and that no machine can host.
+pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched) -> Decision {
+    if let Some(first) = fail.jobs.first().filter(|_| !state.has_waited(fail.since, UNMATCHED_WAIT_MAX, at)) {
+        return Err(Rejection::MayWait { request: first.request });
+    }
+    let mut draft = Draft::new(state, at);
+    // A reason costs a search of the machines, and neighbours have the same needs.
+    let mut last: Option<(Arc<Needs>, Option<String>)> = None;
+    for &WaitingTry { request, job, after } in &fail.jobs {
+        let waiter = draft.live.find(request, job).and_then(|(live, job)| {
+            Some((live.awaited_host(job).filter(|_| live.job_at(job).try_no == after)?.clone(), job))
+        });
+        let Some((needs, job)) = waiter else { continue };
+        last.take_if(|(known, _)| *known != needs);
+        if let (_, Some(reason)) = last.get_or_insert_with(|| (needs.clone(), state.why_no_host(&needs))) {
+            sometimes!("a part fails because no machine matches");
+            draft.refuse(
+                request,
+                job,
+                &format!("after {} minutes, {reason}", UNMATCHED_WAIT_MAX.as_secs() / 60),
+            );
+            draft.settle(request);
+        }
+    }
+    Ok((CommandOutput::Done, draft.into_events()))
+}
+
+impl Draft<'_> {
+    /// Starts a placed job on the host of its part, or lets it wait for a slot there or for a host.
+    pub(crate) fn launch_placed(&mut self, request: RequestId, job: JobPlace) {
+        let live = self.request(request);
+        let (phase, has_lock) = (live.job_at(job).phase, live.terms.lock(job).is_some());
+        let waits = matches!(phase, Phase::Pending | Phase::Ready | Phase::RetryWait { .. });
+        if !(waits && live.progress.owner.is_some() && may_start_jobs(live) && live.may_launch(job)) {
+            return;
+        }
+        match self.binding(request, job) {
+            Binding::Lost => {
+                sometimes!("a step finds its workspace lost");
+                let reason =
+                    "the workspace was lost with its node; a retry of its group starts with the first step";
+                return self.refuse(request, job, reason);
+            }
+            Binding::Free => {
+                self.assign(request, job, None);
+                self.queued.push((request, job));
+            }
+            Binding::To(host) => {
+                self.assign(request, job, Some(host));
+                let host = host.incarnation;
+                if phase != Phase::Ready && !has_lock && self.has_slot(host) {
+                    return self.start(request, job);
+                }
+                self.vacancies.push((host, false));
+            }
+        }
+        if phase != Phase::Ready {
+            self.record(WorkflowEvent::JobReady { request, job });
+        }
+    }
+
+    /// Hands out the slots that this command has freed, and one of its owner to a lone job.
+    pub(crate) fn fill_vacancies(&mut self) {
+        for (host, is_freed) in std::mem::take(&mut self.vacancies) {
+            self.hand_out_slots(host, is_freed);
+        }
+        let [(request, job)] = std::mem::take(&mut self.queued)[..] else { return };
+        let Some(live) = self.live.get(&request).filter(|live| live.awaited_host(job).is_some()) else {
+            return;
+        };
+        // Owners are servers, and a list should use all machines.
+        let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, Shape::Each { .. }));
+        if let Some(owner) = live.progress.owner.filter(|_| !is_item) {
+            self.hand_out_slots(owner, true);
+        }
+    }
+
+    /// The first job without a host that could start on this one. Only the auction gives jobs to an impaired machine.
+    pub(crate) fn next_unplaced(&self, host: Incarnation) -> Option<Turn> {
+        let is_impaired = || {
+            self.machines.record(host.node).is_some_and(|record| record.is_impaired)
+                && !mutant!("impaired-slot-handed-on")
+        };
+        if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
+            return None;
+        }
+        let (queues, name) = (&self.live.indexes.unplaced, Some(self.machines.name(host.node)));
+        let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
+        let first_own = Arc::new(Needs { name: name.clone(), ..Needs::default() });
+        let own = queues.range(first_own..).take_while(|(needs, _)| needs.name == name);
+        let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
+        let waiters = firsts.chain(self.live.indexes.locks.next().filter_map(Claim::turn));
+        let may_start = |turn: &Turn| {
+            self.live
+                .waiter(*turn)
+                .and_then(|waiter| waiter.needs)
+                .is_some_and(|needs| self.fits(needs, host))
+                && self.binding(turn.1, self.place_of(turn.1, turn.2)) == Binding::Free
+        };
+        waiters.filter(may_start).min()
+    }
+
+    /// Whether an incarnation takes new parts, and has a free slot.
+    fn has_room(&self, host: Incarnation) -> bool {
+        ownership::is_current(self.machines, host)
+            && self.machines.takes_parts(host.node)
+            && ownership::slots_left(self.machines, &self.live, host) > 0
+    }
+
+    fn fits(&self, needs: &Needs, host: Incarnation) -> bool {
+        self.machines.record(host.node).is_some_and(|record| needs.fit(self.machines, record))
+    }
+
+    /// Starts a job that has no host. The other jobs of its part follow it.
+    pub(crate) fn start_on(&mut self, request: RequestId, job: JobPlace, incarnation: Incarnation) {
+        let (live, earlier) = (self.request(request), self.shared_host(request, job));
+        // A workspace never moves.
+        let moves = earlier.is_none_or(|host| !host.has_workspace);
+        let shared = live.shared_host(job).filter(|(holder, _)| moves && self.live.get(holder).is_some());
+        let offer = self.new_offer(request, incarnation);
+        let Some((holder, of)) = shared else {
+            let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());
+            self.assign(request, job, Some(Host { incarnation, epoch, has_workspace: false, offer }));
+            return self.start(request, job);
+        };
+        sometimes!("a part continues on another host", earlier.is_some());
+        let epoch = Epoch(earlier.map_or(0, |host| host.epoch.0) + 1);
+        let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace, offer });
+        self.record(WorkflowEvent::HostChanged { request: holder, of, host });
+        self.assign(request, job, host);
+        self.start(request, job);
+        let others = self.live.indexes.sharers.range(((holder, of), FIRST_REQUEST, FIRST_JOB)..);
+        let others: Vec<_> = others.take_while(|(key, ..)| *key == (holder, of)).copied().collect();
+        for (_, request, job) in others {
+            let job = self.place_of(request, job);
+            if let Binding::To(host) = self.binding(request, job) {
+                self.assign(request, job, Some(host));
+            }
+        }
+    }
+
+    /// Fails a waiting job with a try that runs nowhere. Like every try that cannot start, it is not retried.
+    fn refuse(&mut self, request: RequestId, job: JobPlace, reason: &str) {
+        self.assign(request, job, None);
+        self.start(request, job);
+        let report =
+            TryReport::without_output(TryEnd::Failed, reason.into(), Timestamp::ZERO, Timestamp::ZERO);
+        self.end_try(request, job, self.job(request, job).1.try_no, EndOfTry::reported(report));
+    }
+}

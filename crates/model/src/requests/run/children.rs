@@ -1,0 +1,259 @@
+//! Child requests: a job of a request in the steps format delegates its try to one.
+//!
+//! One entry creates the child and marks the job, so a try has one child at most. The entry that ends the
+//! child ends the try, so no child outlives its parent. Stops and pauses reach all descendants in one entry.
+//!
+//! Users see only the *root* of a family. Its jobs and those of its descendants have consecutive ids, so
+//! the root and a job id name any of them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    draft::{Draft, EndOfTry},
+    handle::{self, Decision},
+    retry::Cause,
+};
+use crate::{
+    ids::{JobId, RequestId, TryNo},
+    machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
+    requests::{
+        LiveRequests,
+        build::chain::JobPlace,
+        command::{CreateRequest, CreateWithTerms, StartChild, TryEnd, TryReport},
+        event::WorkflowEvent,
+        job::{JOB_DATA_BYTES_MAX, Mark, Phase, is_child},
+        json::{JsonMap, JsonText},
+        request::{LiveRequest, RequestState},
+        steps::{STATE, Shape, Step},
+        terms::Terms,
+    },
+    time::Timestamp,
+};
+
+/// The deepest nesting of requests. A group, an `each` and a `request` take one level each.
+pub const CHILD_DEPTH_MAX: u32 = 32;
+/// The most jobs of a request and all its descendants, those of earlier tries too.
+pub const FAMILY_JOBS_MAX: u32 = 100_000;
+
+/// The try that a child request runs for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parent {
+    pub request: RequestId,
+    pub job: JobPlace,
+    /// The id of that job.
+    pub job_id: JobId,
+    pub try_no: TryNo,
+    /// The ancestor that has no parent.
+    pub root: RequestId,
+    /// One for a child of the root.
+    pub depth: u32,
+}
+
+impl LiveRequest {
+    /// The request that users see: this one, or its first ancestor.
+    pub fn root(&self) -> RequestId {
+        self.terms.parent.map_or(self.id(), |parent| parent.root)
+    }
+
+    /// Whether its only step, or an item of it, has failed and counts as complete.
+    pub(super) fn has_failed_item(&self) -> bool {
+        self.terms.frame.as_ref().is_some_and(|frame| {
+            matches!(frame.shape, Shape::Each { .. } | Shape::Single)
+                && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
+        })
+    }
+
+    /// Whether a rejected approval rules out a retry of its step. Since version 5, one that may fail does not.
+    fn is_rejected(&self, is_v5: bool) -> bool {
+        self.control.rejected.iter().any(|job| !(is_v5 && self.tolerates_failure(*job)))
+    }
+
+    /// Why it has failed.
+    fn error(&self) -> Arc<str> {
+        match self.terms.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
+            Some(timeout) => format!("timed out after {timeout}").into(),
+            None => self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
+        }
+    }
+
+    /// The report for the try of its parent, once it has ended.
+    fn report(&self, state: RequestState, at: Timestamp, is_v5: bool) -> TryReport {
+        let (job_data, too_large) =
+            self.outputs(is_v5).map_or_else(|| (JsonMap::new(), true), |outputs| (outputs, false));
+        let (end, error) = match state {
+            RequestState::Stopped => (TryEnd::Stopped, Arc::default()),
+            RequestState::Complete if too_large => (
+                TryEnd::Failed,
+                format!("the outputs of its steps have more than {JOB_DATA_BYTES_MAX} bytes").into(),
+            ),
+            RequestState::Complete if !self.has_failed_item() => (TryEnd::Complete, Arc::default()),
+            _ => (TryEnd::Failed, self.error()),
+        };
+        TryReport { job_data, ..TryReport::without_output(end, error, self.progress.created_at, at) }
+    }
+
+    /// The outputs for the steps behind its parent job; `None` if they are too large. Those of an `each` are
+    /// lists in the order of its items.
+    fn outputs(&self, is_v5: bool) -> Option<JsonMap> {
+        let Some(frame) = self.terms.frame.as_ref().filter(|frame| frame.base.is_some()) else {
+            return Some(JsonMap::new());
+        };
+        let keys =
+            |step: &Step| step.outputs.iter().map(|output| step.output_key(output)).collect::<Vec<_>>();
+        let (mut outputs, mut bytes) = (BTreeMap::new(), 0);
+        for (place, step) in (1..).map(JobPlace).zip(&frame.steps) {
+            for key in step.with_inner().flat_map(keys).filter(|key| !frame.private.contains(key)) {
+                let value = match &frame.shape {
+                    Shape::Each { .. } if key == step.output_key(STATE) => None,
+                    Shape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
+                    // No report has ended a step that was stopped while it waited for a decision or a retry.
+                    _ if is_v5
+                        && self.job_at(place).phase == Phase::Stopped
+                        && key == step.output_key(STATE) =>
+                    {
+                        Some(JsonText::string("STOPPED"))
+                    }
+                    _ => self.job_at(place).data.get(&key).cloned(),
+                };
+                bytes += value.as_ref().map_or(0, |value| key.len() + value.as_str().len());
+                outputs.extend(value.map(|value| (key, value)));
+                if bytes > JOB_DATA_BYTES_MAX {
+                    return None;
+                }
+            }
+        }
+        Some(outputs)
+    }
+
+    fn list_of(&self, key: &str, items: usize) -> Option<JsonText> {
+        let values: Vec<&str> = self
+            .jobs
+            .iter()
+            .skip(1)
+            .take(items)
+            .map(|job| job.data.get(key).map_or("null", JsonText::as_str))
+            .collect();
+        let fits = values.iter().map(|value| value.len() + 1).sum::<usize>() <= JOB_DATA_BYTES_MAX;
+        JsonText::try_from(Arc::from(fits.then(|| format!("[{}]", values.join(",")))?)).ok()
+    }
+}
+
+impl LiveRequests {
+    /// The live children of a request.
+    pub fn children(&self, parent: RequestId) -> impl Iterator<Item = &LiveRequest> {
+        let children = self.indexes.children.range((parent, RequestId([0; 12]))..);
+        children.take_while(move |(of, _)| *of == parent).filter_map(|(_, child)| self.get(child))
+    }
+
+    /// The size of the live descendants of a root, and of the outputs of all its steps.
+    pub(crate) fn family_bytes(&self, root: RequestId) -> u64 {
+        self.indexes.family_bytes.get(&root).copied().unwrap_or(0)
+    }
+
+    /// The live member of a family that has a job.
+    pub fn holder(&self, root: RequestId, job: JobId) -> Option<&LiveRequest> {
+        self.family(root).find(|live| live.chain().place(job).is_some())
+    }
+
+    /// A request and its live descendants, each before its children.
+    pub fn family(&self, request: RequestId) -> impl Iterator<Item = &LiveRequest> {
+        let mut left: Vec<&LiveRequest> = self.get(&request).into_iter().collect();
+        std::iter::from_fn(move || left.pop().inspect(|live| left.extend(self.children(live.id()))))
+    }
+}
+
+/// Creates the child of a running try.
+pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> Decision {
+    let StartChild { id, child: CreateWithTerms { create, terms, data } } = start;
+    let (live, job) = handle::find_try(state, id)?;
+    let is_running = matches!(live.job_at(job).phase, Phase::Running { .. });
+    let is_repeat =
+        mutant!("child-started-twice") && matches!(live.job_at(job).phase, Phase::Delegated { .. });
+    if !(is_running || is_repeat) || !is_child(&live.chain().job(job).job_type) {
+        sometimes!("a child is started for a try that has one, or has ended");
+        return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
+    }
+    handle::check_terms(create, terms, data)?;
+    handle::check_unused(state, create.id)?;
+    let root = handle::find(state, live.root())?;
+    let (first, jobs) = (
+        root.total_jobs() + root.control.jobs_below,
+        u32::try_from(create.chain.len()).expect("a chain is bounded"),
+    );
+    let depth = live.terms.parent.map_or(0, |parent| parent.depth) + 1;
+    let too_many = |what: &str, count_max: u32| {
+        Err(Rejection::TooMany { what: what.to_owned(), count_max: count_max.into() })
+    };
+    if depth > CHILD_DEPTH_MAX {
+        return too_many("levels of groups, lists and requests", CHILD_DEPTH_MAX);
+    }
+    if first + jobs > FAMILY_JOBS_MAX {
+        return too_many("jobs in a request and its children", FAMILY_JOBS_MAX);
+    }
+    let parent =
+        Parent { request: id.request, job, job_id: id.job, try_no: id.try_no, root: root.id(), depth };
+    let request = Arc::new(CreateRequest {
+        user: live.created.user.clone(),
+        chain: create.chain.numbered_from(first),
+        specs: live.created.specs,
+        trace_parent: live.created.trace_parent,
+        ..(**create).clone()
+    });
+    let priority = terms.priority.or(live.terms.priority);
+    let terms = Arc::new(Terms {
+        parent: Some(parent),
+        priority,
+        origin: live.terms.origin.clone(),
+        ..(**terms).clone()
+    });
+    let mut draft = Draft::of_report(state, at, id.incarnation);
+    if is_running {
+        draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
+    }
+    draft.record(WorkflowEvent::FamilyGrew { request: parent.root, jobs });
+    draft.create(request, terms, data.clone());
+    if live.progress.stopped_at.is_some() || live.closes(job) {
+        sometimes!("a child starts after a stop of its parent");
+        draft.stop(create.id, false);
+    } else {
+        if let Some(pause) = &live.control.paused {
+            draft.pause(create.id, &pause.by);
+        }
+        draft.begin(create.id);
+        draft.settle(id.request);
+    }
+    Ok((CommandOutput::Done, draft.into_events()))
+}
+
+impl Draft<'_> {
+    /// Ends a request that has no job left to run, and the try of its parent.
+    pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
+        let (live, is_v5) = (self.request(request), self.machines.allows(versions::V5));
+        let delegated = live
+            .terms
+            .parent
+            .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
+        let is_child = delegated.is_some();
+        let error = (is_v5 && state == RequestState::Failed).then(|| live.error());
+        let deadline = live.control.timed_out_at.or(live.deadline()).filter(|_| is_v5);
+        self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
+        let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = delegated else { return };
+        if let Some(until) = deadline.filter(|_| self.request(request).holds_back_finally(job)) {
+            self.record(WorkflowEvent::PauseLimited { request, until });
+        }
+        let is_rejected = is_rejected && report.end == TryEnd::Failed;
+        if is_rejected {
+            self.record(WorkflowEvent::ChildRejected { request, job });
+        }
+        let cause = if is_rejected { Cause::Rejected } else { Cause::Child };
+        self.end_try(request, job, try_no, EndOfTry { report, cause });
+        self.settle(request);
+    }
+
+    /// The ids of a request's live children.
+    pub(crate) fn children(&self, request: RequestId) -> Vec<RequestId> {
+        self.live.children(request).map(LiveRequest::id).collect()
+    }
+}

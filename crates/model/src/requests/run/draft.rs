@@ -1,0 +1,325 @@
+//! A handler's draft: each event is applied to a copy as soon as it is decided, so that each decision sees
+//! the ones before it.
+//!
+//! The copy shares everything with State and costs a few reference counts. Consequences of a command wait in
+//! a list, so that a long run of `noop`s needs no recursion.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use super::retry::{self, Cause};
+use crate::{
+    ids::{Incarnation, JobId, RequestId, TryNo},
+    machine::{state::State, versions},
+    requests::{
+        LiveRequests,
+        build::chain::{JobPlace, JobSpec},
+        command::{CreateRequest, TryEnd, TryReport},
+        event::{AfterTry, EndedTry, WorkflowEvent},
+        indexes::Turn,
+        job::{Job, Phase, is_noop, takes_slot},
+        placement::ownership,
+        request::{LiveRequest, RequestState},
+        terms::{JobData, Terms},
+    },
+    time::Timestamp,
+};
+
+pub(crate) struct Draft<'a> {
+    /// For nodes and their labels. Its requests lack the events of this draft.
+    pub(crate) machines: &'a State,
+    pub(crate) live: LiveRequests,
+    pub(crate) at: Timestamp,
+    /// The machine whose report this command is.
+    pub(crate) proposer: Option<Incarnation>,
+    events: Vec<WorkflowEvent>,
+    /// Jobs whose parents are complete, in the order in which they became so.
+    runnable: VecDeque<(RequestId, JobPlace)>,
+    /// Incarnations that may have a slot for a waiting job, each with whether a try has just freed it.
+    pub(crate) vacancies: Vec<(Incarnation, bool)>,
+    /// Jobs that have just begun to wait for a host.
+    pub(crate) queued: Vec<(RequestId, JobPlace)>,
+}
+
+/// The end of a try, and its cause.
+pub(crate) struct EndOfTry {
+    pub(crate) report: TryReport,
+    pub(crate) cause: Cause,
+}
+
+impl EndOfTry {
+    /// The owner's report.
+    pub(crate) fn reported(report: TryReport) -> Self {
+        Self { report, cause: Cause::Reported }
+    }
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(state: &'a State, at: Timestamp) -> Self {
+        let live = state.requests.clone();
+        let (events, runnable, vacancies, queued) = Default::default();
+        Self { machines: state, live, at, proposer: None, events, runnable, vacancies, queued }
+    }
+
+    /// A draft for the report of an owner or a host.
+    pub(super) fn of_report(state: &'a State, at: Timestamp, proposer: Incarnation) -> Self {
+        Self { proposer: Some(proposer), ..Self::new(state, at) }
+    }
+
+    /// Adds an event to the answer, and applies it to the copy.
+    pub(crate) fn record(&mut self, event: WorkflowEvent) {
+        self.live.apply_to_copy(&event);
+        self.events.push(event);
+    }
+
+    pub(crate) fn into_events(mut self) -> Vec<WorkflowEvent> {
+        self.hand_out_locks();
+        self.events
+    }
+
+    /// A request that is live in this draft.
+    pub(crate) fn request(&self, id: RequestId) -> &LiveRequest {
+        self.live.get(&id).expect("the draft is about a live request")
+    }
+
+    /// A job of a request that is live in this draft.
+    pub(crate) fn job(&self, request: RequestId, place: JobPlace) -> (&JobSpec, &Job) {
+        let live = self.request(request);
+        (live.chain().job(place), live.job_at(place))
+    }
+
+    /// The place of a job that an index names.
+    pub(crate) fn place_of(&self, request: RequestId, job: JobId) -> JobPlace {
+        self.request(request).chain().place(job).expect("indexes name jobs of their request's chain")
+    }
+
+    /// Stores a new request, without an owner.
+    pub(crate) fn create(&mut self, request: Arc<CreateRequest>, mut terms: Arc<Terms>, data: Arc<JobData>) {
+        if terms.frame.is_some() && self.machines.allows(versions::V5) {
+            Arc::make_mut(&mut terms).data_stays = true;
+        }
+        let id = request.id;
+        self.record(WorkflowEvent::RequestCreated { request, terms, data, at: self.at });
+        self.admit_kept(id);
+    }
+
+    /// Gives the request an owner, and starts the jobs that become runnable.
+    pub(crate) fn own(&mut self, request: RequestId, owner: Incarnation) {
+        self.record(WorkflowEvent::RequestOwned { request, owner, at: self.at });
+        let frontier: Vec<JobPlace> = self.request(request).frontier().collect();
+        frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+        self.settle(request);
+    }
+
+    /// Ends a try, and queues the jobs that become runnable. [`Self::settle`] starts them.
+    pub(crate) fn end_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo, ended: EndOfTry) {
+        let EndOfTry { mut report, cause } = ended;
+        let live = self.request(request);
+        retry::bound_data(self.machines, live, job, &mut report);
+        let then = retry::after_try(live, job, &mut report, cause, self.at);
+        let then = live.conclude_step(job, &mut report, then);
+        let freed = live.runs_on(job).filter(|_| takes_slot(&live.chain().job(job).job_type));
+        self.vacancies.extend(freed.map(|runner| (runner, true)));
+        let error = (report.end != TryEnd::Complete)
+            .then(|| if self.machines.allows(versions::V5) { report.reason() } else { report.error.clone() });
+        self.record(WorkflowEvent::TryEnded(Box::new(EndedTry { request, job, try_no, report, then })));
+        match then {
+            AfterTry::Complete => {
+                self.queue_successors(request, job);
+                self.admit_expansions(request, job);
+            }
+            AfterTry::Failed if cause == Cause::Rejected => self.close_parallels(request, job),
+            AfterTry::Failed => self.fail_sequence(request, job),
+            AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
+            AfterTry::Stopped | AfterTry::RetryAt(_) => {}
+        }
+        error.into_iter().for_each(|error| self.note_failure(request, job, &error));
+        if then == AfterTry::Failed {
+            self.abandon_items(request);
+        }
+        self.reset_failed_sequence(request, job);
+    }
+
+    /// Queues the jobs that waited only for this one. Expansions are queued when they are admitted.
+    fn queue_successors(&mut self, request: RequestId, job: JobPlace) {
+        let live = self.request(request);
+        let is_runnable = |next: &JobPlace| {
+            live.job_at(*next).is_startable() && live.chain().parallels().started_by(*next).is_none()
+        };
+        let successors = &live.chain().job(job).successors;
+        let runnable: Vec<JobPlace> = successors.iter().copied().filter(is_runnable).collect();
+        runnable.into_iter().for_each(|next| self.make_runnable(request, next));
+    }
+
+    /// Starts runnable jobs and hands out free slots. Then ends the request if no job is left to run, or
+    /// hands it over if its owner may no longer run it.
+    pub(crate) fn settle(&mut self, request: RequestId) {
+        while let Some((request, job)) = self.runnable.pop_front() {
+            self.launch(request, job);
+        }
+        self.fill_vacancies();
+        // The end of a child may have ended it.
+        let Some(live) = self.live.get(&request) else { return };
+        if let Some(owner) = live.progress.owner {
+            self.hand_out_slots(owner, false);
+        }
+        let live = self.request(request);
+        let stopped = live.progress.stopped_at.is_some();
+        let owner = live.progress.owner;
+        if stopped || owner.is_some_and(|owner| ownership::may_run(self.machines, live, owner)) {
+            if live.is_over() {
+                self.end(request);
+            }
+        } else if owner.is_some() && live.tally().running_on_owner() == 0 {
+            self.hand_over(request);
+        } else if owner.is_none() && live.is_over() {
+            self.end(request); // Its last approval was rejected or timed out.
+        }
+    }
+
+    /// Withdraws the jobs of a request that wait to start.
+    pub(super) fn withdraw_all(&mut self, request: RequestId) {
+        let live = self.request(request);
+        let (places, why): (Vec<JobPlace>, _) = (live.chain().places().collect(), live.stop_reason());
+        self.end_approvals(request, &places, &why);
+        let live = self.request(request);
+        let withdrawn: Vec<JobPlace> = live.chain().places().filter(|job| is_withdrawn(live, *job)).collect();
+        for job in withdrawn {
+            self.record(WorkflowEvent::JobWithdrawn { request, job });
+        }
+    }
+
+    /// Ends a request that has no job left to run.
+    pub(crate) fn end(&mut self, request: RequestId) {
+        let live = self.request(request);
+        let state = match live.end_state() {
+            // Only such a request keeps the outputs of its complete items for a retry.
+            RequestState::Complete if self.machines.allows(versions::V5) && live.has_failed_item() => {
+                RequestState::Failed
+            }
+            state => state,
+        };
+        self.end_as(request, state);
+    }
+
+    /// Queues a job that may start if its owner has room. [`Self::settle`] starts it.
+    pub(crate) fn make_runnable(&mut self, request: RequestId, job: JobPlace) {
+        self.runnable.push_back((request, job));
+    }
+
+    /// Starts a job, completes it at once if it is a `noop`, or lets it wait for a slot.
+    fn launch(&mut self, request: RequestId, job: JobPlace) {
+        let Some(live) = self.live.get(&request) else { return };
+        if live.is_placed(job) {
+            return self.launch_placed(request, job);
+        }
+        let owner = live.progress.owner.filter(|owner| ownership::may_run(self.machines, live, *owner));
+        let may_start = may_start_jobs(live) || self.only_ends_step(live, job);
+        let Some(owner) = owner.filter(|_| may_start && live.may_launch(job)) else {
+            return; // After a stop it never starts; in a pause or without an owner it starts later.
+        };
+        let (spec, current) = self.job(request, job);
+        let (needs_slot, needs_lock) = (takes_slot(&spec.job_type), live.terms.lock(job).is_some());
+        match current.phase {
+            Phase::Pending | Phase::RetryWait { .. } if is_noop(&spec.job_type) => {
+                let try_no = TryNo(current.try_no.0 + 1);
+                // It takes no time.
+                let mut report =
+                    TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
+                report.skipped = live.terms.jobs.get(&job).is_some_and(|terms| terms.is_skipped);
+                self.end_try(request, job, try_no, EndOfTry::reported(report));
+            }
+            Phase::Pending | Phase::RetryWait { .. } if needs_lock || needs_slot && !self.has_slot(owner) => {
+                self.record(WorkflowEvent::JobReady { request, job });
+            }
+            Phase::Ready if needs_slot || needs_lock => {} // It waits for them already.
+            Phase::Pending | Phase::Ready | Phase::RetryWait { .. } => self.start(request, job),
+            Phase::Running { .. }
+            | Phase::Overdue { .. }
+            | Phase::Awaiting { .. }
+            | Phase::Delegated { .. }
+            | Phase::Complete
+            | Phase::Failed
+            | Phase::Stopped => {}
+        }
+    }
+
+    /// Whether an incarnation has a free slot that no other job waits for.
+    pub(crate) fn has_slot(&self, runner: Incarnation) -> bool {
+        self.next_ready(runner).is_none()
+            && ownership::slots_left(self.machines, &self.live, runner) > 0
+            && self.next_unplaced(runner).is_none()
+    }
+
+    /// Starts the next try of a job on the owner, or on its host.
+    pub(crate) fn start(&mut self, request: RequestId, job: JobPlace) {
+        self.offer(request, job);
+        let try_no = TryNo(self.job(request, job).1.try_no.0 + 1);
+        self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
+    }
+
+    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_part`, one of
+    /// them may go to a job without a host. The auction places the others, or they would not spread.
+    pub(crate) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_part: bool) {
+        if mutant!("slot-not-handed-out") {
+            return;
+        }
+        while ownership::slots_left(self.machines, &self.live, runner) > 0 {
+            let unplaced = if takes_part { self.next_unplaced(runner) } else { None };
+            let Some(turn @ (_, request, job)) = self.next_ready(runner).into_iter().chain(unplaced).min()
+            else {
+                return;
+            };
+            let job = self.place_of(request, job);
+            if unplaced == Some(turn) {
+                takes_part = false;
+                self.start_on(request, job, runner);
+            } else {
+                self.start(request, job);
+            }
+        }
+    }
+
+    /// The job that gets the next slot of an incarnation: by priority, then by the age of its request.
+    fn next_ready(&self, runner: Incarnation) -> Option<Turn> {
+        let may_run =
+            |(_, request, _): &Turn| ownership::may_run(self.machines, self.request(*request), runner);
+        let first = self.live.ready(runner).find(may_run);
+        if !self.live.indexes.locks.has_next() {
+            return first;
+        }
+        let takers = self.live.lock_takers(self.machines).filter(|(_, of)| *of == runner);
+        takers.filter_map(|(claim, _)| claim.turn()).chain(first).min()
+    }
+}
+
+/// Whether a stop withdraws this waiting job.
+fn is_withdrawn(live: &LiveRequest, job: JobPlace) -> bool {
+    let phase = live.job_at(job).phase;
+    if mutant!("stop-forgets-retries") && matches!(phase, Phase::RetryWait { .. }) {
+        return false;
+    }
+    match phase {
+        Phase::Ready | Phase::RetryWait { .. } => true,
+        // Its sequence was about to be retried, so this failure does not count.
+        Phase::Failed => live.is_failing(job),
+        Phase::Pending
+        | Phase::Running { .. }
+        | Phase::Overdue { .. }
+        | Phase::Awaiting { .. }
+        | Phase::Delegated { .. }
+        | Phase::Complete
+        | Phase::Stopped => false,
+    }
+}
+
+/// Whether a request is neither stopped nor paused, so that its jobs may start.
+pub(crate) fn may_start_jobs(live: &LiveRequest) -> bool {
+    let (is_stopped, is_paused) = (live.progress.stopped_at.is_some(), live.control.paused.is_some());
+    if mutant!("stop-checked-at-enqueue") {
+        return !is_paused;
+    }
+    if mutant!("pause-checked-nowhere") {
+        return !is_stopped;
+    }
+    !is_stopped && !is_paused
+}

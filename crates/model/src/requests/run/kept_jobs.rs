@@ -1,0 +1,70 @@
+//! Retries of finished requests. Some of their jobs are complete from the start, with their earlier data.
+
+use super::{
+    draft::Draft,
+    parallel::{ParallelPlace, ParallelProgress},
+};
+use crate::{
+    ids::RequestId,
+    requests::{build::chain::JobPlace, job::Phase, json::SharedMap, request::LiveRequest, terms::JobData},
+};
+
+impl LiveRequest {
+    /// Marks the jobs that a new request takes over from the one it retries.
+    pub(crate) fn keep_jobs(&mut self, data: &JobData) {
+        let terms = self.terms.clone();
+        let Some(retry_of) = &terms.retry_of else { return };
+        let created = self.created.clone();
+        let chain = &created.chain;
+        self.take_data(data);
+        for place in &retry_of.kept {
+            self.complete_kept(*place);
+            let passed_on = self.passed_on(*place);
+            for next in &chain.job(*place).successors {
+                self.jobs[next.at()].parents_left -= 1;
+                self.pass_on(*next, &passed_on, data);
+            }
+        }
+        if mutant!("kept-expansions-forgotten") {
+            return;
+        }
+        for (place, admitted, complete) in retry_of.expansions(chain) {
+            let progress = ParallelProgress { admitted, complete, closed: false };
+            self.parallels.insert(place, progress);
+        }
+    }
+
+    fn take_data(&mut self, data: &JobData) {
+        if mutant!("kept-data-lost") {
+            return;
+        }
+        for (place, map) in data.iter() {
+            self.jobs[place.at()].data = map.clone().into();
+        }
+    }
+
+    fn complete_kept(&mut self, job: JobPlace) {
+        if mutant!("kept-job-runs-again") {
+            return;
+        }
+        self.jobs[job.at()].phase = Phase::Complete;
+    }
+
+    /// Passes data to a job that has no kept data. Kept data already includes the data from its parents.
+    fn pass_on(&mut self, job: JobPlace, passed_on: &SharedMap, data: &JobData) {
+        if !data.has(job) {
+            self.jobs[job.at()].data.merge(passed_on);
+        }
+    }
+}
+
+impl Draft<'_> {
+    /// Admits the expansions that may start at once: those behind jobs that are complete already.
+    pub(super) fn admit_kept(&mut self, request: RequestId) {
+        let begun: Vec<ParallelPlace> = self.request(request).parallels.keys().copied().collect();
+        for parallel in begun {
+            let begin = self.request(request).chain().parallel(parallel).begin;
+            self.admit_expansions(request, begin);
+        }
+    }
+}

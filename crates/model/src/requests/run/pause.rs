@@ -1,0 +1,81 @@
+//! Pausing: none of the jobs of a paused request starts, and no wait between tries ends. Running jobs
+//! continue to their end.
+
+use std::sync::Arc;
+
+use super::{
+    draft::Draft,
+    handle::{self, Decision},
+};
+use crate::{
+    ids::RequestId,
+    machine::{rejection::Rejection, reply::CommandOutput, state::State, versions},
+    requests::{
+        build::chain::JobPlace,
+        command::{PauseRequest, ResumeRequest},
+        event::WorkflowEvent,
+        request::LiveRequest,
+    },
+    time::Timestamp,
+};
+
+/// A repeat changes nothing.
+pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Decision {
+    handle::check_caller(&pause.by)?;
+    let live = find(state, pause.request)?;
+    if live.control.is_closing && state.allows(versions::V5) {
+        return Err(Rejection::Stopping { request: pause.request });
+    }
+    sometimes!(
+        "a request is paused while its jobs run",
+        live.control.paused.is_none() && live.tally().running > 0
+    );
+    let mut draft = Draft::new(state, at);
+    draft.pause(pause.request, &pause.by);
+    Ok((CommandOutput::Done, draft.into_events()))
+}
+
+/// A request that is not paused stays as it is.
+pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> Decision {
+    handle::check_caller(&resume.by)?;
+    find(state, resume.request)?;
+    let mut draft = Draft::new(state, at);
+    draft.resume(resume.request, &resume.by);
+    Ok((CommandOutput::Done, draft.into_events()))
+}
+
+impl Draft<'_> {
+    /// Pauses a request and its descendants. Those that are being stopped continue to their end.
+    pub(crate) fn pause(&mut self, request: RequestId, by: &Arc<str>) {
+        let live = self.request(request);
+        if live.control.paused.is_none() && live.progress.stopped_at.is_none() {
+            self.record(WorkflowEvent::RequestPaused { request, by: by.clone(), at: self.at });
+            self.children(request).into_iter().for_each(|child| self.pause(child, by));
+        }
+    }
+
+    /// Resumes a request and its descendants.
+    pub(super) fn resume(&mut self, request: RequestId, by: &Arc<str>) {
+        if self.live.get(&request).is_none_or(|live| live.control.paused.is_none()) {
+            return;
+        }
+        self.record(WorkflowEvent::RequestResumed { request, by: by.clone() });
+        let mut frontier: Vec<JobPlace> = self.request(request).frontier().collect();
+        if mutant!("resume-starts-nothing") {
+            frontier.clear();
+        }
+        sometimes!("a request that is resumed has something to start", !frontier.is_empty());
+        frontier.into_iter().for_each(|job| self.make_runnable(request, job));
+        self.settle(request);
+        self.children(request).into_iter().for_each(|child| self.resume(child, by));
+    }
+}
+
+/// A request that can be paused. One that is being stopped starts no jobs anyway.
+fn find(state: &State, request: RequestId) -> Result<&LiveRequest, Rejection> {
+    let live = handle::find(state, request)?;
+    if live.progress.stopped_at.is_some() {
+        return Err(Rejection::Stopping { request });
+    }
+    Ok(live)
+}

@@ -1,0 +1,210 @@
+//! Decides whether a job is complete, retried or failed when a try of it ends.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    machine::state::State,
+    requests::{
+        build::chain::{JobPlace, JobSpec},
+        command::{TryEnd, TryReport},
+        event::AfterTry,
+        job::{JOB_DATA_BYTES_MAX, Job, Phase, is_child, is_noop},
+        json::{self, JsonMap},
+        request::LiveRequest,
+        spec::{Backoff, Wait},
+    },
+    time::Timestamp,
+};
+
+/// After a lost node, a job may run again this many times without using a retry.
+const RUNS_AGAIN_MAX: u32 = 3;
+
+/// The cause of the end of a try.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// It ended by itself, or because its request was stopped.
+    Reported,
+    /// It ended while its node was being drained, probably because of that; or its offer was withdrawn.
+    Drained,
+    Lost,
+    /// It timed out.
+    Overdue,
+    /// It was an approval, and was rejected.
+    Rejected,
+    /// Its child request ended.
+    Child,
+}
+
+/// Decides on the job, and corrects the report where a stop, a drain or a timeout decides instead.
+pub(super) fn after_try(
+    live: &LiveRequest,
+    job: JobPlace,
+    report: &mut TryReport,
+    mut cause: Cause,
+    at: Timestamp,
+) -> AfterTry {
+    if mutant!("rejected-is-asked-again") && cause == Cause::Rejected {
+        cause = Cause::Reported;
+    }
+    let stopped = live.progress.stopped_at.is_some();
+    // A stop does not hide the failure of a child.
+    if cause == Cause::Rejected || cause == Cause::Child && stopped && report.end == TryEnd::Failed {
+        return AfterTry::Failed;
+    }
+    if cause == Cause::Overdue {
+        fail_overdue(live, job, report);
+    }
+    let drained = cause == Cause::Drained && !stopped;
+    // A job that has to be killed for a user's stop has failed. For a drain it has not.
+    if drained && report.end == TryEnd::KilledStopping
+        || (drained || stopped) && matches!(report.end, TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff)
+    {
+        report.end = TryEnd::Stopped;
+    }
+    let stop_reason = live.stop_reason();
+    if report.end == TryEnd::Stopped && !stop_reason.is_empty() {
+        report.error = stop_reason;
+    }
+    report.end = match report.end {
+        TryEnd::CutOff => TryEnd::Failed,
+        TryEnd::StoppedItself => TryEnd::Stopped,
+        end => end,
+    };
+    let (spec, current) = (live.chain().job(job), live.job_at(job));
+    let runs_again = cause == Cause::Lost && runs_again(spec, current);
+    match report.end {
+        TryEnd::Complete => AfterTry::Complete,
+        // No job starts in a sequence that will be reset, so the job waits for the reset.
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::KilledStopping | TryEnd::CutOff
+            if live.is_failing(job) =>
+        {
+            AfterTry::Failed
+        }
+        TryEnd::Stopped | TryEnd::StoppedItself if live.is_failing(job) => AfterTry::Stopped,
+        TryEnd::Stopped if drained => AfterTry::Resumed,
+        TryEnd::Stopped | TryEnd::StoppedItself => AfterTry::Stopped,
+        TryEnd::KilledStopping => AfterTry::Failed,
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if runs_again => AfterTry::RunAgain,
+        // A job that could not be started will not start the next time either.
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if report.started_at == Timestamp::ZERO => {
+            AfterTry::Failed
+        }
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => {
+            after_failure(spec, current, live.terms.job_backoff(job), at)
+        }
+    }
+}
+
+/// Whether a job whose node was lost runs again without using a retry.
+fn runs_again(spec: &JobSpec, current: &Job) -> bool {
+    let has_budget = current.tries_lost < RUNS_AGAIN_MAX;
+    if mutant!("lost-try-run-again") {
+        return has_budget;
+    }
+    // A job that was lost before its child began has run nothing. `finally` must not fail for that.
+    has_budget && spec.idempotent || is_child(&spec.job_type)
+}
+
+/// A try that timed out cannot be complete, even if it reports so.
+fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
+    let not_begun = report.started_at == Timestamp::ZERO && report.end == TryEnd::Failed;
+    if live.progress.stopped_at.is_none() || report.end == TryEnd::Complete {
+        report.end = TryEnd::Failed;
+    }
+    // The reason why it could not start is more useful.
+    if !not_begun {
+        report.error = overdue(live, job);
+    }
+}
+
+/// The error in the log of a try that timed out.
+fn overdue(live: &LiveRequest, job: JobPlace) -> Arc<str> {
+    let after = live.terms.try_timeout(job).map_or("", |timeout| &**timeout.text());
+    let undecided = matches!(live.job_at(job).phase, Phase::Awaiting { .. });
+    let why = if undecided { ": nobody decided" } else { "" };
+    format!("timed out after {after}{why}").into()
+}
+
+impl LiveRequest {
+    /// The error in the log of a try that was stopped with its request; empty if a user stopped it.
+    pub(super) fn stop_reason(&self) -> Arc<str> {
+        match (&self.terms.timeout, self.control.timed_out_at) {
+            (Some(timeout), Some(_)) => format!("the request timed out after {timeout}").into(),
+            _ => Arc::default(),
+        }
+    }
+}
+
+fn after_failure(spec: &JobSpec, current: &Job, backoff: Option<&Backoff>, at: Timestamp) -> AfterTry {
+    let (mut retries, mut waits) = (spec.retry, current.tries_failed);
+    if mutant!("retry-off-by-one") {
+        retries += 1;
+    }
+    if mutant!("wait-does-not-grow") {
+        waits = 0;
+    }
+    let mut wait = wait_after(spec.retry_wait.as_ref(), backoff, waits);
+    if mutant!("retry-wait-zero") {
+        wait = Duration::ZERO;
+    }
+    if current.tries_failed >= retries || is_noop(&spec.job_type) {
+        AfterTry::Failed
+    } else if wait.is_zero() {
+        AfterTry::RetryNow
+    } else {
+        AfterTry::RetryAt(at.after(wait))
+    }
+}
+
+/// The wait before the next try, after `waits` others.
+pub(super) fn wait_after(wait: Option<&Wait>, backoff: Option<&Backoff>, waits: u32) -> Duration {
+    let wait = wait.map_or(Duration::ZERO, Wait::duration);
+    backoff.map_or(wait, |backoff| backoff.wait_after(wait, waits))
+}
+
+/// Fails a try that would give its job, or a job after it, more data than the bound, or State more than it can hold.
+pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
+    let own = &*live.job_at(job).data;
+    if own.is_empty() && report.job_data.is_empty() {
+        return;
+    }
+    let merged: JsonMap =
+        own.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
+    let bytes = json::size(&merged);
+    let passes_on = report.end == TryEnd::Complete && !live.terms.data_stays;
+    let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };
+    let added = json::size(&report.job_data) + bytes * successors.len();
+    if let Err(budget) = state.admit_job_data(live.root(), added as u64) {
+        report.job_data.clear();
+        fail(
+            report,
+            &format!(
+                "its outputs or job data would take too much of the state budget; pass less, or give {} more memory",
+                state.name(budget.node)
+            ),
+        );
+    } else if bytes > JOB_DATA_BYTES_MAX {
+        report.job_data.clear();
+        fail(report, &format!("the job would have more than {JOB_DATA_BYTES_MAX} bytes of job data"));
+    } else {
+        let is_over = |next: &&JobPlace| bytes + size_beside(live, **next, &merged) > JOB_DATA_BYTES_MAX;
+        if let Some(over) = successors.iter().find(is_over) {
+            let name = &live.chain().job(*over).name;
+            fail(report, &format!("job {name} would get more than {JOB_DATA_BYTES_MAX} bytes of job data"));
+        }
+    }
+}
+
+/// The size of the data that a job keeps when its parent passes on `merged`. Names in both get the new value.
+fn size_beside(live: &LiveRequest, job: JobPlace, merged: &JsonMap) -> usize {
+    let data = &live.job_at(job).data;
+    let kept = data.iter().filter(|(name, _)| !merged.contains_key(*name));
+    kept.map(|(name, value)| name.len() + value.as_str().len()).sum()
+}
+
+fn fail(report: &mut TryReport, error: &str) {
+    if report.end == TryEnd::Complete {
+        report.end = TryEnd::Failed;
+    }
+    report.error = error.into();
+}

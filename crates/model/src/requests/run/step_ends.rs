@@ -1,0 +1,154 @@
+//! The rules that only steps have at the end of a try: outputs, `continue_on_error` and `finally`.
+
+use std::sync::Arc;
+
+use super::{draft::Draft, stop::GUARDED_JOB};
+use crate::{
+    ids::{RequestId, TryNo},
+    machine::versions,
+    requests::{
+        build::chain::JobPlace,
+        command::{TryEnd, TryReport},
+        event::{AfterTry, WorkflowEvent},
+        job::{Mark, Phase, is_child},
+        json::JsonText,
+        request::{LiveRequest, RequestState},
+        steps::{STATE, Shape, Step},
+        tries::shortened,
+    },
+};
+
+impl LiveRequest {
+    /// The step that a job runs.
+    pub fn step(&self, job: JobPlace) -> Option<&Step> {
+        self.terms.frame.as_ref()?.step(job)
+    }
+
+    fn shape(&self) -> Option<&Shape> {
+        self.terms.frame.as_ref().map(|frame| &frame.shape)
+    }
+
+    /// Whether a try must not be repeated without using a retry. A drain waits for it.
+    pub(crate) fn is_unrepeatable(&self, job: JobPlace) -> bool {
+        self.terms.frame.is_some() && !self.chain().job(job).idempotent
+    }
+
+    /// Lets the request continue behind a step that may fail, and leaves only final outputs in the report.
+    pub(super) fn conclude_step(&self, job: JobPlace, report: &mut TryReport, then: AfterTry) -> AfterTry {
+        let Some(step) = self.step(job) else { return then };
+        let is_final = matches!(then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped);
+        // The outputs of a group are those of its complete steps, however it has ended.
+        let has_outputs =
+            is_final && (report.end == TryEnd::Complete || is_child(&self.chain().job(job).job_type));
+        if !has_outputs && !mutant!("output-of-failed-try") {
+            report.job_data.clear();
+        }
+        let inside = step.with_inner().skip(1).take_while(|_| report.skipped);
+        let read = inside.filter(|inner| inner.outputs.contains(STATE));
+        report.job_data.extend(read.map(|inner| (inner.output_key(STATE), JsonText::string("SKIPPED"))));
+        let is_guarded = self.is_guarded() && job == GUARDED_JOB;
+        if is_final && step.outputs.contains(STATE) {
+            let state = match then {
+                AfterTry::Complete if report.skipped => "SKIPPED",
+                AfterTry::Complete => "COMPLETE",
+                AfterTry::Stopped => "STOPPED",
+                _ => "FAIL",
+            };
+            report.job_data.insert(step.output_key(STATE), JsonText::string(state));
+            report
+                .job_data
+                .extend(is_guarded.then(|| (step.output_key("error"), JsonText::string(&report.error))));
+        }
+        let is_guarded = is_guarded && !(mutant!("finally-lost-at-takeover") && self.progress.epoch.0 > 1);
+        match then {
+            AfterTry::Failed | AfterTry::Stopped if is_guarded => AfterTry::Complete,
+            AfterTry::Failed if step.continue_on_error || self.shape() == Some(&Shape::Finally) => {
+                AfterTry::Complete
+            }
+            then => then,
+        }
+    }
+
+    /// The state of a request whose jobs are all complete. Some of them may have failed before `finally`, or
+    /// in it.
+    pub(crate) fn state_behind_marks(&self) -> RequestState {
+        if !matches!(self.shape(), Some(Shape::Guarded | Shape::Finally)) {
+            return RequestState::Complete;
+        }
+        let counts = |job: &JobPlace| self.step(*job).is_some_and(|step| !step.continue_on_error);
+        match self.chain().places().filter(counts).filter_map(|job| self.job_at(job).mark).max() {
+            Some(Mark::Failed) => RequestState::Failed,
+            Some(Mark::Stopped) => RequestState::Stopped,
+            Some(Mark::Skipped) | None => RequestState::Complete,
+        }
+    }
+
+    /// Whether a job is an item that never starts, because another one has failed.
+    pub(super) fn is_abandoned(&self, job: JobPlace) -> bool {
+        self.tally.failed > 0
+            && matches!(self.shape(), Some(Shape::Each { .. }))
+            && self.job_at(job).try_no == TryNo(0)
+    }
+
+    /// Whether it can complete although this job fails. The failure of an item always fails its step.
+    pub(super) fn tolerates_failure(&self, job: JobPlace) -> bool {
+        let is_item = matches!(self.shape(), Some(Shape::Each { .. } | Shape::Single));
+        !is_item && self.step(job).is_some_and(|step| step.continue_on_error)
+    }
+
+    /// The error of a job's last try as that of its request; `None` if the job does not make the request fail.
+    pub(crate) fn failure(&self, job: JobPlace, error: &str) -> Option<Arc<str>> {
+        let has_failed =
+            self.job_at(job).phase == Phase::Failed || self.job_at(job).mark == Some(Mark::Failed);
+        if !has_failed || self.tolerates_failure(job) {
+            return None;
+        }
+        let name = &self.chain().job(job).name;
+        let item = self.terms.frame.as_ref().and_then(|frame| frame.item(job));
+        let text = match (self.shape(), item) {
+            (Some(Shape::Single), _) => error.to_string(),
+            (Some(Shape::Guarded), _) if job == GUARDED_JOB => error.to_string(),
+            (Some(Shape::Each { .. }), Some(item)) => {
+                format!("item {item:.60}: {error}", item = item.as_str())
+            }
+            _ => format!("{name}: {error}"),
+        };
+        Some(shortened(&text.into()))
+    }
+}
+
+impl Draft<'_> {
+    /// Whether a job is the `noop` behind the inner steps or the items of a step. A pause or a stop must not hold it
+    /// back: the step would time out or count as stopped, although all its work is done.
+    pub(super) fn only_ends_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
+        self.machines.allows(versions::V5)
+            && live.terms.is_end_of_step(job)
+            && live.control.timed_out_at.is_none()
+            && live.terms.parent.is_some_and(|parent| !self.request(parent.request).is_guarded())
+    }
+
+    /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
+    /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
+    pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
+        let live = self.request(request);
+        let is_open = if self.machines.allows(versions::V5) {
+            live.control.error.is_none() || live.terms.frame.is_none()
+        } else {
+            live.control.error.is_none() && live.terms.parent.is_some()
+        };
+        if let Some(error) = live.failure(job, error).filter(|_| is_open) {
+            self.record(WorkflowEvent::FailureNoted { request, error });
+        }
+    }
+
+    /// Withdraws the items that wait for a slot or a lock, after the first one has failed.
+    pub(super) fn abandon_items(&mut self, request: RequestId) {
+        let live = self.request(request);
+        if live.tally.failed != 1 || live.terms.frame.is_none() {
+            return;
+        }
+        let waits = |job: &JobPlace| live.job_at(*job).phase == Phase::Ready && live.is_abandoned(*job);
+        let waiting: Vec<JobPlace> = live.chain().places().filter(waits).collect();
+        waiting.into_iter().for_each(|job| self.record(WorkflowEvent::JobWithdrawn { request, job }));
+    }
+}

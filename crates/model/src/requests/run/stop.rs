@@ -1,0 +1,96 @@
+//! Stops of requests. A stop reaches all children, and lets the steps of `finally` run.
+
+use super::{
+    draft::Draft,
+    handle::{self, Decision},
+};
+use crate::{
+    ids::RequestId,
+    machine::{reply::CommandOutput, state::State},
+    requests::{
+        LiveRequests, build::chain::JobPlace, command::StopRequest, event::WorkflowEvent,
+        request::LiveRequest, steps::Shape,
+    },
+    time::Timestamp,
+};
+
+/// The job with all steps of a request that has `finally`.
+pub(super) const GUARDED_JOB: JobPlace = JobPlace(1);
+
+impl LiveRequest {
+    /// Whether it has `finally`.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.terms.frame.as_ref().is_some_and(|frame| frame.shape == Shape::Guarded)
+    }
+
+    /// Whether it is paused, and `finally` comes after this job.
+    pub(super) fn holds_back_finally(&self, job: JobPlace) -> bool {
+        self.is_guarded() && job == GUARDED_JOB && self.control.paused.is_some()
+    }
+
+    /// Whether a stop has ended the steps of this job, while the request itself continues for `finally`.
+    pub(super) fn closes(&self, job: JobPlace) -> bool {
+        self.control.is_closing && job == GUARDED_JOB
+    }
+}
+
+impl LiveRequests {
+    /// The child with all steps of a request that has `finally`.
+    pub(super) fn guarded_child(&self, request: RequestId) -> Option<&LiveRequest> {
+        self.children(request)
+            .find(|child| child.terms.parent.is_some_and(|parent| parent.job == GUARDED_JOB))
+    }
+}
+
+/// Waiting jobs are withdrawn, and the owner stops the running ones. A repeat changes nothing.
+pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> Decision {
+    let is_repeat = handle::find(state, stop.request)?.progress.stopped_at.is_some();
+    let mut draft = Draft::new(state, at);
+    draft.stop(stop.request, stop.force);
+    let ended = draft.live.get(&stop.request).is_none();
+    sometimes!("a request is stopped twice", is_repeat);
+    sometimes!("a stop ends a request without running jobs", ended);
+    sometimes!("a stop finds tries that run", !ended && !is_repeat);
+    Ok((CommandOutput::RequestStopping { ended }, draft.into_events()))
+}
+
+impl Draft<'_> {
+    /// With `force`, no steps of `finally` run.
+    pub(crate) fn stop(&mut self, request: RequestId, force: bool) {
+        let Some(live) = self.live.get(&request) else { return };
+        if live.progress.stopped_at.is_some() {
+            if force {
+                self.stop_children(request, force);
+            }
+        } else if live.is_guarded() && live.progress.started_at.is_some() && !force {
+            self.close(request);
+        } else {
+            self.record(WorkflowEvent::RequestStopped { request, at: self.at });
+            self.wind_up(request, force);
+        }
+    }
+
+    /// Ends the waiting work of a request that is being stopped.
+    pub(super) fn wind_up(&mut self, request: RequestId, force: bool) {
+        self.withdraw_all(request);
+        self.stop_children(request, force);
+        self.settle(request);
+    }
+
+    fn stop_children(&mut self, request: RequestId, force: bool) {
+        if mutant!("stop-misses-child") {
+            return;
+        }
+        self.children(request).into_iter().for_each(|child| self.stop(child, force));
+    }
+
+    /// Stops the steps before `finally`. A pause ends too, or `finally` would never run.
+    fn close(&mut self, request: RequestId) {
+        if !self.request(request).control.is_closing {
+            self.record(WorkflowEvent::RequestClosing { request });
+        }
+        let guarded = self.live.guarded_child(request).map(LiveRequest::id);
+        guarded.into_iter().for_each(|child| self.stop(child, false));
+        self.resume(request, &"".into());
+    }
+}

@@ -1,0 +1,141 @@
+//! Checks the args of a request in the steps format against their declarations.
+
+use std::sync::Arc;
+
+use regex_lite::RegexBuilder;
+use serde_json::Value;
+
+use crate::requests::{
+    build::graph::BuildError,
+    command::RequestArg,
+    json::{self, JsonMap, JsonText},
+    spec::{ArgKind, Sequence, did_you_mean},
+};
+
+/// The longest value that is compared with a pattern, in bytes.
+const MATCHED_BYTES_MAX: usize = 32 * 1024;
+
+/// The values that an arg accepts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ArgRules {
+    pub value_type: ArgType,
+    /// Empty for any value. For a list, they apply to each element.
+    pub choices: Vec<Arc<str>>,
+    /// A regular expression for the whole value, or for each element of a list.
+    pub pattern: Option<Arc<str>>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ArgType {
+    #[default]
+    String,
+    Number,
+    Boolean,
+    List,
+}
+
+impl ArgType {
+    pub const ALL: [Self; 4] = [Self::String, Self::Number, Self::Boolean, Self::List];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Number => "number",
+            Self::Boolean => "boolean",
+            Self::List => "list",
+        }
+    }
+
+    /// The value in this type. Forms and `spinc` send only strings, so a string may hold any type as JSON.
+    fn convert(self, value: &JsonText) -> Option<JsonText> {
+        match (self, value.to_value()) {
+            (Self::String, Value::Number(_) | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
+                Some(JsonText::string(value.as_str()))
+            }
+            (Self::String, Value::String(_))
+            | (Self::Number, Value::Number(_))
+            | (Self::Boolean, Value::Bool(_))
+            | (Self::List, Value::Array(_)) => Some(value.clone()),
+            (_, Value::String(text)) => {
+                let inner = JsonText::try_from(Arc::from(text.trim())).ok()?;
+                self.convert(Some(&inner).filter(|inner| inner.to_text().is_none())?)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl ArgRules {
+    /// # Errors
+    /// The pattern is not a regular expression.
+    pub(crate) fn matcher(pattern: &str) -> Result<regex_lite::Regex, regex_lite::Error> {
+        let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(64 * 1024).build();
+        // Alone first, because `a)|(b` would be valid inside the group.
+        build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
+    }
+}
+
+/// Returns the value in the type of its arg. The error continues a sentence that begins with the arg.
+pub(crate) fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, String> {
+    let shown = |value: &JsonText| value.as_str()[..value.as_str().floor_char_boundary(100)].to_owned();
+    let value = rules.value_type.convert(value).ok_or_else(|| {
+        let expected = match rules.value_type {
+            ArgType::String => "a string",
+            ArgType::Number => "a number",
+            ArgType::Boolean => "true or false",
+            ArgType::List => r#"a list such as ["a","b"]"#,
+        };
+        format!("is {}: expected {expected}", shown(value))
+    })?;
+    if json::depth(value.as_str()) > json::DEPTH_MAX {
+        return Err(format!("is nested more than {} levels deep", json::DEPTH_MAX));
+    }
+    if rules.value_type == ArgType::String && value.to_plain().contains('\0') {
+        return Err("contains the character NUL".to_owned());
+    }
+    if rules.choices.is_empty() && rules.pattern.is_none() {
+        return Ok(value);
+    }
+    let matcher = rules.pattern.as_deref().map(ArgRules::matcher).transpose().map_err(|e| e.to_string())?;
+    for element in value.elements().unwrap_or_else(|_| vec![value.clone()]) {
+        let text = element.to_plain();
+        if !rules.choices.is_empty() && rules.choices.iter().all(|choice| **choice != text) {
+            return Err(format!("is {}: expected one of {}", shown(&element), rules.choices.join(", ")));
+        }
+        if let Some((pattern, matcher)) = rules.pattern.as_ref().zip(matcher.as_ref())
+            && (text.len() > MATCHED_BYTES_MAX || !matcher.is_match(&text))
+        {
+            return Err(format!("is {}: expected a value that matches {pattern}", shown(&element)));
+        }
+    }
+    Ok(value)
+}
+
+/// The args of a request, as they are recorded. The error lists all wrong ones.
+pub(super) fn record(sequence: &Sequence, given: &JsonMap) -> Result<Vec<RequestArg>, BuildError> {
+    let names = || sequence.args.iter().map(|arg| &*arg.name);
+    let unknown = given.keys().filter(|name| names().all(|known| known != &***name)).take(10);
+    let mut problems: Vec<String> =
+        unknown.map(|name| format!("there is no arg '{name}'{}", did_you_mean(name, names()))).collect();
+    let mut recorded: Vec<RequestArg> = Vec::new();
+    for arg in &sequence.args {
+        let value = given.get(&arg.name).filter(|value| value.as_str() != "null");
+        let Some(taken) = value.cloned().or_else(|| arg.default.as_deref().map(JsonText::string)) else {
+            problems.push(BuildError::RequiredArgMissing(arg.name.clone()).to_string());
+            continue;
+        };
+        match check_arg(arg.rules.as_ref().unwrap_or(&ArgRules::default()), &taken) {
+            Err(problem) => problems.push(format!("arg '{}' {problem}", arg.name)),
+            Ok(checked) => recorded.push(RequestArg {
+                pos: recorded.last().filter(|last| last.kind == arg.kind).map_or(0, |last| last.pos + 1),
+                name: arg.name.clone(),
+                desc: arg.desc.clone(),
+                kind: arg.kind,
+                given: value.is_some(),
+                default: arg.default.clone().filter(|_| arg.kind == ArgKind::Optional),
+                value: checked,
+            }),
+        }
+    }
+    if problems.is_empty() { Ok(recorded) } else { Err(BuildError::Invalid(problems.join("; "))) }
+}

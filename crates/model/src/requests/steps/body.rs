@@ -1,0 +1,88 @@
+//! The body of an HTTP call that is written as a string. In JSON and in a form, a value must stay one value.
+
+use percent_encoding::utf8_percent_encode;
+use serde::de::IgnoredAny;
+
+use super::{Data, Expression, Scope, Template, template::IN_URL};
+use crate::requests::json::{JsonMap, JsonText};
+
+/// The media type of HTML forms.
+pub const FORM_TYPE: &str = "application/x-www-form-urlencoded";
+
+impl Data {
+    /// The args of a job of this type.
+    pub(super) fn render_args(&self, job_type: &str, scope: &Scope) -> Result<JsonMap, String> {
+        if job_type != "http-request" {
+            return self.render_fields(scope);
+        }
+        let mut others = self.fields().to_vec();
+        let is_text = |data: &Self| matches!(data, Self::Text(text) if text.only_expression().is_none());
+        let body = others.extract_if(.., |(name, data)| &**name == "body" && is_text(data)).next();
+        let mut args = Self::Mapping(others).render_fields(scope)?;
+        if let Some((name, Self::Text(body))) = body {
+            args.insert(name, JsonText::string(&body.render_body(scope, &args)?));
+        }
+        Ok(args)
+    }
+}
+
+impl Template {
+    /// `args` has the headers of the call.
+    ///
+    /// # Errors
+    /// An expression fails, or a value does not fit its place in JSON.
+    pub fn render_body(&self, scope: &Scope, args: &JsonMap) -> Result<String, String> {
+        let outline = self.render_with(|_, _| Ok("0".to_owned()))?;
+        if outline.trim_start().starts_with(['{', '[']) && is_json(&outline) {
+            let mut quotes = Quotes::default();
+            return self.render_with(|before, part| in_json(part, scope, quotes.are_open_after(before)));
+        }
+        let is_form =
+            args.get("headers").is_some_and(|headers| headers.as_str().to_lowercase().contains(FORM_TYPE));
+        self.render_with(|before, part| {
+            let is_value = is_form && before.rmatches(['&', '=']).next() == Some("=");
+            let value = part.text(scope)?;
+            Ok(if is_value { utf8_percent_encode(&value, IN_URL).to_string() } else { value })
+        })
+    }
+}
+
+fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, String> {
+    if !is_in_string {
+        let value = part.evaluate(scope)?.to_plain();
+        // It may be several elements of a list.
+        return serde_json::from_str(&format!("[{value}]")).map(|IgnoredAny| value).map_err(|_| {
+            format!(
+                "body: ${{{{ {} }}}} is not JSON; put it in quotes, or write the body as a mapping",
+                part.source()
+            )
+        });
+    }
+    let value = part.text(scope)?;
+    let is_escaped_by_author = ["tojson", r"\\"].iter().any(|sign| part.source().contains(sign))
+        && serde_json::from_str::<String>(&format!("\"{value}\"")).is_ok();
+    let quoted = JsonText::string(&value).to_string();
+    Ok(if is_escaped_by_author { value } else { quoted[1..quoted.len() - 1].to_owned() })
+}
+
+/// Also true of JSON Lines.
+fn is_json(text: &str) -> bool {
+    serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().all(|value| value.is_ok())
+}
+
+/// Follows the strings of a growing JSON text.
+#[derive(Default)]
+struct Quotes {
+    read: usize,
+    are_open: bool,
+}
+
+impl Quotes {
+    fn are_open_after(&mut self, json: &str) -> bool {
+        while let Some(byte) = json.as_bytes().get(self.read) {
+            self.are_open ^= *byte == b'"';
+            self.read += if *byte == b'\\' { 2 } else { 1 };
+        }
+        self.are_open
+    }
+}

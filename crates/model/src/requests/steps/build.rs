@@ -1,0 +1,137 @@
+//! Builds a request in the steps format.
+//!
+//! The node that starts a try evaluates its step. But a mistake that shows in the args alone should refuse the
+//! request. So the builder evaluates all that it can, and has the job types check the results.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Action, Expression, Frame, JobImage, Scope, Step, args,
+    work::{items, sleep_args},
+};
+use crate::{
+    ids::JobId,
+    requests::{
+        build::graph::{BuildError, BuildProgress, Built, CreateCall, Created, NodePath},
+        command::RequestArg,
+        json::JsonMap,
+        spec::Sequence,
+    },
+};
+
+pub(crate) struct StepsBuilder {
+    request_type: Arc<str>,
+    pub(crate) args: Vec<RequestArg>,
+    frame: Frame,
+    scope: Scope,
+    /// Calls that were not handed out yet.
+    calls: Vec<CreateCall>,
+    /// The type and the step of each call without a result.
+    creating: BTreeMap<JobId, (Arc<str>, Arc<str>)>,
+    /// Job types that have said that they are idempotent.
+    idempotent: BTreeSet<Arc<str>>,
+}
+
+impl StepsBuilder {
+    pub(crate) fn new(sequence: &Sequence, frame: &Frame, given: &JsonMap) -> Result<Self, BuildError> {
+        let args = args::record(sequence, given)?;
+        let mut builder = Self {
+            request_type: sequence.name.clone(),
+            scope: Scope { args: RequestArg::by_name(&args), ..Scope::default() },
+            args,
+            frame: frame.clone(),
+            calls: Vec::new(),
+            creating: BTreeMap::new(),
+            idempotent: BTreeSet::new(),
+        };
+        builder.check_all(&frame.steps)?;
+        Ok(builder)
+    }
+
+    pub(crate) fn advance(&mut self, created: Vec<Created>) -> Result<BuildProgress, BuildError> {
+        for Created { job, result } in created {
+            let Some((job_type, name)) = self.creating.remove(&job) else { continue };
+            match result {
+                Ok(output) => self.idempotent.extend(output.idempotent.then_some(job_type)),
+                Err(error) => {
+                    return Err(BuildError::NotCreated { path: NodePath::default(), job_type, name, error });
+                }
+            }
+        }
+        if !self.creating.is_empty() {
+            return Ok(BuildProgress::Need(std::mem::take(&mut self.calls)));
+        }
+        let mut frame = self.frame.clone();
+        for step in &mut frame.steps {
+            step.change_all(&mut |step| {
+                let is_of = |job_type| self.idempotent.contains(job_type);
+                step.idempotent |= matches!(&step.action, Action::Job { job_type, .. } if is_of(job_type));
+            });
+        }
+        let (chain, terms) =
+            frame.into_chain(&self.request_type, self.scope.clone()).map_err(BuildError::Invalid)?;
+        let (request_type, args) = (self.request_type.clone(), self.args.clone());
+        Ok(BuildProgress::Done(Box::new(Built { request_type, args, chain, terms, specs: None })))
+    }
+
+    fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {
+        for step in steps {
+            let runs =
+                self.check(step).map_err(|e| BuildError::Invalid(format!("step {}: {e}", step.name)))?;
+            if runs {
+                self.check_all(step.inner())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the step is sure to run. Others may have values that are wrong for this request.
+    fn check(&mut self, step: &Step) -> Result<bool, String> {
+        let scope = &self.scope;
+        let is_known = |expression: &Expression| self.frame.knows(expression, scope);
+        if let Some(condition) = &step.condition
+            && !(is_known(condition) && condition.holds(scope)?)
+        {
+            return Ok(false);
+        }
+        if let Some(each) = &step.each {
+            let is_listed = each.items.expressions().into_iter().all(is_known);
+            if is_listed && each.is_everywhere {
+                each.items.render_selector(scope).map_err(|invalid| format!("everywhere: {invalid}"))?;
+            } else if !is_listed || items(&each.items, scope)?.is_empty() {
+                return Ok(false);
+            }
+            if each.condition.is_some() {
+                return Ok(false);
+            }
+        }
+        for expression in step.expressions().into_iter().filter(|expression| is_known(expression)) {
+            expression.evaluate(scope)?;
+        }
+        if let Some(selector) =
+            self.frame.selector(step).filter(|data| data.expressions().into_iter().all(is_known))
+        {
+            selector.render_selector(scope).map_err(|invalid| format!("where: {invalid}"))?;
+        }
+        if let Some(image) = step.environment.image.as_ref().filter(|image| image.expressions().all(is_known))
+        {
+            JobImage::new(&image.render(scope)?, None)?;
+        }
+        match &step.action {
+            Action::Sleep(duration) if duration.expressions().all(is_known) => {
+                drop(sleep_args(duration, scope)?);
+            }
+            Action::Job { job_type, args } if args.expressions().into_iter().all(is_known) => {
+                let job = JobId::numbered(u32::try_from(self.calls.len()).expect("steps are bounded"));
+                let (name, args) = (step.name.clone(), args.render_args(job_type, scope)?);
+                self.creating.insert(job, (job_type.clone(), name.clone()));
+                self.calls.push(CreateCall { job, job_type: job_type.clone(), name, args });
+            }
+            _ => {}
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,194 @@
+//! The chain of a frame: a `noop`, a job for each step or item, and another `noop`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+
+use super::{Action, Expression, Frame, Scope, Shape, Step, Workspace, expression::budget::Budget};
+use crate::{
+    ids::JobId,
+    requests::{
+        Label,
+        build::chain::{ChainParts, JobPlace, JobSpec, SequencePlace, SequenceSpec, ValidChain},
+        job::{is_approval, is_child, takes_slot},
+        json::{JsonMap, JsonText},
+        placement::parts::PartList,
+        run::{
+            approval::MESSAGE_BYTES_MAX,
+            parallel::{Expansion, ParallelSpec},
+        },
+        terms::{JobTerms, Terms},
+    },
+};
+
+/// The job type of `run`.
+pub const RUN: &str = "step/run";
+/// The job type of `run` with an image. Only nodes that run images offer it.
+pub const CONTAINER: &str = "step/container";
+/// The job type that starts a child request with the steps of a group.
+pub const GROUP: &str = "step/group";
+/// The job type that starts a child request with the items of a step.
+pub const EACH: &str = "step/each";
+/// The job type that starts a request of another type as a child.
+pub const REQUEST: &str = "step/request";
+
+/// The most items of one `each`.
+pub const ITEMS_MAX: usize = 9_990;
+
+impl Frame {
+    /// The chain and the terms of a request that runs this frame. `scope` has the values that are known
+    /// before any of its steps has run.
+    pub(super) fn into_chain(mut self, name: &str, mut scope: Scope) -> Result<(ValidChain, Terms), String> {
+        if self.workspace == Workspace::Own {
+            self.workspace_types = self.find_workspace_types();
+        }
+        let count = match &self.shape {
+            Shape::Each { items, .. } => items.len(),
+            _ => self.steps.len(),
+        };
+        let last = JobPlace(u32::try_from(count + 1).expect("steps and items are bounded"));
+        let places = || (1..last.0).map(JobPlace);
+        let mut jobs = vec![new_job(JobPlace(0), format!("{name}_begin").into(), "noop".into())];
+        jobs[0].bytes = Label::Frame.to_bytes();
+        let (mut terms, mut parts) = (BTreeMap::new(), PartList::default());
+        for place in places() {
+            let step = self.step(place).expect("each place between the noops has a step");
+            scope.others.extend(self.item(place).map(|item| ("item".into(), item.clone())));
+            let (job, of_job) =
+                self.job(step, place, &scope, &mut parts).map_err(|e| format!("step {}: {e}", step.name))?;
+            jobs.push(job);
+            terms.extend((of_job != JobTerms::default()).then_some((place, of_job)));
+            let before =
+                if step.needs.is_empty() { vec![0] } else { step.needs.iter().map(|at| at + 1).collect() };
+            before.into_iter().for_each(|before| jobs[before as usize].successors.push(place));
+        }
+        jobs.iter_mut().filter(|job| job.successors.is_empty()).for_each(|job| job.successors.push(last));
+        jobs.push(new_job(last, format!("{name}_end").into(), "noop".into()));
+        let parallels = match self.shape {
+            Shape::Each { parallel: Some(running_max), .. } if (running_max as usize) < count => {
+                let expansions = places().map(|place| Expansion { first: place, last: place }).collect();
+                vec![ParallelSpec { begin: JobPlace(0), running_max, expansions }]
+            }
+            _ => Vec::new(),
+        };
+        let sequences = vec![SequenceSpec { begin: JobPlace(0), parent: None, retry: 0, retry_wait: None }];
+        let chain = ValidChain::try_from(ChainParts { jobs, sequences, parallels });
+        let terms =
+            Terms { jobs: terms, parts: parts.parts, frame: Some(Arc::new(self)), ..Terms::default() };
+        Ok((chain.expect("steps need only earlier ones"), terms))
+    }
+
+    fn job(
+        &self,
+        step: &Step,
+        place: JobPlace,
+        scope: &Scope,
+        parts: &mut PartList,
+    ) -> Result<(JobSpec, JobTerms), String> {
+        let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope) };
+        let mut job = new_job(place, step.name.clone(), job_type);
+        let mut terms = JobTerms::default();
+        let is_own = is_child(&job.job_type);
+        job.idempotent = is_own || step.idempotent;
+        if takes_slot(&job.job_type) {
+            let (needs, sharing) = self.part(step, &job.job_type, scope)?;
+            terms.part = Some(parts.add(needs, sharing));
+        }
+        // The options of an `each` belong to its items, and those of a step in a frame of its own to it there.
+        let is_outer =
+            matches!(step.action, Action::Group { .. } | Action::Request { .. }) && step.each.is_none();
+        if !is_own || is_outer {
+            (job.retry, job.retry_wait) = (step.retry.times, step.retry.wait.clone());
+            terms.backoff = step.retry.backoff.clone();
+        }
+        // A child request has the timeout of its job.
+        if !is_own {
+            terms.timeout = step.timeout.clone();
+            let value = |name: &str| scope.args.get(name).or_else(|| scope.others.get(name));
+            terms.lock = step.lock.as_ref().map(|lock| lock.resolve(value)).transpose()?;
+        }
+        if let Action::Approve(message) = &step.action
+            && is_approval(&job.job_type)
+        {
+            let message = message.render(scope)?;
+            if message.len() > MESSAGE_BYTES_MAX {
+                return Err(format!(
+                    "the message has {} bytes; the most is {MESSAGE_BYTES_MAX}",
+                    message.len()
+                ));
+            }
+            job.args.insert("message".into(), JsonText::string(&message));
+        }
+        Ok((job, terms))
+    }
+
+    /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job
+    /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
+    /// holds for a step whose `where` reads outputs.
+    fn job_type(&self, step: &Step, scope: &Scope) -> Arc<str> {
+        let is_known = |expression: &Expression| self.knows(expression, scope);
+        let runs =
+            step.condition.as_ref().map(|condition| is_known(condition).then(|| condition.holds(scope)));
+        // An expression that fails must fail its own step when that has its turn, and not the whole frame now.
+        let runs = runs.unwrap_or(Some(Ok(true))).and_then(Result::ok);
+        let is_usable = |expression: &Expression| {
+            is_known(expression) && (self.shape == Shape::Single || expression.evaluate(scope).is_ok())
+        };
+        let is_machine_open = self
+            .selector(step)
+            .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
+        let job_type = match &step.action {
+            _ if step.each.is_some() => EACH,
+            Action::Request { .. } => REQUEST,
+            Action::Group { .. } => GROUP,
+            _ if runs == Some(false) || runs.is_none() && step.lock.is_some() => GROUP,
+            Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
+            Action::Approve(_) => GROUP,
+            Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,
+            Action::Job { job_type, .. } if is_machine_open && takes_slot(job_type) => GROUP,
+            Action::Job { job_type, .. } if runs.is_some() || &**job_type == "http-request" => job_type,
+            Action::Job { .. } => GROUP,
+            Action::Sleep(_) => "sleep",
+            Action::Script(_) | Action::Program(_) if !self.needs_images(step) => RUN,
+            Action::Script(_) | Action::Program(_) if runs.is_some() => CONTAINER,
+            Action::Script(_) | Action::Program(_) => GROUP,
+        };
+        job_type.into()
+    }
+
+    /// Whether an expression has its value before any step of this frame has run, and there is time to compute it.
+    pub(super) fn knows(&self, expression: &Expression, scope: &Scope) -> bool {
+        !scope.budget.is_low()
+            && expression.references().iter().all(|path| match path[0] {
+                "args" => true,
+                "steps" => matches!(self.shape, Shape::Single | Shape::Each { .. }),
+                other => scope.others.contains_key(other),
+            })
+    }
+}
+
+impl Step {
+    /// Whether it is quick to see that these args make its `if` false.
+    pub(crate) fn is_skipped_with(&self, args: &JsonMap) -> bool {
+        self.condition.as_ref().is_some_and(|condition| {
+            let scope = Scope { args: args.clone(), budget: Budget::quick(), ..Scope::default() };
+            condition.references().iter().all(|path| path[0] == "args")
+                && condition.holds(&scope) == Ok(false)
+        })
+    }
+}
+
+fn new_job(place: JobPlace, name: Arc<str>, job_type: Arc<str>) -> JobSpec {
+    JobSpec {
+        id: JobId::numbered(place.0),
+        name,
+        job_type,
+        args: JsonMap::new(),
+        bytes: Bytes::new(),
+        retry: 0,
+        retry_wait: None,
+        idempotent: false,
+        sequence: SequencePlace(0),
+        successors: Vec::new(),
+    }
+}

@@ -1,0 +1,216 @@
+//! Filters and tests. Those that compare values or may grow are our own, and minijinja has the others.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
+
+use minijinja::{
+    Environment, UndefinedBehavior, Value, filters, tests,
+    value::{Kwargs, from_args},
+};
+
+use super::{
+    Fault, VALUE_BYTES_MAX,
+    budget::Budget,
+    compare::{boolean, equal, number, order, truth, version},
+    value::{check_whole, from_json, is_absent, is_list, to_json, to_text, weigh, without_digits},
+};
+use crate::requests::json::JsonText;
+
+pub(super) const FILTERS: &str = "default first float fromjson int items join last length lines list lower max min \
+    pluck reject rejectattr replace reverse select selectattr sort split string sum tojson trim unique upper";
+pub(super) const TESTS: &str = "defined endingwith eq in ne none startingwith undefined";
+
+pub(super) static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
+    let mut engine = Environment::empty();
+    macro_rules! add_filters {
+        ($($name:ident)*) => { $(engine.add_filter(stringify!($name), filters::$name);)* };
+    }
+    add_filters!(default first float int items last length lines list lower reverse sort split string sum trim);
+    add_filters!(unique upper);
+    engine.add_test("startingwith", tests::is_startingwith);
+    engine.add_test("endingwith", tests::is_endingwith);
+    engine.set_undefined_behavior(UndefinedBehavior::Strict);
+    engine
+});
+
+pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) -> Result<Value, Fault> {
+    let built_in = |value: Value| Ok(ENGINE.empty_state().apply_filter(name, &[&[value], args].concat())?);
+    match (name, args) {
+        ("default", _) => built_in(if value.is_none() { Value::UNDEFINED } else { value.clone() }),
+        ("tojson", []) if !value.is_undefined() => Ok(to_json(value)?.as_str().into()),
+        // A later `default` may still replace it.
+        _ if is_absent(value) => Ok(Value::UNDEFINED),
+        _ if args.iter().any(Value::is_undefined) => Err(Fault::Missing),
+        ("fromjson", []) => {
+            let json = JsonText::try_from(Arc::<str>::try_from(value.clone())?);
+            from_json(
+                json.map_err(|invalid| Fault::Invalid(format!("fromjson: {invalid}")))?.as_str(),
+                budget,
+            )
+        }
+        ("pluck", [field]) => {
+            let or_null = |value: Value| if value.is_undefined() { Value::from(()) } else { value };
+            let of_each = elements(value)?.map(|element| element.get_item(field).map(or_null));
+            Ok(of_each.collect::<Result<_, _>>()?)
+        }
+        ("join", _) => join(value, from_args::<(Option<&str>,)>(args)?.0.unwrap_or_default()),
+        ("replace", _) => replace(&to_json(value)?.to_plain(), from_args(args)?),
+        ("select" | "reject", _) => select(value, "", args, name == "select", budget),
+        ("selectattr" | "rejectattr", [path, test @ ..]) => {
+            select(value, &path.to_string(), test, name == "selectattr", budget)
+        }
+        ("min" | "max", []) => elements(value)?.try_fold(Value::UNDEFINED, |best, next| {
+            weigh(&best, budget)?;
+            let wins = is_absent(&best) || !next.is_none() && order(&next, &best)?.is_gt() == (name == "max");
+            Ok(if wins { next } else { best })
+        }),
+        ("sort", _) => sort(value, args, budget)?.map_or_else(|| built_in(value.clone()), Ok),
+        ("unique", _) => keys(value, args, budget).and_then(|_| built_in(value.clone())),
+        // It compares each character with all that it removes.
+        ("trim", [characters]) => {
+            budget.spend(value.len().unwrap_or(0) * characters.len().unwrap_or(0) / 16)?;
+            built_in(value.clone())
+        }
+        ("sum", _) => built_in(elements(value)?.map(|element| number(&element).unwrap_or(element)).collect()),
+        ("int" | "float", _) => built_in(number(value).unwrap_or_else(|| value.clone())),
+        ("tojson" | "fromjson" | "pluck" | "selectattr" | "rejectattr" | "min" | "max", _) => {
+            Err(Fault::Invalid(format!("the filter {name} has the wrong number of arguments")))
+        }
+        ("string" | "lower" | "upper" | "trim" | "split", _) if value.as_str().is_none() => {
+            built_in(to_text(value)?.into())
+        }
+        _ => built_in(value.clone()),
+    }
+}
+
+pub(super) fn test(name: &str, value: &Value, args: &[Value], budget: &Budget) -> Result<bool, Fault> {
+    match (name, args) {
+        ("defined" | "undefined", []) => Ok(value.is_undefined() == (name == "undefined")),
+        _ if args.iter().chain([value]).any(Value::is_undefined) => Err(Fault::Missing),
+        ("none", []) => Ok(value.is_none()),
+        ("eq" | "ne", [other]) => Ok(equal(value, other)? == (name == "eq")),
+        ("in", [whole]) => contains(whole, value, budget),
+        ("startingwith" | "endingwith", [part]) => {
+            Ok(!value.is_none() && ENGINE.empty_state().perform_test(name, &[value.clone(), part.clone()])?)
+        }
+        _ => Err(Fault::Invalid(format!("there is no test '{name:.40}' with these arguments"))),
+    }
+}
+
+pub(super) fn contains(whole: &Value, part: &Value, budget: &Budget) -> Result<bool, Fault> {
+    match whole.as_str() {
+        _ if is_absent(whole) || part.is_undefined() => Err(Fault::Missing),
+        Some(text) => Ok(!part.is_none() && text.contains(&to_json(part)?.to_plain())),
+        None => whole.try_iter()?.try_fold(false, |is_found, element| {
+            Ok(is_found || weigh(part, budget).and_then(|()| equal(&element, part))?)
+        }),
+    }
+}
+
+/// minijinja would take a string for a list of characters.
+fn elements(list: &Value) -> Result<impl Iterator<Item = Value>, Fault> {
+    if list.as_str().is_some_and(|text| !text.is_empty()) {
+        return Err(Fault::Invalid(
+            "a string is not a list; use .lines, | split(',') or | fromjson".to_owned(),
+        ));
+    }
+    Ok(list.try_iter()?)
+}
+
+/// The field at a path such as `a.0.b`.
+fn field(value: &Value, path: &str, budget: &Budget) -> Result<Value, Fault> {
+    budget.spend(path.len())?;
+    let keys =
+        path.split_terminator('.').map(|part| part.parse::<u64>().map_or(Value::from(part), Value::from));
+    let found = keys.fold(value.clone(), |value, key| value.get_item(&key).unwrap_or_default());
+    check_whole(&found).map(|()| found)
+}
+
+/// Keeps the elements for whose field at `path` a test has the `wanted` result.
+fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budget) -> Result<Value, Fault> {
+    let (name, args) = args.split_first().map_or((None, args), |(name, args)| (Some(name.to_string()), args));
+    // With an index, the difference of two lists does not take quadratic time.
+    let index: BTreeSet<Value> = match (name.as_deref(), args) {
+        (Some("in"), [whole]) if is_list(whole) => {
+            whole.try_iter()?.map(|value| without_digits(&value)).collect()
+        }
+        _ => BTreeSet::new(),
+    };
+    index.iter().try_for_each(check_whole)?;
+    let is_indexed = |value: &Value| {
+        [index.first(), index.last()].map(|end| end.map(Value::kind)) == [Some(value.kind()); 2]
+            && boolean(value).is_none()
+    };
+    let (mut kept, mut has_field) = (Vec::new(), None);
+    for element in elements(list)? {
+        let value = field(&element, path, budget)?;
+        has_field = has_field.max(Some(!value.is_undefined()));
+        let passes = match name.as_deref() {
+            // Without a path, it removes empty strings and nulls.
+            None if path.is_empty() || value.is_undefined() => without_digits(&value).is_true(),
+            None => truth(&value)?,
+            Some(name) if value.is_undefined() => matches!(name, "undefined" | "ne"),
+            Some(_) if is_indexed(&value) => index.contains(&value),
+            Some(name) => {
+                args.iter().try_for_each(|arg| weigh(arg, budget))?;
+                test(name, &value, args, budget)?
+            }
+        };
+        kept.extend((passes == wanted).then_some(element));
+    }
+    // A compared field that no element has is probably misspelt.
+    Ok(if has_field == Some(false) && !args.is_empty() { Value::UNDEFINED } else { kept.into() })
+}
+
+/// The `attribute` of each element.
+fn keys(list: &Value, args: &[Value], budget: &Budget) -> Result<Vec<Value>, Fault> {
+    let (options,): (Kwargs,) = from_args(args)?;
+    let path = options.peek::<Option<&str>>("attribute")?.unwrap_or_default();
+    elements(list)?.map(|element| field(&element, path, budget)).collect()
+}
+
+/// Sorts numbers and versions, also in strings. `None` for other lists.
+fn sort(list: &Value, args: &[Value], budget: &Budget) -> Result<Option<Value>, Fault> {
+    let keys = keys(list, args, budget)?;
+    for key in &keys {
+        // Each key takes part in about this many comparisons.
+        budget.spend(key.len().unwrap_or(8) * keys.len().ilog2() as usize)?;
+    }
+    let ranks: Option<Vec<Value>> = keys.iter().map(number).collect();
+    let ranks = ranks.or_else(|| keys.iter().map(|key| version(key).map(Value::from)).collect());
+    let Some(ranks) = ranks else { return Ok(None) };
+    let (options,): (Kwargs,) = from_args(args)?;
+    let is_reversed = options.get::<Option<bool>>("reverse")? == Some(true);
+    options.get::<Option<Value>>("attribute").and(options.get::<Option<Value>>("case_sensitive"))?;
+    options.assert_all_used()?;
+    let mut sorted: Vec<_> = ranks.into_iter().zip(keys).zip(list.try_iter()?).collect();
+    sorted.sort_by(|((a, _), _), ((b, _), _)| if is_reversed { b.cmp(a) } else { a.cmp(b) });
+    for [((_, a), _), ((_, b), _)] in sorted.array_windows().filter(|[((rank, _), _), _]| rank.is_number()) {
+        order(a, b)?;
+    }
+    Ok(Some(sorted.into_iter().map(|(_, element)| element).collect()))
+}
+
+fn join(list: &Value, separator: &str) -> Result<Value, Fault> {
+    let mut joined = String::new();
+    for (number, element) in elements(list)?.enumerate() {
+        if element.is_none() {
+            return Err(Fault::Invalid("the list has a null; remove those with | reject('none')".to_owned()));
+        }
+        joined.push_str(if number > 0 { separator } else { "" });
+        joined.push_str(&to_json(&element)?.to_plain());
+        if joined.len() > VALUE_BYTES_MAX {
+            return Err(Fault::too_large());
+        }
+    }
+    Ok(joined.into())
+}
+
+fn replace(text: &str, (from, to): (&str, &str)) -> Result<Value, Fault> {
+    if text.matches(from).count().saturating_mul(to.len()).saturating_add(text.len()) > 2 * VALUE_BYTES_MAX {
+        return Err(Fault::too_large());
+    }
+    Ok(text.replace(from, to).into())
+}

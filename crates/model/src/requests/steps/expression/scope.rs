@@ -1,0 +1,50 @@
+//! The values that expressions read.
+
+use minijinja::Value;
+use serde::{Deserialize, Serialize};
+
+use super::{Fault, budget::Budget, value::from_json};
+use crate::requests::{
+    json::{self, JsonMap, JsonText},
+    steps::{GUARDED, STATE},
+};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scope {
+    pub args: JsonMap,
+    /// As `STEP.OUTPUT`.
+    pub outputs: JsonMap,
+    /// `item`, `request` and the like, by their names.
+    pub others: JsonMap,
+    #[serde(skip)]
+    pub budget: Budget,
+}
+
+impl Scope {
+    /// Converts only the named part of a value, so a large body costs little.
+    pub(super) fn look_up(&self, path: &[&str]) -> Result<Value, Fault> {
+        let output = |step, name| self.outputs.get(&*format!("{step}.{name}")).map(JsonText::as_str);
+        let (mut found, fields) = match (path, request_outputs(path)) {
+            (["args"], _) => return from_json(&json::object(&self.args), &self.budget),
+            (["args", name, fields @ ..], _) => (self.args.get(*name).map(JsonText::as_str), fields),
+            (["steps", step, STATE], _) => (output(*step, STATE).or(Some("\"PENDING\"")), &[][..]),
+            (["steps", step, name, fields @ ..], _) => (output(step, name), fields),
+            (_, Some((step, name))) => (output(step, name), &path[2..]),
+            _ => (Some(self.others.get(path[0]).map_or("{}", JsonText::as_str)), &path[1..]),
+        };
+        for name in fields {
+            // Skipping JSON is much quicker than converting it.
+            self.budget.spend(found.map_or(0, str::len) / 4)?;
+            found = found.and_then(|json| json::pick(json, &[name]).into_values().next());
+        }
+        found.map_or(Ok(Value::UNDEFINED), |json| from_json(json, &self.budget))
+    }
+}
+
+/// The output behind `request.state` or `request.error`, as step and name.
+pub(crate) fn request_outputs<'a>(path: &[&'a str]) -> Option<(&'a str, &'a str)> {
+    match path {
+        ["request", field @ ("state" | "error"), ..] => Some((GUARDED, field)),
+        _ => None,
+    }
+}

@@ -1,0 +1,146 @@
+//! Converts between JSON and the values of minijinja. Numbers keep their digits.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use minijinja::{
+    Value,
+    value::{DynObject, Object, ObjectRepr, ValueKind},
+};
+
+use super::{
+    Fault, VALUE_BYTES_MAX, WITHHELD,
+    budget::{Budget, ELEMENT_BYTES},
+};
+use crate::requests::json::{self, JsonText, Shallow};
+
+/// A number that a float would print differently, such as `1.10`.
+#[derive(Debug)]
+struct Digits(String);
+
+impl Object for Digits {
+    fn repr(self: &Arc<Self>) -> ObjectRepr {
+        ObjectRepr::Plain
+    }
+
+    fn render(self: &Arc<Self>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The value for arithmetic and comparisons.
+pub(super) fn without_digits(value: &Value) -> Value {
+    value.downcast_object_ref().and_then(|Digits(text)| parse_number(text)).unwrap_or_else(|| value.clone())
+}
+
+pub(super) fn parse_number(text: &str) -> Option<Value> {
+    let text = text.trim();
+    let float = || text.parse::<f64>().ok().filter(|float| float.is_finite()).map(Value::from);
+    text.parse::<i128>().ok().map(Value::from).or_else(float)
+}
+
+pub(super) fn is_list(value: &Value) -> bool {
+    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
+}
+
+pub(super) fn is_absent(value: &Value) -> bool {
+    value.is_undefined() || value.is_none()
+}
+
+/// The keys and values of a mapping; none for other values.
+pub(super) fn fields(value: &Value) -> impl Iterator<Item = (Value, Value)> {
+    let mapping = value.as_object().filter(|_| value.kind() == ValueKind::Map);
+    mapping.and_then(DynObject::try_iter_pairs).into_iter().flatten()
+}
+
+/// Fails for a string that had a secret. The other parts of its list or mapping can be used.
+pub(super) fn check_whole(value: &Value) -> Result<(), Fault> {
+    if value.as_str().is_some_and(|text| text.contains(WITHHELD)) {
+        let reason = "the output contains a secret of its step, so it was not stored; give this step the secret itself, or move a value that is not secret to 'env'";
+        return Err(Fault::Invalid(reason.to_owned()));
+    }
+    Ok(())
+}
+
+/// Counts a value against the budget.
+pub(super) fn weigh(value: &Value, budget: &Budget) -> Result<(), Fault> {
+    let text = value.as_str().or_else(|| value.downcast_object_ref().map(|Digits(text)| &**text));
+    if text.is_some_and(|text| text.len() > 2 * VALUE_BYTES_MAX) {
+        return Err(Fault::too_large());
+    }
+    budget.spend(ELEMENT_BYTES + text.map_or(0, str::len))?;
+    if is_list(value) {
+        return value.try_iter()?.try_for_each(|element| weigh(&element, budget));
+    }
+    fields(value).try_for_each(|(key, field)| weigh(&key, budget).and_then(|()| weigh(&field, budget)))
+}
+
+/// The JSON must be a [`JsonText`], or a part of one.
+pub(super) fn from_json(json: &str, budget: &Budget) -> Result<Value, Fault> {
+    if json.len() > 2 * VALUE_BYTES_MAX {
+        return Err(Fault::too_large());
+    }
+    budget.spend(json.len())?;
+    Ok(match Shallow::of(json) {
+        Shallow::List(list) => {
+            list.into_iter().map(|element| from_json(element, budget)).collect::<Result<_, _>>()?
+        }
+        Shallow::Mapping(fields) => {
+            // A map allocates room for a dozen fields.
+            budget.spend(4 * ELEMENT_BYTES)?;
+            let fields =
+                fields.into_iter().map(|(key, field)| Ok((Value::from(key), from_json(field, budget)?)));
+            Value::from(fields.collect::<Result<BTreeMap<_, _>, Fault>>()?)
+        }
+        Shallow::String(text) => text.into(),
+        Shallow::Literal("null") => ().into(),
+        Shallow::Literal(word @ ("true" | "false")) => (word == "true").into(),
+        Shallow::Literal(digits) => parse_number(digits)
+            .filter(|number| serde_json::to_string(number).is_ok_and(|printed| printed == digits))
+            .unwrap_or_else(|| Value::from_object(Digits(digits.to_owned()))),
+    })
+}
+
+/// As minijinja prints it.
+pub(super) fn to_text(value: &Value) -> Result<String, Fault> {
+    to_json(value).map(|_| value.to_string())
+}
+
+pub(super) fn to_json(value: &Value) -> Result<JsonText, Fault> {
+    let mut json = String::new();
+    write(value, &mut json)?;
+    if json::depth(&json) > json::DEPTH_MAX {
+        return Err(Fault::Invalid("the value is nested too deeply".to_owned()));
+    }
+    JsonText::try_from(Arc::from(json)).map_err(|invalid| Fault::Invalid(invalid.to_string()))
+}
+
+fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
+    check_whole(value)?;
+    match value.kind() {
+        ValueKind::Undefined => return Err(Fault::Missing),
+        ValueKind::Seq | ValueKind::Iterable => {
+            json.push('[');
+            for (number, element) in value.try_iter()?.enumerate() {
+                json.extend((number > 0).then_some(','));
+                write(&element, json)?;
+            }
+            json.push(']');
+        }
+        ValueKind::Map => {
+            json.push('{');
+            for (number, (key, field)) in fields(value).enumerate() {
+                json.extend((number > 0).then_some(','));
+                write(&to_json(&key)?.to_plain().into(), json)?;
+                json.push(':');
+                write(&field, json)?;
+            }
+            json.push('}');
+        }
+        _ if value.downcast_object_ref::<Digits>().is_some() => json.push_str(&value.to_string()),
+        _ => match serde_json::to_string(value) {
+            Ok(scalar) if scalar != "null" || value.is_none() => json.push_str(&scalar),
+            _ => return Err(Fault::Invalid(format!("the result {value} is not a finite number"))),
+        },
+    }
+    if json.len() > VALUE_BYTES_MAX { Err(Fault::too_large()) } else { Ok(()) }
+}

@@ -1,0 +1,107 @@
+//! The machines of steps: the values of `where` and `everywhere`, and the [parts](crate::requests::placement::parts) of a
+//! frame.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Action, CONTAINER, Data, Frame, ITEMS_MAX, RUN, Scope, Shape, Step, Template, Workspace};
+use crate::{
+    cluster::labels::{NAME, Selector},
+    machine::state::State,
+    requests::{
+        job::takes_slot,
+        json::JsonText,
+        placement::parts::{Needs, Sharing},
+    },
+};
+
+impl Data {
+    /// The value of `where` or `everywhere`: a mapping from labels to a value or a list of values.
+    pub(crate) fn render_selector(&self, scope: &Scope) -> Result<Selector, String> {
+        let mut labels = capstan_types::Selector::default();
+        for (key, value) in self.fields() {
+            let value = value.render(scope)?;
+            let values = value.elements().unwrap_or_else(|_| vec![value]);
+            if values.iter().any(|value| value.as_str() == "null") {
+                return Err(format!("the label {key} needs a value"));
+            }
+            labels.0.insert(key.to_string(), values.iter().map(JsonText::to_plain).collect());
+        }
+        Selector::try_from(&labels)
+    }
+
+    /// A selector without expressions.
+    pub(super) fn of_selector(selector: &Selector) -> Self {
+        let list =
+            |values: &[Arc<str>]| values.iter().map(|value| Self::Literal(JsonText::string(value))).collect();
+        Self::Mapping(selector.terms().map(|(key, values)| (key.clone(), Self::List(list(values)))).collect())
+    }
+}
+
+/// The items of a step with `everywhere`, which are names of machines, and the `where` of each item.
+pub(super) fn everywhere(
+    state: &State,
+    selector: &Selector,
+    skip_down: bool,
+    parallel: Option<u32>,
+) -> Result<(Shape, Data), String> {
+    let targets = state.targets(selector, skip_down)?;
+    if targets.len() > ITEMS_MAX {
+        return Err(format!("everywhere: {} machines match; the most is {ITEMS_MAX}", targets.len()));
+    }
+    let items = targets.iter().map(|target| JsonText::string(&target.name)).collect();
+    let skipped =
+        (0..).zip(&targets).filter(|(_, target)| target.is_down).map(|(number, _)| number).collect();
+    // The other labels stay, because a reserved worker requires them.
+    let mut labels = Data::of_selector(selector).fields().to_vec();
+    labels.retain(|(key, _)| **key != *NAME);
+    labels.push((NAME.into(), Data::Text(Template::parse("${{ item }}")?)));
+    Ok((Shape::Each { items, parallel, skipped }, Data::Mapping(labels)))
+}
+
+impl Frame {
+    /// The `where` of a step, or else that of its group or file.
+    pub(super) fn selector<'a>(&'a self, step: &'a Step) -> Option<&'a Data> {
+        step.environment.selector.as_ref().or(self.environment.selector.as_ref())
+    }
+
+    /// The part of a step whose job takes a slot.
+    pub(super) fn part(
+        &self,
+        step: &Step,
+        job_type: &Arc<str>,
+        scope: &Scope,
+    ) -> Result<(Needs, Sharing), String> {
+        let selector = self.selector(step).map(|selector| selector.render_selector(scope)).transpose();
+        let selector = selector.map_err(|invalid| format!("where: {invalid}"))?.unwrap_or_default();
+        let (job_types, sharing) = match self.workspace {
+            Workspace::None => (vec![job_type.clone()], Sharing::Alone),
+            // After a loss it needs no more than its own type.
+            Workspace::IfAlive(_) => (vec![job_type.clone()], Sharing::Workspace),
+            Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), Sharing::Workspace),
+        };
+        Ok((Needs::new(selector, job_types), sharing))
+    }
+
+    /// The types of all jobs that may run in the workspace of this frame, sorted.
+    pub(super) fn find_workspace_types(&self) -> Vec<Arc<str>> {
+        let mut left: Vec<_> =
+            self.steps.iter().map(|step| (step, self.environment.image.is_some())).collect();
+        let mut types = BTreeSet::new();
+        while let Some((step, has_default)) = left.pop() {
+            let has_image = has_default || step.environment.image.is_some();
+            match &step.action {
+                Action::Script(_) | Action::Program(_) => {
+                    types.insert(if has_image { CONTAINER } else { RUN });
+                }
+                Action::Job { job_type, .. } if takes_slot(job_type) => {
+                    types.insert(&**job_type);
+                }
+                Action::Group { steps, has_workspace: false } => {
+                    left.extend(steps.iter().map(|inner| (inner, has_image)));
+                }
+                _ => {}
+            }
+        }
+        types.into_iter().map(Arc::from).collect()
+    }
+}

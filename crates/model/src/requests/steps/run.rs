@@ -1,0 +1,226 @@
+//! The work of a step that starts no child request. It needs no State, so a worker can prepare it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use capstan_types::Image;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{
+    Action, Expression, Scope, Step, Template, Work,
+    expression::budget::Budget,
+    work::{outputs_read, sleep_args},
+};
+use crate::{
+    ids::RequestId,
+    processes::volumes::VolumeName,
+    requests::{job::CONTAINER_JOB, json::JsonText},
+    secrets::SecretRefs,
+};
+
+/// A larger arg or item is not an environment variable. Expressions can still read it.
+pub const ARG_EXPORTED_BYTES_MAX: usize = 32 * 1024;
+/// The name and the value of a variable. Linux takes 128 KiB with `=` and the final NUL.
+const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 2;
+
+/// One step with the values that it reads. Its machine evaluates the expressions, because they may read secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepRun {
+    /// With the defaults in its environment, and without the options that apply follows.
+    pub step: Step,
+    /// Whether its `if` is false, or why that has no boolean value. An `if` that is left to the machine stays in `step`.
+    pub(super) skipped: Result<bool, String>,
+    pub(super) scope: Scope,
+    pub(super) files: BTreeMap<Arc<str>, Arc<str>>,
+    pub(super) workspace: Option<RequestId>,
+}
+
+/// The surroundings of a step's process, without secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Process {
+    pub env: BTreeMap<String, String>,
+    pub dir: Option<String>,
+    /// The request whose directory the step shares.
+    pub workspace: Option<RequestId>,
+    pub files: BTreeMap<Arc<str>, Arc<str>>,
+    pub image: Option<JobImage>,
+}
+
+/// The container of a step or a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobImage {
+    pub image: Image,
+    pub network: Option<String>,
+}
+
+impl JobImage {
+    /// # Errors
+    /// The image or the network has an invalid name.
+    pub fn new(image: &str, network: Option<String>) -> Result<Self, String> {
+        network.as_deref().map_or(Ok(()), check_network)?;
+        let parsed = image.parse().map_err(|invalid| format!("image {image:.300}: {invalid}"))?;
+        Ok(Self { image: parsed, network })
+    }
+}
+
+pub(crate) fn check_network(name: &str) -> Result<(), String> {
+    // Cells name a file after it, as they do for a volume.
+    let refused = |_| format!("network {name:.300}: use A-Z a-z 0-9 _ . - and begin with a letter or digit");
+    name.parse::<VolumeName>().map(drop).map_err(refused)
+}
+
+impl StepRun {
+    /// # Errors
+    /// Its `if` has no boolean value.
+    pub fn is_skipped(&self) -> Result<bool, String> {
+        match &self.step.condition {
+            Some(condition) => Ok(!condition.holds(&self.scope)?),
+            None => self.skipped.clone(),
+        }
+    }
+
+    /// Evaluates a copy; `None` if that takes more than a moment.
+    pub fn if_quick<T>(&self, evaluate: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let mut run = self.clone();
+        run.scope.budget = Budget::quick();
+        let result = evaluate(&mut run);
+        run.scope.budget.has_sufficed().then_some(result)
+    }
+
+    /// The secrets that it needs. Defaults do not count for steps that run no process of the user.
+    pub fn secret_refs(&self) -> Option<&SecretRefs> {
+        let has_none = match &self.step.action {
+            Action::Job { job_type, .. } => &**job_type == "sleep" || job_type.starts_with("lrp/"),
+            action => !action.has_process(),
+        };
+        (!has_none && self.skipped == Ok(false)).then_some(&self.step.environment.secrets)
+    }
+
+    /// The network that its container joins, unless an expression fails.
+    pub(crate) fn network(&self) -> Option<String> {
+        let (environment, scope) = (&self.step.environment, &self.scope.clone());
+        match &self.step.action {
+            Action::Script(_) | Action::Program(_) if environment.image.is_some() => {
+                environment.network.as_ref()?.render(scope).ok()
+            }
+            Action::Job { job_type, args } if **job_type == *CONTAINER_JOB => {
+                let (_, network) = args.fields().iter().find(|(name, _)| &**name == "network")?;
+                Some(network.render(scope).ok()?.to_plain())
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn reads_request(&self) -> bool {
+        self.scope.others.contains_key("request")
+    }
+
+    /// `secrets` has the values of the step's secrets by their variables.
+    ///
+    /// # Errors
+    /// An expression fails. Another try would fail in the same way.
+    pub fn work(&mut self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+        if matches!(self.step.action, Action::Job { .. }) {
+            self.scope.others.insert("secrets".into(), (&json!(secrets)).into());
+        }
+        let scope = &self.scope;
+        match &self.step.action {
+            Action::Script(script) => Ok(Work::Run(self.shell_command(script), self.process_of_run(scope)?)),
+            Action::Program(words) => {
+                let words = words.iter().map(|word| word.render(scope)).collect::<Result<_, _>>()?;
+                Ok(Work::Run(words, self.process_of_run(scope)?))
+            }
+            Action::Sleep(duration) => Ok(Work::Job(sleep_args(duration, scope)?, Process::default())),
+            action @ Action::Job { job_type, args } => {
+                let args = args.render_args(job_type, scope)?;
+                Ok(Work::Job(
+                    args,
+                    if action.has_process() { self.process(scope)? } else { Process::default() },
+                ))
+            }
+            Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => {
+                Err("only the owner of the request can run this step".to_owned())
+            }
+        }
+    }
+
+    fn shell_command(&self, script: &str) -> Vec<String> {
+        // Many images have no bash.
+        let usual = if self.step.environment.image.is_some() { "sh" } else { "bash" };
+        let mut words: Vec<&str> =
+            self.step.environment.shell.as_deref().unwrap_or(usual).split_whitespace().collect();
+        let program = words.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
+        match (program, words.len()) {
+            // The last word is `$0`, with which a shell begins its messages.
+            ("bash", 1) => words.extend(["-euo", "pipefail", "-c", script, &self.step.name]),
+            ("sh" | "dash", 1) => words.extend(["-eu", "-c", script, &self.step.name]),
+            ("node" | "perl" | "ruby", _) => words.extend(["-e", script]),
+            _ => words.extend(["-c", script]),
+        }
+        words.into_iter().map(str::to_owned).collect()
+    }
+
+    fn process_of_run(&self, scope: &Scope) -> Result<Process, String> {
+        let render = |value: &Option<Template>| value.as_ref().map(|text| text.render(scope)).transpose();
+        let network = render(&self.step.environment.network)?;
+        let image =
+            render(&self.step.environment.image)?.map(|image| JobImage::new(&image, network)).transpose()?;
+        Ok(Process { image, ..self.process(scope)? })
+    }
+
+    fn process(&self, scope: &Scope) -> Result<Process, String> {
+        let item = self.scope.others.get_key_value("item");
+        let exported = self.scope.args.iter().chain(item);
+        let exported = exported.filter(|(_, value)| is_exported(value));
+        let mut env: BTreeMap<_, _> =
+            exported.map(|(name, value)| (name.to_string(), value.to_plain())).collect();
+        for (name, value) in &self.step.environment.env {
+            let value = value.render(scope)?;
+            if name.len() + value.len() > VARIABLE_BYTES_MAX {
+                return Err(format!(
+                    "env: {name} has more than 128 KiB with its name; pass a file in a workspace"
+                ));
+            }
+            env.insert(name.to_string(), value);
+        }
+        Ok(Process {
+            env,
+            dir: self.step.environment.dir.as_ref().map(|dir| dir.render(scope)).transpose()?,
+            workspace: self.workspace,
+            files: self.files.clone(),
+            image: None,
+        })
+    }
+}
+
+impl Action {
+    /// Whether it runs a program with the variables, the files and the workspace of its step.
+    pub(super) fn has_process(&self) -> bool {
+        match self {
+            Self::Script(_) | Self::Program(_) => true,
+            Self::Job { job_type, .. } => &**job_type != "http-request" && !job_type.starts_with("lrp/"),
+            Self::Approve(_) | Self::Sleep(_) | Self::Request { .. } | Self::Group { .. } => false,
+        }
+    }
+}
+
+impl Scope {
+    /// Only the values that the expressions of a step name. With `exports`, also those that become variables.
+    pub(super) fn read_by(mut self, step: &Step, exports: bool) -> Self {
+        let paths: Vec<_> = step.expressions().into_iter().flat_map(Expression::references).collect();
+        let is_named = |name: &str| {
+            paths.iter().any(|path| path[0] == "args" && path.get(1).is_none_or(|named| *named == name))
+        };
+        self.args.retain(|name, value| exports && is_exported(value) || is_named(name));
+        let outputs: Vec<String> = outputs_read(std::iter::once(step)).collect();
+        self.outputs.retain(|name, _| outputs.iter().any(|read| **name == **read));
+        self.others.retain(|name, value| {
+            exports && &**name == "item" && is_exported(value) || paths.iter().any(|path| *path[0] == **name)
+        });
+        self
+    }
+}
+
+fn is_exported(value: &JsonText) -> bool {
+    value.as_str().len() <= ARG_EXPORTED_BYTES_MAX && value.as_str() != "null"
+}

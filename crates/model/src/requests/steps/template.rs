@@ -1,0 +1,191 @@
+//! Strings and values with expressions in them.
+//!
+//! The linter splits an author's string into text and expressions, once. Rendering only concatenates, so a
+//! value that contains `${{` stays text.
+
+use std::sync::Arc;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+
+use super::expression::{Expression, Scope, VALUE_BYTES_MAX, without_strings};
+use crate::requests::json::{JsonMap, JsonText};
+
+/// The bytes of a value that a URL encodes: all but the unreserved characters of RFC 3986.
+pub(super) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Template(Vec<Part>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Part {
+    Text(Arc<str>),
+    Expression(Expression),
+}
+
+/// A JSON value whose strings are templates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Data {
+    Literal(JsonText),
+    /// A string. If it is one expression, the value keeps its type.
+    Text(Template),
+    /// As `Text`, but values in the path and the query are percent-encoded.
+    Url(Template),
+    List(Vec<Data>),
+    Mapping(Vec<(Arc<str>, Data)>),
+}
+
+impl Template {
+    /// A string that is never scanned for expressions.
+    pub fn literal(text: &str) -> Self {
+        Self(vec![Part::Text(text.into())])
+    }
+
+    pub fn parse(mut text: &str) -> Result<Self, String> {
+        let mut parts = Vec::new();
+        while let Some((before, rest)) = text.split_once("${{") {
+            let end =
+                closing_braces(rest).ok_or("'${{' has no '}}'; write ${{ '${{' }} for the text itself")?;
+            parts.extend((!before.is_empty()).then(|| Part::Text(before.into())));
+            parts.push(Part::Expression(Expression::parse(&rest[..end])?));
+            text = &rest[end + 2..];
+        }
+        parts.extend((!text.is_empty()).then(|| Part::Text(text.into())));
+        Ok(Self(parts))
+    }
+
+    pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.0.iter().filter_map(|part| match part {
+            Part::Expression(expression) => Some(expression),
+            Part::Text(_) => None,
+        })
+    }
+
+    /// The expression, if the string has nothing else.
+    pub(crate) fn only_expression(&self) -> Option<&Expression> {
+        self.expressions().next().filter(|_| self.0.len() == 1)
+    }
+
+    /// # Errors
+    /// An expression fails, or the string is too long.
+    pub fn render(&self, scope: &Scope) -> Result<String, String> {
+        self.render_with(|_, part| Ok(part.text(scope)?))
+    }
+
+    /// As [`Self::render`], for a URL. A value can be the whole URL, its beginning or its host.
+    pub fn render_url(&self, scope: &Scope) -> Result<String, String> {
+        self.render_with(|before, part| {
+            let value = part.text(scope)?;
+            let behind_scheme = before.split_once("://").map_or(before, |(_, rest)| rest);
+            if !behind_scheme.contains(['/', '?', '#']) {
+                return Ok(value);
+            }
+            // No encoding keeps these from changing the path.
+            if matches!(&*value, "." | "..") && !behind_scheme.contains(['?', '#']) {
+                return Err(format!("the value '{value}' cannot be a part of a URL's path"));
+            }
+            Ok(utf8_percent_encode(&value, IN_URL).to_string())
+        })
+    }
+
+    /// `insert` gets the string so far, and the next expression.
+    pub(super) fn render_with(
+        &self,
+        mut insert: impl FnMut(&str, &Expression) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let mut text = String::new();
+        for part in &self.0 {
+            match part {
+                Part::Text(part) => text.push_str(part),
+                Part::Expression(part) => text.push_str(&insert(&text, part)?),
+            }
+            check_size(&text)?;
+        }
+        Ok(text)
+    }
+}
+
+/// The offset of the `}}` that ends an expression: the first outside of strings and mappings.
+fn closing_braces(rest: &str) -> Option<usize> {
+    // Far beyond the longest expression.
+    let code = without_strings(&rest[..rest.floor_char_boundary(8 * 1024)]);
+    let mut depth = 0_usize;
+    code.char_indices().find_map(|(at, c)| {
+        match c {
+            '}' if depth == 0 && code[at..].starts_with("}}") => return Some(at),
+            '}' => depth = depth.saturating_sub(1),
+            '{' => depth += 1,
+            _ => {}
+        }
+        None
+    })
+}
+
+fn check_size(text: &str) -> Result<(), String> {
+    if text.len() > VALUE_BYTES_MAX {
+        return Err(format!("a value has more than {VALUE_BYTES_MAX} bytes; pass a URL or a file instead"));
+    }
+    Ok(())
+}
+
+impl Data {
+    pub fn expressions(&self) -> Vec<&Expression> {
+        match self {
+            Self::Literal(_) => Vec::new(),
+            Self::Text(text) | Self::Url(text) => text.expressions().collect(),
+            Self::List(list) => list.iter().flat_map(Self::expressions).collect(),
+            Self::Mapping(fields) => fields.iter().flat_map(|(_, field)| field.expressions()).collect(),
+        }
+    }
+
+    /// The fields of a mapping; none for other values.
+    pub fn fields(&self) -> &[(Arc<str>, Self)] {
+        match self {
+            Self::Mapping(fields) => fields,
+            _ => &[],
+        }
+    }
+
+    /// # Errors
+    /// An expression fails, or the value is too large.
+    pub fn render(&self, scope: &Scope) -> Result<JsonText, String> {
+        let mut json = String::new();
+        self.write(scope, &mut json)?;
+        JsonText::try_from(Arc::from(json)).map_err(|invalid| invalid.to_string())
+    }
+
+    /// As [`Self::render`], for each field of a mapping.
+    pub fn render_fields(&self, scope: &Scope) -> Result<JsonMap, String> {
+        Ok(self.render(scope)?.fields().unwrap_or_default())
+    }
+
+    fn write(&self, scope: &Scope, json: &mut String) -> Result<(), String> {
+        match self {
+            Self::Literal(value) => json.push_str(value.as_str()),
+            Self::Text(text) => match text.only_expression() {
+                Some(expression) => json.push_str(expression.evaluate(scope)?.as_str()),
+                None => json.push_str(JsonText::string(&text.render(scope)?).as_str()),
+            },
+            Self::Url(url) => json.push_str(JsonText::string(&url.render_url(scope)?).as_str()),
+            Self::List(list) => {
+                json.push('[');
+                for (number, element) in list.iter().enumerate() {
+                    json.extend((number > 0).then_some(','));
+                    element.write(scope, json)?;
+                }
+                json.push(']');
+            }
+            Self::Mapping(fields) => {
+                json.push('{');
+                for (number, (name, field)) in fields.iter().enumerate() {
+                    json.extend((number > 0).then_some(','));
+                    json.push_str(JsonText::string(name).as_str());
+                    json.push(':');
+                    field.write(scope, json)?;
+                }
+                json.push('}');
+            }
+        }
+        check_size(json)
+    }
+}

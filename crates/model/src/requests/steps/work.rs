@@ -1,0 +1,304 @@
+//! The work for one try of a step. The nodes that run the request call this, never apply.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use capstan_types::cluster::is_loopback;
+use serde_json::json;
+
+use super::{
+    Action, Data, Environment, Expression, FINALLY, Frame, ITEMS_MAX, Process, Scope, Shape, Step, StepRun,
+    Template, Workspace, expression::budget::Budget, placement, request_outputs,
+};
+use crate::{
+    ids::RequestId,
+    machine::{state::State, versions},
+    requests::{
+        build::{chain::JobPlace, graph::Built},
+        command::RequestArg,
+        job::{Job, is_child},
+        json::{self, JsonMap, JsonText},
+        request::LiveRequest,
+        spec::Wait,
+    },
+};
+
+/// The variable with the id of the request that users see.
+pub const REQUEST_ID: &str = "CAPSTAN_REQUEST_ID";
+/// The most outputs that one step reads. They travel to its machine.
+const READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// A step whose turn has come.
+pub struct StepTry<'a> {
+    state: &'a State,
+    live: &'a LiveRequest,
+    /// The request with the args and the files.
+    base: &'a LiveRequest,
+    frame: &'a Frame,
+    job: JobPlace,
+    pub step: &'a Step,
+    /// Its own, and the defaults.
+    pub environment: Environment,
+    scope: Scope,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Work {
+    /// Start this child request.
+    Child(Box<Built>),
+    /// Build a request of this type, and start it as a child.
+    Request { request_type: Arc<str>, args: JsonMap },
+    /// Run this program, with the arguments behind it.
+    Run(Vec<String>, Process),
+    /// Create a job of the try's type with these args, and run it.
+    Job(JsonMap, Process),
+}
+
+impl<'a> StepTry<'a> {
+    /// `None` if the job is not a step.
+    pub fn of(state: &'a State, live: &'a LiveRequest, job: JobPlace) -> Option<Self> {
+        let frame = live.terms.frame.as_deref()?;
+        let step = frame.step(job)?;
+        let base = frame.base.map_or(Some(live), |base| state.requests.get(&base))?;
+        let (args, outputs) = (RequestArg::by_name(&base.created.args), outputs_before(state, live, job));
+        let mut scope = Scope { args, outputs, ..Scope::default() };
+        scope.others.extend(frame.item(job).map(|item| ("item".into(), item.clone())));
+        let root = state.requests.get(&live.root())?;
+        let request = json!({
+            "id": live.root().to_string(),
+            "type": base.created.request_type,
+            "user": base.created.user,
+            "url": url_of_request(state, live.root()),
+            "scheduled_at": crate::requests::triggers::rfc3339(root.terms.scheduled_at(root.progress.created_at)),
+        });
+        scope.others.insert("request".into(), (&request).into());
+        let environment = frame.environment.overridden_by(&step.environment);
+        Some(Self { state, live, base, frame, job, step, environment, scope })
+    }
+
+    /// Whether its `if` is false, or `skip_down` leaves its machine out.
+    ///
+    /// # Errors
+    /// The `if` has no boolean value.
+    pub fn is_skipped(&self) -> Result<bool, String> {
+        if self.frame.skips(self.job) {
+            return Ok(true);
+        }
+        self.step.condition.as_ref().map_or(Ok(false), |condition| Ok(!condition.holds(&self.scope)?))
+    }
+
+    /// Whether the try starts a child request, and so needs no secrets.
+    pub fn is_child(&self) -> bool {
+        is_child(&self.live.chain().job(self.job).job_type)
+    }
+
+    /// `secrets` has the values of the step's secrets by their variables.
+    ///
+    /// # Errors
+    /// An expression fails, or `everywhere` lacks machines. Another try would fail in the same way.
+    pub fn work(self, secrets: &BTreeMap<Arc<str>, String>) -> Result<Work, String> {
+        if !self.is_child() {
+            return self.into_run().work(secrets);
+        }
+        let (step, scope) = (self.step, &self.scope);
+        if let Some(each) = &step.each {
+            let (condition, continue_on_error) =
+                (each.condition.clone(), step.continue_on_error || each.runs_all);
+            let mut item =
+                Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
+            let shape = if each.is_everywhere {
+                let selector = each.items.render_selector(scope).map_err(|e| format!("everywhere: {e}"))?;
+                let (shape, of_item) =
+                    placement::everywhere(self.state, &selector, each.skip_down, each.parallel)?;
+                item.environment.selector = Some(of_item);
+                shape
+            } else {
+                Shape::Each {
+                    items: items(&each.items, scope)?,
+                    parallel: each.parallel,
+                    skipped: Default::default(),
+                }
+            };
+            return self.child(shape, vec![item]);
+        }
+        match &step.action {
+            Action::Group { steps, .. } => {
+                self.child(if &*step.name == FINALLY { Shape::Finally } else { Shape::Steps }, steps.clone())
+            }
+            Action::Request { request_type, args } => {
+                Ok(Work::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
+            }
+            _ => self.alone(),
+        }
+    }
+
+    /// Cuts a step that starts no child out of its request.
+    pub fn into_run(self) -> StepRun {
+        let (mut skipped, condition) = match self.decide_early() {
+            Some(skipped) => (skipped, None),
+            None => (Ok(false), self.step.condition.clone()),
+        };
+        let has_process = self.step.action.has_process() && skipped == Ok(false);
+        let workspace = self.workspace().filter(|_| has_process);
+        let frame = self.base.terms.frame.as_ref().filter(|_| has_process);
+        let files = frame.map(|frame| frame.files.clone()).unwrap_or_default();
+        let Step { name, action, outputs, .. } = self.step.clone();
+        let mut step = Step { condition, outputs, environment: self.environment, ..Step::new(name, action) };
+        if let Some(parent) = self.live.terms.parent.filter(|_| has_process) {
+            step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
+        }
+        let mut scope = self.scope.read_by(&step, has_process);
+        if json::size(&scope.outputs) > READ_BYTES_MAX {
+            (scope, step.condition) = Default::default();
+            skipped = Err(format!(
+                "it reads more than {READ_BYTES_MAX} bytes of outputs; pass files in a workspace"
+            ));
+        }
+        StepRun { step, skipped, scope, files, workspace }
+    }
+
+    /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
+    /// must be quick, so servers decide when they start the try, and so do workers if the `if` is expensive.
+    fn decide_early(&self) -> Option<Result<bool, String>> {
+        let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
+        let Some(condition) = self.step.condition.as_ref().filter(|_| worker.newest >= versions::V5) else {
+            return Some(self.is_skipped());
+        };
+        let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
+        let skipped = condition.holds(&scope).map(|holds| !holds).map_err(String::from);
+        scope.budget.has_sufficed().then_some(skipped)
+    }
+
+    fn alone(&self) -> Result<Work, String> {
+        self.child(Shape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
+    }
+
+    fn child(&self, shape: Shape, steps: Vec<Step>) -> Result<Work, String> {
+        let is_group = matches!(shape, Shape::Steps | Shape::Finally);
+        let workspace = match (self.frame.workspace, &self.step.action) {
+            (_, Action::Group { has_workspace: true, .. }) if is_group => Workspace::Own,
+            (Workspace::Own, _) if shape == Shape::Finally => Workspace::IfAlive(self.live.id()),
+            (Workspace::Own, _) => Workspace::Of(self.live.id()),
+            (inherited, _) => inherited,
+        };
+        let mut frame = Frame {
+            shape,
+            steps,
+            environment: if is_group { self.rendered_environment()? } else { self.frame.environment.clone() },
+            workspace,
+            base: Some(self.base.id()),
+            item: self.frame.item(self.job).cloned(),
+            is_ad_hoc: self.frame.is_ad_hoc,
+            workspace_types: self.frame.workspace_types.clone(),
+            ..Frame::default()
+        };
+        if self.state.allows(versions::V5) {
+            frame.private = self.private_outputs();
+        } else {
+            frame.outputs = self.outputs_read_by(&frame);
+        }
+        let (chain, mut terms) = frame.into_chain(&self.step.name, self.scope.clone())?;
+        terms.timeout = self.step.timeout.clone().filter(|_| is_group);
+        let request_type = self.base.created.request_type.clone();
+        Ok(Work::Child(Box::new(Built { request_type, args: Vec::new(), chain, terms, specs: None })))
+    }
+
+    /// Nodes of version 4 need a copy of these in the frame.
+    fn outputs_read_by(&self, frame: &Frame) -> JsonMap {
+        let inherited =
+            outputs_read(frame.all_steps()).filter_map(|key| self.scope.outputs.get_key_value(&*key));
+        inherited.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// The outputs of the steps inside this one that no step outside of it reads.
+    fn private_outputs(&self) -> BTreeSet<Arc<str>> {
+        let inner = self.step.with_inner().skip(1);
+        let keys = inner.flat_map(|step| step.outputs.iter().map(|output| step.output_key(output)));
+        let mut private: BTreeSet<_> =
+            keys.filter(|key| self.frame.base.is_none() || self.frame.private.contains(key)).collect();
+        if !private.is_empty() {
+            let later = self.frame.steps.iter().skip(self.job.0 as usize).flat_map(Step::with_inner);
+            outputs_read(later).for_each(|key| _ = private.remove(&*key));
+        }
+        private
+    }
+
+    /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
+    fn rendered_environment(&self) -> Result<Environment, String> {
+        let mut environment = self.environment.clone();
+        let Environment { env, dir, image, network, selector, .. } = &mut environment;
+        if let Some(selector) = selector {
+            *selector =
+                Data::of_selector(&selector.render_selector(&self.scope).map_err(|e| format!("where: {e}"))?);
+        }
+        for template in env.values_mut().chain(dir).chain(image).chain(network) {
+            *template = Template::literal(&template.render(&self.scope)?);
+        }
+        Ok(environment)
+    }
+
+    /// The request whose directory the try shares. Apply fails a step whose workspace is lost.
+    fn workspace(&self) -> Option<RequestId> {
+        self.live
+            .workspace_holder()
+            .filter(|_| self.live.host(self.job).is_some_and(|host| host.has_workspace))
+    }
+}
+
+/// The outputs that these steps name, as `STEP.OUTPUT`.
+pub(super) fn outputs_read<'a>(steps: impl Iterator<Item = &'a Step>) -> impl Iterator<Item = String> {
+    let read = steps.flat_map(Step::expressions).flat_map(Expression::references).filter_map(
+        |path| match path[..] {
+            ["steps", step, output, ..] => Some((step, output)),
+            _ => request_outputs(&path),
+        },
+    );
+    read.map(|(step, output)| format!("{step}.{output}"))
+}
+
+/// The outputs that have reached a job, and those that have reached the groups and lists around it.
+fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
+    let parent =
+        live.terms.parent.filter(|_| live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some()));
+    let around = parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
+    let mut outputs = around.map(|(live, job)| outputs_before(state, live, job)).unwrap_or_default();
+    let mut add =
+        |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let is_item = live.terms.frame.as_ref().is_some_and(|frame| matches!(frame.shape, Shape::Each { .. }));
+    if live.terms.data_stays && !is_item {
+        // The linter lets a step read only those that have ended before it.
+        live.jobs().take(job.0 as usize).for_each(|(_, earlier)| add(earlier));
+    } else {
+        add(live.job_at(job));
+    }
+    outputs
+}
+
+/// The items of an `each`.
+pub(super) fn items(list: &Data, scope: &Scope) -> Result<Vec<JsonText>, String> {
+    let items = list.render(scope)?.elements().map_err(|kind| {
+        format!("each: the value is a {kind}, not a list; use .lines, | split(',') or | fromjson")
+    })?;
+    if items.len() > ITEMS_MAX {
+        return Err(format!("each: the list has {} items; the most is {ITEMS_MAX}", items.len()));
+    }
+    Ok(items)
+}
+
+/// The args of the job type `sleep`, which counts milliseconds.
+pub(super) fn sleep_args(duration: &Template, scope: &Scope) -> Result<JsonMap, String> {
+    let wait =
+        Wait::try_from(Arc::from(duration.render(scope)?)).map_err(|invalid| format!("sleep: {invalid}"))?;
+    Ok([("duration".into(), JsonText::string(&wait.duration().as_millis().to_string()))].into())
+}
+
+/// The page of a request in the web UI, at the first node that is available.
+pub fn url_of_request(state: &State, request: RequestId) -> String {
+    let nodes = || state.nodes.values();
+    let node = nodes().find(|node| node.is_available()).or_else(|| nodes().next());
+    let address = node.map_or("localhost", |node| &node.http_address);
+    let scheme = if state.members.authority().is_some() && !is_loopback(address) { "https" } else { "http" };
+    format!("{scheme}://{address}/ui/requests/{request}")
+}

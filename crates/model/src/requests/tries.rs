@@ -1,0 +1,98 @@
+//! The rows of ended tries without their output. The log of a try may have 128 KiB, so a list of all tries
+//! must not read it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    archive_rows::finished_key,
+    command::TryEnd,
+    event::EndedTry,
+    job::{JobState, is_approval, is_child, is_noop},
+    json::{JsonMap, JsonText},
+    request::LiveRequest,
+};
+use crate::{
+    ids::{Incarnation, NodeId},
+    machine::{
+        encoding::added,
+        rows::{RowSink, Table},
+    },
+    time::Timestamp,
+};
+
+/// The longest error in such a row, in characters.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// The result and the times of a try.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TryRow {
+    pub(crate) state: JobState,
+    pub(crate) exit: i64,
+    /// Its first [`ERROR_CHARS_MAX`] characters.
+    pub(crate) error: Arc<str>,
+    /// `None` for an approval, which runs nowhere.
+    pub(crate) node: Option<NodeId>,
+    pub(crate) started_at: Timestamp,
+    pub(crate) finished_at: Timestamp,
+    /// The outputs of a step, each cut like the error.
+    #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
+    pub(crate) outputs: JsonMap,
+}
+
+/// Writes the row of a try that ended. `since` is the time at which `runner` got it. Only labelled chains
+/// have such rows, so a request has all of them or none.
+///
+/// A `noop` takes no time. It has a row only if it failed.
+pub(super) fn write(
+    live: &LiveRequest,
+    ended: &EndedTry,
+    (since, runner): (Option<Timestamp>, Option<Incarnation>),
+    sink: &mut RowSink,
+) {
+    let (spec, report) = (live.chain().job(ended.job), &ended.report);
+    let is_quiet = is_noop(&spec.job_type) && report.end == TryEnd::Complete;
+    if is_quiet || !live.chain().is_labelled() {
+        return;
+    }
+    // A try that could not start has no times of its own.
+    let time = |at: Timestamp| if at == Timestamp::ZERO { since.unwrap_or_default() } else { at };
+    let row = TryRow {
+        state: report.end.state(),
+        exit: report.exit,
+        error: shortened(&report.error),
+        node: runner
+            .map(|runner| runner.node)
+            .filter(|_| !is_approval(&spec.job_type) && !is_child(&spec.job_type)),
+        started_at: time(report.started_at),
+        finished_at: time(report.finished_at),
+        outputs: live
+            .step(ended.job)
+            .filter(|_| !is_child(&spec.job_type))
+            .map(|_| outputs(&report.job_data))
+            .unwrap_or_default(),
+    };
+    let key = finished_key(Table::Try, live.id()).fixed(&spec.id.0).u32(ended.try_no.0);
+    sink.archive(&key, &row);
+}
+
+fn outputs(data: &JsonMap) -> JsonMap {
+    let named = data.iter().filter_map(|(key, value)| Some((key.split_once('.')?.1, value)));
+    let cut = |value: &JsonText| match value.as_str().chars().nth(ERROR_CHARS_MAX) {
+        Some(_) => JsonText::string(&format!("{}…", shortened(&value.to_plain().into()))),
+        None => value.clone(),
+    };
+    named
+        .filter(|(name, _)| *name != crate::requests::steps::STATE)
+        .map(|(name, value)| (name.into(), cut(value)))
+        .collect()
+}
+
+/// The beginning of an error.
+pub(crate) fn shortened(error: &Arc<str>) -> Arc<str> {
+    match error.char_indices().nth(ERROR_CHARS_MAX) {
+        Some((end, _)) => error[..end].into(),
+        None => error.clone(),
+    }
+}

@@ -1,0 +1,43 @@
+//! A *cascade* is all requests that one end leads to. No trigger occurs twice on a path, but the paths can multiply:
+//! six triggers that fire each other have 1,956. So a cascade has a budget.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Missed, Pending, Trigger, TriggerEvent, handle::changed};
+use crate::machine::{event::Event, state::State};
+
+/// The most starts of a cascade, for each trigger with `after` that the cluster has. Without loops, each trigger starts
+/// one request, and a few report on all of those.
+const STARTS_PER_TRIGGER_MAX: usize = 10;
+
+/// Counts the starts that an end causes, and removes those beyond the budget. `cascade` is that of the end; without
+/// one, they begin a new one.
+pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pending>) -> Vec<Event> {
+    let triggers = &state.triggers;
+    let Some(cascade) = cascade else {
+        starts.iter_mut().for_each(|start| start.cascade = Some(triggers.head.next_pending));
+        return Vec::new();
+    };
+    let mut counts = (*triggers.head.cascades).clone();
+    if !counts.contains_key(&cascade) {
+        let of_requests = state.requests.iter().filter_map(|live| live.terms.origin.as_ref()?.cascade);
+        let open: BTreeSet<_> =
+            triggers.pending().filter_map(|(_, start)| start.cascade).chain(of_requests).collect();
+        counts.retain(|cascade, _| open.contains(cascade));
+    }
+    let (count, count_max) =
+        (counts.entry(cascade).or_default(), STARTS_PER_TRIGGER_MAX * triggers.by_subject.len());
+    let refused = starts.split_off(starts.len().min(count_max.saturating_sub(*count as usize)));
+    *count += u32::try_from(starts.len()).expect("triggers are bounded");
+
+    let mut events = vec![Event::Trigger(TriggerEvent::Counted(Arc::new(counts)))];
+    for Pending { trigger: name, earlier, .. } in refused {
+        let Some(trigger) = triggers.get(&name) else { continue };
+        let reason =
+            format!("one end has led to {count_max} requests, because triggers fire each other").into();
+        let missed = Missed { at: state.log_time(), count: 1, reason };
+        events.push(changed(&name, Trigger { missed: Some(missed.clone()), ..(**trigger).clone() }));
+        events.push(Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade: Some(cascade) }));
+    }
+    events
+}

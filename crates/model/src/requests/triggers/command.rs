@@ -1,0 +1,121 @@
+//! Commands and events about triggers.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Missed, Pending, Trigger, When};
+use crate::{
+    ids::RequestId,
+    machine::versions,
+    requests::{command::CreateWithTerms, spec_store::SpecsId},
+    time::Timestamp,
+};
+
+/// New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TriggerCommand {
+    /// Replaces the triggers by those of the current specs. Unchanged ones keep their due times, and all keep
+    /// their pauses. Proposed by the leader; repeats change nothing.
+    Declare {
+        specs: SpecsId,
+        triggers: Vec<Declared>,
+    },
+    Fire(Box<Fire>),
+    Pause {
+        trigger: Arc<str>,
+        by: Arc<str>,
+    },
+    /// `next` is the first due time from now on. So the starts during the pause never happen.
+    Resume {
+        trigger: Arc<str>,
+        next: Option<Timestamp>,
+    },
+    /// Records a call of a webhook that has started no request.
+    NoteDelivery {
+        trigger: Arc<str>,
+        /// That of the response.
+        status: u16,
+        reason: Arc<str>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    pub name: Arc<str>,
+    pub when: When,
+    /// The first due time of a schedule.
+    pub next: Option<Timestamp>,
+}
+
+/// Starts the request of a trigger, or records why it does not start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fire {
+    pub trigger: Arc<str>,
+    pub cause: Cause,
+    pub request: Result<CreateWithTerms, Arc<str>>,
+}
+
+/// New variants go at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// The time of a schedule has come.
+    Due {
+        /// The `next` of the trigger, as the sender saw it.
+        first: Timestamp,
+        /// The newest due time that has passed. Only it starts a request.
+        newest: Timestamp,
+        /// The number of due times from `first` on, before `newest`.
+        passed: u32,
+        /// The due time after `newest`.
+        next: Option<Timestamp>,
+    },
+    /// The [`Pending`] with this number.
+    End(u64),
+    Webhook,
+    /// `capstan trigger run`.
+    Caller,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum TriggerEvent {
+    /// The triggers are those of these specs now.
+    Declared {
+        specs: SpecsId,
+    },
+    /// `None` removes the trigger.
+    Changed {
+        name: Arc<str>,
+        trigger: Option<Arc<Trigger>>,
+    },
+    /// It gets the next number.
+    Queued(Arc<Pending>),
+    Served(u64),
+    /// The new counts of all cascades.
+    Counted(Arc<BTreeMap<u64, u32>>),
+    Fired {
+        name: Arc<str>,
+        request: RequestId,
+    },
+    /// `earlier` has the triggers that led to the start.
+    Missed {
+        name: Arc<str>,
+        missed: Missed,
+        earlier: Vec<Arc<str>>,
+        cascade: Option<u64>,
+    },
+}
+
+impl TriggerCommand {
+    pub(crate) fn has_natural_key(&self) -> bool {
+        match self {
+            Self::Declare { .. } => true,
+            Self::Fire(fire) => matches!(fire.cause, Cause::Due { .. } | Cause::End(_)),
+            Self::Pause { .. } | Self::Resume { .. } | Self::NoteDelivery { .. } => false,
+        }
+    }
+
+    pub(crate) fn since(&self) -> u32 {
+        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::BUDGETS }
+    }
+}

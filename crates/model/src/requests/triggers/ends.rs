@@ -1,0 +1,167 @@
+//! The ends that triggers wait for. The entry with the end also stores the [`Pending`] starts.
+
+use std::sync::Arc;
+
+use super::{Missed, PENDING_MAX, Pending, Trigger, TriggerEvent, When, cascade, overlap};
+use crate::{
+    machine::{event::Event, state::State, versions},
+    processes::lrp::{
+        actual::{Actual, ActualKey},
+        crash::FORGOTTEN_AFTER,
+        event::LrpEvent,
+        rollout::UpdateStep,
+    },
+    requests::{
+        event::WorkflowEvent,
+        json::{JsonMap, JsonText},
+        request::LiveRequest,
+        steps::ARG_EXPORTED_BYTES_MAX,
+    },
+};
+
+struct End<'a> {
+    kind: &'static str,
+    name: String,
+    state: &'static str,
+    reason: &'a str,
+    request: Option<&'a LiveRequest>,
+    /// The triggers that led to it.
+    earlier: Vec<Arc<str>>,
+    cascade: Option<u64>,
+}
+
+/// The events that an event causes for triggers. `state` does not include the event yet.
+pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
+    if state.triggers.is_empty() {
+        return Vec::new();
+    }
+    let mut events = Vec::from_iter(overlap::follow(state, event));
+    let Some(end) = End::of(state, event).filter(|_| !mutant!("pending-trigger-lost")) else { return events };
+    let subjects = [format!("{}/{}", end.kind, end.name), format!("{}/*", end.kind)].map(Arc::<str>::from);
+    let waiting = subjects.iter().flat_map(|subject| {
+        let from = (subject.clone(), Arc::default());
+        state.triggers.by_subject.range(from..).take_while(move |(of, _)| of == subject).map(|(_, name)| name)
+    });
+    let mut queued: Vec<Pending> =
+        waiting.filter_map(|name| end.pending_for(name, state.triggers.get(name)?)).collect();
+    if !queued.is_empty() && state.allows(versions::V5) {
+        if is_repeated_crash(state, event) {
+            return events;
+        }
+        events.extend(cascade::admit(state, end.cascade, &mut queued));
+    }
+    let too_many = (state.triggers.pending.len() + queued.len()).saturating_sub(PENDING_MAX);
+    for (number, dropped) in state.triggers.pending().take(too_many) {
+        let reason = format!("more than {PENDING_MAX} ends waited for their requests").into();
+        let missed = Missed { at: state.log_time(), count: 1, reason };
+        let missed = TriggerEvent::Missed {
+            name: dropped.trigger.clone(),
+            missed,
+            earlier: Vec::new(),
+            cascade: None,
+        };
+        events.extend([TriggerEvent::Served(number), missed].map(Event::Trigger));
+    }
+    events.extend(queued.into_iter().map(|pending| Event::Trigger(TriggerEvent::Queued(Arc::new(pending)))));
+    events
+}
+
+/// Whether a crash continues a crash loop: the same or another instance of the LRP has crashed for the same reason, and
+/// has not recovered.
+fn is_repeated_crash(state: &State, event: &Event) -> bool {
+    let (ActualKey { guid, .. }, reason, at) = match event {
+        Event::Lrp(LrpEvent::ActualChanged { key, after, .. }) => (key, &after.crash_reason, after.since),
+        Event::Lrp(LrpEvent::CrashedAgain { key, reason, at }) => (key, reason, *at),
+        _ => return false,
+    };
+    let has_recovered = |actual: &Actual| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
+    let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
+    all.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
+}
+
+impl<'a> End<'a> {
+    fn of(state: &'a State, event: &'a Event) -> Option<Self> {
+        let end = |kind, name: &dyn ToString, state, reason| Self {
+            kind,
+            name: name.to_string(),
+            state,
+            reason,
+            request: None,
+            earlier: Vec::new(),
+            cascade: None,
+        };
+        Some(match event {
+            Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, error, .. }) => {
+                let live = state.requests.get(request)?;
+                if live.terms.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc) {
+                    return None;
+                }
+                Self {
+                    request: Some(live),
+                    earlier: live
+                        .terms
+                        .origin
+                        .as_ref()
+                        .map(|origin| origin.triggers.clone())
+                        .unwrap_or_default(),
+                    cascade: live.terms.origin.as_ref().and_then(|origin| origin.cascade),
+                    ..end(
+                        "request",
+                        &live.created.request_type,
+                        ended.name(),
+                        error.as_deref().unwrap_or_default(),
+                    )
+                }
+            }
+            Event::Lrp(LrpEvent::Updated(news)) => match &news.step {
+                UpdateStep::Complete => end("lrp", &news.guid, "UPDATED", ""),
+                UpdateStep::Failed { reason, .. } => end("lrp", &news.guid, "REVERTED", reason),
+                UpdateStep::Begun { .. } | UpdateStep::Waiting | UpdateStep::Promoted { .. } => return None,
+            },
+            Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. })
+                if after.crash_count > 0 && after.crash_count != before.crash_count =>
+            {
+                end("lrp", &key.guid, "CRASHED", &after.crash_reason)
+            }
+            Event::Lrp(LrpEvent::CrashedAgain { key, reason, .. }) => {
+                end("lrp", &key.guid, "CRASHED", reason)
+            }
+            Event::NodeLost { incarnation } if !state.record(incarnation.node)?.leaving => {
+                end("node", &incarnation.node, "LOST", "")
+            }
+            Event::Trigger(TriggerEvent::Missed { name, missed, earlier, cascade }) => Self {
+                cascade: *cascade,
+                earlier: earlier.iter().chain([name]).cloned().collect(),
+                ..end("trigger", name, "MISSED", &missed.reason)
+            },
+            _ => return None,
+        })
+    }
+
+    fn pending_for(&self, name: &Arc<str>, trigger: &Trigger) -> Option<Pending> {
+        let When::After { states, args, .. } = &trigger.when else { return None };
+        if self.earlier.contains(name)
+            || !states.is_empty() && states.iter().all(|state| **state != *self.state)
+        {
+            return None;
+        }
+        let id = self.request.map(|live| live.root().to_string()).unwrap_or_default();
+        let fields = [
+            ("kind", self.kind),
+            ("name", &self.name),
+            ("state", self.state),
+            ("reason", self.reason),
+            ("id", &id),
+        ];
+        let all = self.request.iter().flat_map(|live| &live.created.args);
+        let read =
+            all.filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
+        Some(Pending {
+            trigger: name.clone(),
+            event: fields.into_iter().map(|(field, text)| (field.into(), JsonText::string(text))).collect(),
+            args: read.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
+            earlier: self.earlier.clone(),
+            cascade: self.cascade,
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Decides on commands about triggers.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    Cause, Declared, Delivery, Fire, LastRun, Missed, Origin, Overlap, TRIGGERS_MAX, Trigger, TriggerCommand,
+    TriggerEvent, WEBHOOK_CALLS_MAX, When,
+};
+use crate::{
+    machine::{event::Event, rejection::Rejection, reply::CommandOutput, state::State, versions},
+    requests::{
+        self,
+        command::CreateWithTerms,
+        run::control::Pause,
+        shortened,
+        spec_store::{self, SpecsId},
+        terms::Terms,
+    },
+    time::Timestamp,
+};
+
+type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
+
+pub(crate) fn handle(state: &State, at: Timestamp, command: &TriggerCommand) -> Decision {
+    let (name, trigger) = match command {
+        TriggerCommand::Declare { specs, triggers } => return declare(state, *specs, triggers),
+        TriggerCommand::Fire(command) => return fire(state, at, command),
+        TriggerCommand::Pause { trigger: name, by } => {
+            requests::run::handle::check_caller(by)?;
+            let mut trigger = find(state, name)?;
+            trigger.paused.get_or_insert_with(|| Pause { by: by.clone(), since: at });
+            (name, trigger)
+        }
+        TriggerCommand::Resume { trigger: name, next } => {
+            let mut trigger = find(state, name)?;
+            if trigger.paused.take().is_some() && matches!(trigger.when, When::Cron { .. }) {
+                // A sender whose clock is behind must not bring back a time that was served.
+                trigger.next = trigger.next.max(*next);
+            }
+            (name, trigger)
+        }
+        TriggerCommand::NoteDelivery { trigger: name, status, reason } => {
+            let mut trigger = find(state, name)?;
+            trigger.note(Delivery { at, status: *status, request: None, reason: shortened(reason) });
+            (name, trigger)
+        }
+    };
+    Ok((CommandOutput::Done, vec![changed(name, trigger)]))
+}
+
+fn find(state: &State, name: &Arc<str>) -> Result<Trigger, Rejection> {
+    let found = state.triggers.get(name).ok_or_else(|| Rejection::NoSuchTrigger { name: name.clone() });
+    found.map(|trigger| (**trigger).clone())
+}
+
+pub(super) fn changed(name: &Arc<str>, trigger: Trigger) -> Event {
+    Event::Trigger(TriggerEvent::Changed { name: name.clone(), trigger: Some(Arc::new(trigger)) })
+}
+
+fn declare(state: &State, specs: SpecsId, declared: &[Declared]) -> Decision {
+    spec_store::require_current(state, Some(specs))?;
+    if declared.len() > TRIGGERS_MAX {
+        return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 });
+    }
+    let triggers = &state.triggers;
+    let names: BTreeSet<&Arc<str>> = declared.iter().map(|declared| &declared.name).collect();
+    let removed = triggers.iter().filter(|(name, _)| !names.contains(name));
+    let removed = removed.map(|(name, _)| TriggerEvent::Changed { name: name.clone(), trigger: None });
+    let orphans = triggers.pending().filter(|(_, pending)| !names.contains(&pending.trigger));
+    let orphans = orphans.map(|(number, _)| TriggerEvent::Served(number));
+    let mut events: Vec<Event> =
+        removed.chain(orphans).chain([TriggerEvent::Declared { specs }]).map(Event::Trigger).collect();
+    for Declared { name, when, next } in declared.iter().cloned() {
+        let trigger = match triggers.get(&name) {
+            Some(old) if old.when == when => continue,
+            Some(old) => Trigger { when, next, ..(**old).clone() },
+            None => {
+                let (paused, last, missed, calls, deliveries) = Default::default();
+                Trigger { when, next, paused, last, missed, calls, deliveries }
+            }
+        };
+        events.push(changed(&name, trigger));
+    }
+    Ok((CommandOutput::Done, events))
+}
+
+fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &Fire) -> Decision {
+    if state.is_held() {
+        return Err(Rejection::NotReleased);
+    }
+    let mut trigger = find(state, name)?;
+    let mut request = request.as_ref().map_err(shortened);
+    let mut origin = Origin { triggers: Vec::new(), due: None, cascade: None };
+    let (mut events, mut missed) = (Vec::new(), Vec::new());
+    match *cause {
+        Cause::Due { first, newest, passed, next } => {
+            let is_due = trigger.wakes_at() == Some(first)
+                && first <= newest
+                && newest <= at
+                && next.is_none_or(|next| next > newest);
+            if !is_due && !mutant!("fired-twice") {
+                sometimes!("a schedule is fired that is not due");
+                return Err(Rejection::TriggerNotDue { name: name.clone() });
+            }
+            if !mutant!("next-not-moved") {
+                trigger.next = next;
+            }
+            origin.due = Some(newest);
+            missed
+                .extend((passed > 0).then(|| (passed, "only the newest of several due starts runs".into())));
+            if let (When::Cron { overlap: Overlap::Skip, .. }, Some(running)) =
+                (&trigger.when, trigger.running())
+            {
+                sometimes!("a schedule skips a start");
+                request = Err(format!("request {running} had not ended").into());
+            }
+        }
+        Cause::End(number) => {
+            let pending = state.triggers.pending.get(&number).filter(|pending| pending.trigger == *name);
+            let pending = pending.ok_or_else(|| Rejection::TriggerNotDue { name: name.clone() })?;
+            (origin.triggers, origin.cascade) = (pending.earlier.clone(), pending.cascade);
+            events.push(Event::Trigger(TriggerEvent::Served(number)));
+        }
+        Cause::Webhook if trigger.paused.is_some() => {
+            return Err(Rejection::TriggerPaused { name: name.clone() });
+        }
+        Cause::Webhook => {
+            let minute = at.as_secs() / 60;
+            trigger.calls = (minute, if trigger.calls.0 == minute { trigger.calls.1 + 1 } else { 1 });
+            if trigger.calls.1 > WEBHOOK_CALLS_MAX {
+                return Err(Rejection::WebhookTooFast { name: name.clone() });
+            }
+        }
+        Cause::Caller => {}
+    }
+    let (earlier, cascade) = (origin.triggers.clone(), origin.cascade);
+    let (mut reply, mut created) = (CommandOutput::Done, Vec::new());
+    match request {
+        Ok(request) => {
+            origin.triggers.push(name.clone());
+            let terms = Arc::new(Terms { origin: Some(origin), ..(*request.terms).clone() });
+            (reply, created) = requests::run::handle::create_with_terms(
+                state,
+                at,
+                &CreateWithTerms { terms, ..request.clone() },
+            )?;
+            trigger.last = Some(LastRun { request: request.create.id, at, ended: None });
+            if *cause == Cause::Webhook && state.allows(versions::V5) {
+                trigger.note(Delivery::started(at, request.create.id));
+            }
+            events
+                .push(Event::Trigger(TriggerEvent::Fired { name: name.clone(), request: request.create.id }));
+        }
+        Err(reason) => missed.push((1, reason)),
+    }
+    for (count, reason) in missed {
+        let missed = trigger.missed.insert(Missed { at, count, reason }).clone();
+        events.push(Event::Trigger(TriggerEvent::Missed {
+            name: name.clone(),
+            missed,
+            earlier: earlier.clone(),
+            cascade,
+        }));
+    }
+    // First the trigger, because the request may end in this entry.
+    Ok((
+        reply,
+        [changed(name, trigger)]
+            .into_iter()
+            .chain(events)
+            .chain(created.into_iter().map(Event::Workflow))
+            .collect(),
+    ))
+}

@@ -1,0 +1,48 @@
+//! Keeps the [`LastRun`] of each trigger. A schedule that must not overlap waits for that request. So since version 5
+//! it is one that still runs, if any does: a scheduled one, one of `trigger run`, or a retry.
+
+use std::sync::Arc;
+
+use super::{LastRun, Overlap, Trigger, When, handle::changed};
+use crate::{
+    ids::RequestId,
+    machine::{event::Event, state::State, versions},
+    requests::{event::WorkflowEvent, terms::Terms},
+};
+
+/// The change of a trigger by an event. `state` does not include the event yet.
+pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
+    let (name, last) = match event {
+        Event::Workflow(WorkflowEvent::RequestCreated { request, terms, at, .. }) => {
+            (schedule_of_retry(state, terms)?, LastRun { request: request.id, at: *at, ended: None })
+        }
+        Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, at, .. }) => {
+            let name = state.requests.get(request)?.trigger()?;
+            let last = state.triggers.get(name)?.last.filter(|last| last.request == *request)?;
+            let mut others = state.requests.of_trigger(name).take_while(|_| is_exclusive(state, name));
+            let last = match others.find(|other| other.id() != *request) {
+                Some(other) => LastRun { request: other.id(), at: other.progress.created_at, ended: None },
+                None => LastRun { ended: Some((*ended, *at)), ..last },
+            };
+            (name, last)
+        }
+        _ => return None,
+    };
+    Some(changed(name, Trigger { last: Some(last), ..(**state.triggers.get(name)?).clone() }))
+}
+
+/// The request of a schedule beside which a retry with these terms must not start.
+pub(crate) fn overlapped_by_retry(state: &State, terms: &Terms) -> Option<RequestId> {
+    state.triggers.get(schedule_of_retry(state, terms)?)?.running()
+}
+
+fn schedule_of_retry<'a>(state: &State, terms: &'a Terms) -> Option<&'a Arc<str>> {
+    let origin = terms.origin.as_ref().filter(|_| terms.retry_of.is_some() && terms.parent.is_none())?;
+    origin.triggers.last().filter(|name| is_exclusive(state, name))
+}
+
+fn is_exclusive(state: &State, name: &str) -> bool {
+    let when = state.triggers.get(name).map(|trigger| &trigger.when);
+    state.allows(versions::V5)
+        && matches!(when, Some(When::Cron { overlap: Overlap::Skip | Overlap::Wait, .. }))
+}

@@ -1,0 +1,314 @@
+//! Live requests as actors and the API read them.
+
+use std::sync::Arc;
+
+use super::{
+    LiveRequests,
+    archive_rows::FinishedJob,
+    build::chain::{JobPlace, JobSpec},
+    command::{CreateRequest, TryId},
+    indexes::{FIRST_JOB, FIRST_REQUEST, OwnedJob},
+    job::{Job, Phase},
+    json::JsonText,
+    output,
+    placement::ownership,
+    request::{LiveRequest, RequestState},
+    trace::TraceParent,
+};
+use crate::{
+    ids::{Epoch, Incarnation, JobId, RequestId, TryNo},
+    machine::state::State,
+    requests::archive::ArchiveCursor,
+    time::Timestamp,
+};
+
+/// A request as lists show it, live or finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestSummary {
+    pub id: RequestId,
+    /// The name of its spec.
+    pub request_type: Arc<str>,
+    /// The caller that created it; empty without authentication.
+    pub user: Arc<str>,
+    pub state: RequestState,
+    /// In log time.
+    pub created_at: Timestamp,
+    /// When it got its first owner, in log time.
+    pub started_at: Option<Timestamp>,
+    /// In log time.
+    pub finished_at: Option<Timestamp>,
+    pub total_jobs: u32,
+    /// Only complete jobs.
+    pub finished_jobs: u32,
+    pub owner: Option<Incarnation>,
+}
+
+/// A request with its args and jobs, live or finished.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RequestDetail {
+    pub summary: RequestSummary,
+    /// Type, user, args and chain, as created.
+    pub created: Arc<CreateRequest>,
+    /// The result of each job, in the order of the chain.
+    pub jobs: Vec<FinishedJob>,
+}
+
+/// A try that an incarnation has to run, according to State.
+#[derive(Debug, Clone, Copy)]
+pub struct RunningTry<'a> {
+    /// A report repeats it.
+    pub id: TryId,
+    pub live: &'a LiveRequest,
+    pub place: JobPlace,
+    pub spec: &'a JobSpec,
+    /// The job's row, with its data and the start of the try.
+    pub job: &'a Job,
+    /// Whether it runs on a host, and not on the owner as such. Then `id` names the host and its epoch.
+    pub is_placed: bool,
+    /// Whether its node has to stop it: with its request, because the node hands over its work, or at its
+    /// timeout.
+    pub stop_requested: bool,
+    /// The bytes of each of its streams that may be kept.
+    pub stream_bytes_max: usize,
+    /// That of its request.
+    pub trace_parent: Option<TraceParent>,
+}
+
+/// A job between two tries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetryWait {
+    /// When the next try may start, in log time.
+    pub until: Timestamp,
+    /// The try that failed. The command that starts the next one names it.
+    pub id: TryId,
+}
+
+impl RequestSummary {
+    /// Its place in the order of lists: the next page begins after it.
+    pub fn place(&self) -> ArchiveCursor {
+        ArchiveCursor::of(self.created_at, self.id)
+    }
+}
+
+impl LiveRequest {
+    pub fn summary(&self) -> RequestSummary {
+        RequestSummary {
+            id: self.id(),
+            request_type: self.created.request_type.clone(),
+            user: self.created.user.clone(),
+            state: self.state(),
+            created_at: self.progress.created_at,
+            started_at: self.progress.started_at,
+            finished_at: None,
+            total_jobs: self.total_jobs(),
+            finished_jobs: self.tally().complete,
+            owner: self.progress.owner,
+        }
+    }
+
+    pub fn detail(&self) -> RequestDetail {
+        RequestDetail {
+            summary: self.summary(),
+            created: self.created.clone(),
+            jobs: self.jobs().map(|(_, job)| FinishedJob::of(job)).collect(),
+        }
+    }
+
+    /// Identifies a job's newest try under the current owner.
+    fn try_id(&self, owner: Incarnation, job: JobId, try_no: TryNo) -> TryId {
+        TryId { request: self.id(), job, try_no, epoch: self.progress.epoch, incarnation: owner }
+    }
+
+    /// The incarnation and the epoch that the report of a running job has to name.
+    pub(super) fn runner(&self, job: JobPlace) -> (Option<Incarnation>, Epoch) {
+        match self.host(job) {
+            Some(host) if mutant!("placed-try-takes-owner-epoch") => {
+                (Some(host.incarnation), self.progress.epoch)
+            }
+            Some(host) => (Some(host.incarnation), host.epoch),
+            None => (self.progress.owner, self.progress.epoch),
+        }
+    }
+
+    fn indexed_job(&self, job: JobId) -> (&JobSpec, &Job) {
+        self.job(job).expect("indexes name jobs of their request's chain")
+    }
+}
+
+/// The work of a request's owner: tries that are not placed, and all retries that wait.
+impl LiveRequest {
+    pub fn has_work_for(&self, owner: Incarnation) -> bool {
+        let (tally, is_paused) = (self.tally(), self.control.paused.is_some());
+        self.progress.owner == Some(owner)
+            && (tally.running_on_owner() > 0 || tally.retrying > 0 && !is_paused)
+    }
+
+    /// The jobs with work, in the order of the chain.
+    pub fn work(&self) -> Vec<JobPlace> {
+        self.chain()
+            .places()
+            .zip(&self.jobs)
+            .filter(|(at, job)| job.phase.is_between_tries() || job.phase.runs() && !self.is_placed(*at))
+            .map(|(at, _)| at)
+            .collect()
+    }
+
+    /// The jobs whose work differs from that in an earlier version of this request, in the order of the
+    /// chain. `None` if something has changed that concerns all jobs.
+    pub fn work_changed_since(&self, before: &Self) -> Option<Vec<JobPlace>> {
+        let is_same = self.progress == before.progress && self.control.paused == before.control.paused;
+        let differs = |then: &Job, now: &Job| {
+            (is_work(then.phase) || is_work(now.phase))
+                && (then.phase, then.try_no) != (now.phase, now.try_no)
+        };
+        let is_own = |job: &JobPlace| {
+            !self.is_placed(*job)
+                || [before, self].iter().any(|live| live.job_at(*job).phase.is_between_tries())
+        };
+        is_same.then(|| self.changed_jobs(before, differs).into_iter().filter(is_own).collect())
+    }
+}
+
+fn is_work(phase: Phase) -> bool {
+    phase.runs() || phase.is_between_tries()
+}
+
+/// A job that waits for a decision.
+#[derive(Debug, Clone, Copy)]
+pub struct Awaiting<'a> {
+    pub spec: &'a JobSpec,
+    pub try_no: TryNo,
+    /// In log time.
+    pub since: Timestamp,
+    /// When it fails without a decision; `None` is never.
+    pub deadline: Option<Timestamp>,
+}
+
+impl Awaiting<'_> {
+    /// The question from the spec; empty if it has none.
+    pub fn message(&self) -> String {
+        self.spec.args.get("message").and_then(JsonText::to_text).unwrap_or_default()
+    }
+}
+
+impl LiveRequest {
+    /// The jobs that wait for a decision, in the order of their ids.
+    pub fn awaiting(&self) -> impl Iterator<Item = Awaiting<'_>> {
+        let jobs = self.chain().places().zip(self.jobs());
+        jobs.filter_map(|(place, (spec, job))| self.awaited(place, spec, job))
+    }
+
+    /// `None` if the job does not wait for a decision.
+    pub(super) fn awaited<'a>(&self, place: JobPlace, spec: &'a JobSpec, job: &Job) -> Option<Awaiting<'a>> {
+        let Phase::Awaiting { since } = job.phase else { return None };
+        Some(Awaiting { spec, try_no: job.try_no, since, deadline: self.try_deadline(place) })
+    }
+}
+
+impl LiveRequest {
+    /// Whether a job has ended and no other try of it follows. A later failure may still reset its sequence.
+    pub fn has_ended(&self, job: JobPlace) -> bool {
+        let ended = matches!(self.job_at(job).phase, Phase::Complete | Phase::Failed | Phase::Stopped);
+        ended && !self.is_failing(job)
+    }
+
+    /// Whether a running try has to stop under any owner.
+    fn has_to_stop(&self, job: &Job) -> bool {
+        let is_stopped = self.progress.stopped_at.is_some();
+        if mutant!("overdue-not-passed-on") {
+            return is_stopped;
+        }
+        is_stopped || matches!(job.phase, Phase::Overdue { .. })
+    }
+}
+
+impl State {
+    /// The placed ones among the tries of [`Self::running_under`].
+    pub fn placed_under(&self, host: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
+        let hands_over = self.hands_over(host);
+        let placed = self.requests.placed_on(host.node).filter(move |(of, ..)| *of == host);
+        placed.map(move |job| self.running(job, hands_over))
+    }
+
+    /// The tries that an incarnation has to run as an owner or a host, in the order of request and job.
+    pub fn running_under(&self, owner: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
+        self.running_from(owner, FIRST_REQUEST)
+    }
+
+    /// The tries of one request that an incarnation has to run, in the order of their jobs.
+    pub fn running_of(&self, owner: Incarnation, request: RequestId) -> impl Iterator<Item = RunningTry<'_>> {
+        self.running_from(owner, request).take_while(move |running| running.id.request == request)
+    }
+
+    /// The try of one job that an incarnation has to run.
+    pub fn running_try(&self, owner: Incarnation, request: RequestId, job: JobId) -> Option<RunningTry<'_>> {
+        let runs = self.requests.indexes.running.contains(&(owner, request, job));
+        runs.then(|| self.running((owner, request, job), self.hands_over(owner)))
+    }
+
+    fn running_from(&self, owner: Incarnation, first: RequestId) -> impl Iterator<Item = RunningTry<'_>> {
+        let hands_over = self.hands_over(owner);
+        let running = self.requests.indexes.running.range((owner, first, FIRST_JOB)..);
+        running.take_while(move |(of, ..)| *of == owner).map(move |job| self.running(*job, hands_over))
+    }
+
+    fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
+        let live = self.requests.indexed(&request);
+        let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
+        let (spec, row) = (live.chain().job(place), live.job_at(place));
+        let may_end =
+            || (live.has_workspace() || live.is_unrepeatable(place)) && ownership::lingers(self, owner);
+        RunningTry {
+            live,
+            place,
+            id: TryId { epoch: live.runner(place).1, ..live.try_id(owner, job, row.try_no) },
+            is_placed: live.is_placed(place),
+            spec,
+            job: row,
+            stop_requested: hands_over && !may_end() || live.has_to_stop(row),
+            stream_bytes_max: output::stream_bytes_max(live.tally().output_bytes),
+            trace_parent: live.created.trace_parent,
+        }
+    }
+
+    /// Whether an owner has to stop its tries, because its requests go to other nodes.
+    fn hands_over(&self, owner: Incarnation) -> bool {
+        !ownership::may_start(self, owner)
+    }
+}
+
+impl LiveRequests {
+    /// The jobs of an incarnation's requests that wait between two tries, the earliest first.
+    pub fn retries_under(&self, owner: Incarnation) -> impl Iterator<Item = RetryWait> {
+        self.indexes
+            .retries
+            .range((owner, Timestamp::ZERO, FIRST_REQUEST, FIRST_JOB)..)
+            .take_while(move |(of, ..)| *of == owner)
+            .map(move |(_, until, request, job)| {
+                let live = self.indexed(request);
+                let (_, row) = live.indexed_job(*job);
+                RetryWait { until: *until, id: live.try_id(owner, *job, row.try_no) }
+            })
+    }
+
+    /// The wait of one job of an incarnation's requests between two tries.
+    pub fn retry_wait(&self, owner: Incarnation, request: RequestId, job: JobId) -> Option<RetryWait> {
+        let live = self.get(&request)?;
+        let (_, row) = live.job(job)?;
+        let Phase::RetryWait { until } = row.phase else { return None };
+        let waits = self.indexes.retries.contains(&(owner, until, request, job));
+        waits.then(|| RetryWait { until, id: live.try_id(owner, job, row.try_no) })
+    }
+
+    fn indexed(&self, request: &RequestId) -> &LiveRequest {
+        self.get(request).expect("indexes name live requests")
+    }
+}
+
+impl Job {
+    /// The try shown to callers: between two tries, the next one's number.
+    pub fn shown_try(&self) -> u32 {
+        let next = matches!(self.phase, Phase::RetryWait { .. } | Phase::Ready);
+        self.try_no.0 + u32::from(next)
+    }
+}
