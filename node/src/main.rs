@@ -6,17 +6,17 @@ use std::{
 };
 
 use capstan_node::{
-    config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment, secret_flags},
-    dev,
-    guardian::{self, GuardianArgs},
-    init,
-    internal::Subcommand,
-    isolate::{self, IsolateArgs},
-    lost,
-    recover::{self, RecoverArgs},
-    server::{self, End, Supervision},
-    spec_tools::NodeTools,
-    telemetry,
+    commands::{
+        dev,
+        guardian::{self, GuardianArgs},
+        init,
+        isolate::{self, IsolateArgs},
+        recover::{self, RecoverArgs},
+        spec_tools::NodeTools,
+    },
+    config::{Config, EXIT_CONFIG, ServerArgs, Start, UNITS_CONFIG, environment, secret_flags, telemetry},
+    server::{self, End, Supervision, shutdown::lost},
+    work::internal::Subcommand,
 };
 use clap::CommandFactory;
 use mimalloc::MiMalloc;

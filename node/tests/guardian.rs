@@ -7,7 +7,7 @@ use capstan_model::{
     ids::Epoch,
     requests::{command::TryEnd, json::JsonText},
 };
-use capstan_node::executor::{
+use capstan_node::work::executor::{
     Executor, Limits, Outcome, OutputPlace, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey,
 };
 use nix::sys::signal::Signal;

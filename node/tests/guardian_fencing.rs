@@ -8,7 +8,7 @@ use std::{
 
 use capstan_guardian::{BootTime, clean_up};
 use capstan_model::{ids::Incarnation, requests::command::TryEnd};
-use capstan_node::executor::{ExecEvent, Executor, StartRefused, StartSpec};
+use capstan_node::work::executor::{ExecEvent, Executor, StartRefused, StartSpec};
 use nix::{
     sys::{
         signal::Signal,

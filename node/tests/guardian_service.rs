@@ -22,7 +22,7 @@ use capstan_guardian::{
         },
     },
 };
-use capstan_node::instance::network::namespace::Namespace;
+use capstan_node::work::instance::network::namespace::Namespace;
 use capstan_testing::{Right, require};
 use nix::{errno::Errno, sys::signal::Signal};
 use tokio::{task::spawn_blocking, time::timeout};

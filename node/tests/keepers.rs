@@ -9,7 +9,7 @@ use std::{
 };
 
 use capstan_model::requests::command::TryEnd;
-use capstan_node::executor::{Executor, Limits, StartSpec};
+use capstan_node::work::executor::{Executor, Limits, StartSpec};
 use nix::{sys::signal::Signal, unistd::Pid};
 
 use crate::guardian_world::{World, is_alive, key, parent_of, script, send, until};

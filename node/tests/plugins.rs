@@ -21,7 +21,7 @@ use capstan_model::{
         json::{JsonMap, JsonText},
     },
 };
-use capstan_node::{
+use capstan_node::work::{
     executor::{Executor, Outcome},
     jobs::{JobTypes, Run, RunInput, lrp::Surface, plugin::discover},
 };

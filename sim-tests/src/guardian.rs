@@ -27,7 +27,7 @@ use std::{
 
 use capstan_guardian::{NODE_WAIT, lease::Lease, protocol::Cut, register::Register};
 use capstan_model::{mutant, sometimes};
-use capstan_node::executor::{BootTime, ProcessKey};
+use capstan_node::work::executor::{BootTime, ProcessKey};
 use capstan_raft_store::ports::Clock;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{

@@ -15,7 +15,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_node::instance::driver::ProcessEnd;
+use capstan_node::work::instance::driver::ProcessEnd;
 
 use crate::{
     net::Place,

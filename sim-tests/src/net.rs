@@ -28,7 +28,7 @@ use std::{
 use bytes::Bytes;
 use capstan_api::Api;
 use capstan_client::IDEMPOTENCY_HEADER;
-use capstan_node::gateway::Gateway;
+use capstan_node::net::gateway::Gateway;
 use capstan_raft_store::{
     handle::{ClusterHandle, View},
     peer::{Channel, PeerService, Transport},

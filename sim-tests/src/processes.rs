@@ -8,7 +8,7 @@ use std::{
 
 use capstan_guardian::protocol::End;
 use capstan_model::{ids::Incarnation, machine::invariant::log::claims::Try};
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use crate::{
     net::Place,

@@ -8,7 +8,7 @@ use capstan_model::requests::{
     json::JsonMap,
     spec::JobSignature,
 };
-use capstan_node::jobs::{Description, JobType, Run, RunInput, shell_command::ShellCommand};
+use capstan_node::work::jobs::{Description, JobType, Run, RunInput, shell_command::ShellCommand};
 use futures::future::BoxFuture;
 
 /// Its name in specs.

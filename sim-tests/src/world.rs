@@ -27,7 +27,7 @@ use std::{
 };
 
 use capstan_model::machine::{command, versions};
-use capstan_node::worker::connection::WorkerLink;
+use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::{
     handle::ClusterHandle,
     timing::{Timing, WorkerTiming},

@@ -3,7 +3,7 @@
 use capstan_model::machine::{command::Command, versions};
 use capstan_raft_store::handle::ClusterHandle;
 
-use super::proposals;
+use super::leader::proposals;
 
 /// Returns once the record of this node has the figure, or the store has stopped.
 pub(super) async fn report(cluster: ClusterHandle, bytes_max: u64) {

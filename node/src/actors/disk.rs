@@ -3,8 +3,8 @@
 use capstan_model::machine::{command::Command, versions};
 use tokio::time::sleep;
 
-use super::{Tools, proposals};
-use crate::executor::DISK_POLL_EVERY;
+use super::{Tools, leader::proposals};
+use crate::work::executor::DISK_POLL_EVERY;
 
 /// Never returns.
 pub(super) async fn report(Tools { cluster, executor, .. }: &Tools) {

@@ -12,28 +12,19 @@
 //!   them; `log_clock`; `proposals`.
 
 mod alarm;
-pub mod auctioneer;
 mod budget;
-mod cell;
-pub mod converger;
+pub mod callbacks;
 mod disk;
 pub mod host;
-mod leadership;
-pub mod liveness;
+pub mod leader;
 mod log_clock;
 mod mailbox;
 mod name;
 pub mod owner;
-mod placed;
-mod placer;
-mod proposals;
-pub mod request;
-pub mod resolver;
-pub mod scheduler;
 pub mod sequence;
 mod state_changes;
-pub mod steward;
 mod tools;
+pub(crate) mod traces;
 
 use std::sync::Arc;
 
@@ -45,7 +36,7 @@ pub use self::{
     tools::{BackupFirst, Tools},
 };
 use self::{host::HostTools, owner::Owner, state_changes::StateChanges};
-use crate::link::ServerLink;
+use crate::net::link::ServerLink;
 
 /// Runs the actors of a server until it stops, or until one of them panics: the others would wait for it. Call
 /// it inside the node's `LocalSet`, after the executor has begun the incarnation.
@@ -57,7 +48,7 @@ pub fn run(tools: Tools) -> LocalBoxFuture<'static, ()> {
 async fn run_all(tools: Tools) {
     let alarm = tools.alarm.clone();
     let changes = StateChanges::of(&tools.cluster);
-    let leading = leadership::run(tools.clone(), changes);
+    let leading = leader::run(tools.clone(), changes);
     let (cluster, keys, entropy) = (tools.cluster.clone(), tools.secret_keys.clone(), tools.entropy.clone());
     let link = Arc::new(ServerLink::new(cluster, keys, entropy));
     let host = HostTools {

@@ -8,7 +8,7 @@ use capstan_model::{
 };
 use capstan_raft_store::handle::ClusterHandle;
 
-use super::proposals;
+use super::leader::proposals;
 
 /// Returns once this server has a name, or the store has stopped.
 pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {

@@ -13,7 +13,11 @@ use capstan_raft_store::{
 };
 
 use super::alarm::Alarm;
-use crate::{callbacks::Callbacks, cell::CellTools, executor::Executor, gateway::Roster, jobs::JobTypes};
+use crate::{
+    actors::callbacks::Callbacks,
+    net::gateway::Roster,
+    work::{cell::CellTools, executor::Executor, jobs::JobTypes},
+};
 
 /// Makes a backup before a change that cannot be undone.
 pub trait BackupFirst: Send + Sync {
@@ -39,7 +43,7 @@ pub struct Tools {
     /// Silence after which a node's requests go to other nodes; see `Timing::owner_lost_after`.
     pub owner_lost_after: Duration,
     /// Silence after which the instances of a cell are placed elsewhere; see
-    /// [`super::liveness::cell_silent_after`].
+    /// [`super::leader::liveness::cell_silent_after`].
     pub cell_silent_after: Duration,
     /// The heartbeats of workers, and the brake.
     pub workers: Roster,

@@ -20,7 +20,7 @@ use capstan_raft_store::{
 };
 
 use super::unreadable::cannot_read;
-use crate::worker::identity::{self, WorkerIdentity};
+use crate::config::worker_identity::{self, WorkerIdentity};
 
 /// Makes the node found a cluster. Its content does not matter.
 pub(crate) const FOUND_WANTED: &str = "found.wanted";
@@ -72,7 +72,7 @@ impl Directory {
             token.map_err(|error| format!("{}: {error}", path.join(JOIN_WANTED).display()))
         });
         let worker = WorkerIdentity::read(path);
-        let worker = worker.map_err(|error| cannot_read(&path.join(identity::FILE), &error))?;
+        let worker = worker.map_err(|error| cannot_read(&path.join(worker_identity::FILE), &error))?;
         Ok(Self {
             owner,
             worker: worker.map(|worker| worker.node),
@@ -103,7 +103,7 @@ fn text(path: &Path) -> Result<Option<String>, String> {
 
 /// Whether the directory belongs to a server or a worker.
 pub(crate) fn has_owner(data: &Path) -> io::Result<bool> {
-    Ok(data.join(IDENTITY).try_exists()? || data.join(identity::FILE).try_exists()?)
+    Ok(data.join(IDENTITY).try_exists()? || data.join(worker_identity::FILE).try_exists()?)
 }
 
 /// Notes that the node founds a cluster. Call this before the store is opened.

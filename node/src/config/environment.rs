@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_node_that_a_job_starts_ignores_the_name_of_the_machine() {
-        let (name, known) = (crate::jobs::MACHINE_NAME, known());
+        let (name, known) = (crate::work::jobs::MACHINE_NAME, known());
         assert_eq!((known.contains(name), problem(name, &known)), (false, None));
     }
 

@@ -87,7 +87,7 @@ mod tests {
             (" WARN ", "warn"),
             ("Critical", "error"),
             ("warning,capstan_node=DEBUG", "warn,capstan_node=debug"),
-            ("info, capstan_node::cell = warning,", "info,capstan_node::cell=warn"),
+            ("info, capstan_node::work::cell = warning,", "info,capstan_node::work::cell=warn"),
             ("warn,capstan_node", "warn,capstan_node"),
             ("2,openraft", "warn,openraft"),
             ("info,capstan_node[call{id=1}]", "info,capstan_node[call{id=1}]"),

@@ -13,6 +13,7 @@
 //!   `host`: the address at which others reach the node.
 //! * `check`: the rules for settings. Every [`Config`] has passed it.
 
+pub(crate) mod advertised;
 mod check;
 mod data_directory;
 pub(crate) mod directory;
@@ -20,7 +21,6 @@ pub mod environment;
 mod file;
 mod flags;
 pub mod home;
-pub(crate) mod host;
 mod log_level;
 mod parse_message;
 mod place;
@@ -29,7 +29,9 @@ mod secret;
 pub mod secret_flags;
 mod settings;
 mod start;
+pub mod telemetry;
 pub(crate) mod unreadable;
+pub mod worker_identity;
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
@@ -203,7 +205,7 @@ impl Config {
     pub fn peer_address(&self, host: &str) -> String {
         match self.me() {
             Some(me) if self.settings.peer.address.is_none() => me.peer.clone(),
-            _ => host::with_port(host, self.peer_listen.port()),
+            _ => advertised::with_port(host, self.peer_listen.port()),
         }
     }
 
@@ -214,7 +216,7 @@ impl Config {
             Some(me) if !is_given => me.http.clone(),
             // Only callers on this machine reach it, and only at this address.
             _ if listen.ip().is_loopback() => listen.to_string(),
-            _ if is_given || listen.ip().is_unspecified() => host::with_port(host, listen.port()),
+            _ if is_given || listen.ip().is_unspecified() => advertised::with_port(host, listen.port()),
             _ => listen.to_string(),
         }
     }

@@ -12,15 +12,17 @@ use capstan_model::processes::lrp::{cell::Capacity, isolation::Unlimited};
 use nix::unistd::geteuid;
 use tracing::{info, warn};
 
-use super::{error::ServerError, host::Host};
+use super::{error::ServerError, work_parts::Host};
 use crate::{
-    cell::{self, CellTools, host::CellMachine},
     config::{CellSettings, Config, directory},
-    dns::DnsServer,
-    executor::host::HostExecutor,
-    images::Images,
-    instance::host::Volumes,
-    work_user::WorkUser,
+    net::dns::DnsServer,
+    os::work_user::WorkUser,
+    work::{
+        cell::{self, CellTools, local::CellMachine},
+        executor::local::HostExecutor,
+        images::Images,
+        instance::processes::Volumes,
+    },
 };
 
 /// The settings of containers, if this node runs images. Call it after the work is isolated.
@@ -94,7 +96,7 @@ pub(super) async fn make_cell(
         volumes: volumes(config, executor).map_err(&failed)?,
         images: images.clone(),
     };
-    let made = tokio::task::spawn_blocking(move || cell::host::tools(&settings, machine, kept));
+    let made = tokio::task::spawn_blocking(move || cell::local::tools(&settings, machine, kept));
     let cell = made.await.map_err(io::Error::other).flatten().map_err(failed)?;
     let Capacity { memory_mb, disk_mb, containers } = cell.capacity;
     let CellSettings { zone, netns, images, .. } = &config.settings.cell;

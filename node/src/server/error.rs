@@ -14,10 +14,12 @@ use capstan_raft_store::{
     restore::RestoreError,
 };
 
-use super::restoring::FilesError;
+use super::startup::restoring::FilesError;
 use crate::{
-    config::EXIT_CONFIG, executor::GuardianGone, jobs::plugin, peer_net::join::JoinError,
-    specs_dir::SpecsDirError,
+    config::EXIT_CONFIG,
+    net::peer::join::JoinError,
+    server::specs::directory::SpecsDirError,
+    work::{executor::GuardianGone, jobs::plugin},
 };
 
 /// The exit code of a node whose guardian died, or refuses it.

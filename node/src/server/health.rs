@@ -17,7 +17,11 @@ use capstan_model::machine::versions;
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
 
 use super::{backups::Backups, machine::Machine, open_node::OpenNode, specs::OwnSpecs};
-use crate::{clock::SystemClock, gateway::Gateway, images::Images, tls::http::OwnCertificate};
+use crate::{
+    net::{gateway::Gateway, tls::http::OwnCertificate},
+    os::clock::SystemClock,
+    work::images::Images,
+};
 
 /// A new cluster keeps the first version if a voter has the first release, or fails right after the bootstrap.
 /// The others can still serve, so they are ready after this time.

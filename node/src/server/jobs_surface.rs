@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::own_token;
-use crate::jobs::lrp::{Surface, caller_of};
+use crate::work::jobs::lrp::{Surface, caller_of};
 
 /// The file with the token.
 const TOKEN: &str = "jobs-token";

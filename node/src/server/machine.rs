@@ -17,7 +17,7 @@ use capstan_model::{ids::NodeId, machine::state::State, time::Timestamp};
 use capstan_raft_store::{handle::ClusterHandle, ports::Clock};
 use tokio::time::interval;
 
-use crate::clock::SystemClock;
+use crate::os::clock::SystemClock;
 
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The number of looks in an hour. A shorter time shows no trend.

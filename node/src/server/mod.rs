@@ -27,57 +27,45 @@
 //! * `signals` and `error`: the reasons for the end of a node.
 
 mod actor_thread;
-mod addresses;
 mod admin_token;
 mod backups;
-mod callers;
 mod cell;
-mod data;
-mod descriptors;
 mod error;
-mod founding;
 mod health;
-mod host;
+mod http;
 mod jobs_surface;
-mod joining;
-mod listeners;
 mod machine;
+mod metrics;
 mod open_node;
 mod own_token;
-mod page;
-mod preparing;
-mod restoring;
-mod server_role;
-mod serving;
-mod signals;
-mod space;
-mod specs;
-mod stopping;
-mod storage;
+pub mod shutdown;
+pub mod specs;
+mod startup;
 mod systemd;
-mod work;
+mod work_parts;
 mod worker;
-mod worker_join;
 
 use std::process;
 
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-pub(crate) use self::{admin_token::WANTED as ADMIN_TOKEN_WANTED, data::prepare as prepare_data};
-use self::{
-    descriptors::Descriptors, preparing::Preparation, signals::Stop, specs::OwnSpecs,
-    stopping::STOP_PATIENCE, systemd::Systemd, worker::WorkerStart,
-};
+pub(crate) use self::{admin_token::WANTED as ADMIN_TOKEN_WANTED, startup::data::prepare as prepare_data};
 pub use self::{
     error::{EXIT_GUARDIAN, EXIT_STORAGE, ServerError},
-    restoring::FilesError,
+    startup::restoring::FilesError,
+};
+use self::{
+    shutdown::{signals::Stop, stopping::STOP_PATIENCE},
+    specs::OwnSpecs,
+    startup::{descriptors::Descriptors, preparing::Preparation},
+    systemd::Systemd,
+    worker::WorkerStart,
 };
 use crate::{
-    config::{Config, ConfigError, Start, directory},
-    jobs::{JobTypes, plugin},
-    telemetry::RecentLines,
-    tls::http::OwnCertificate,
+    config::{Config, ConfigError, Start, directory, telemetry::RecentLines},
+    net::tls::http::OwnCertificate,
+    work::jobs::{JobTypes, plugin},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +80,7 @@ pub enum Supervision {
 pub enum End {
     /// By a signal or its supervisor, perhaps for a restart.
     Stopped,
-    /// The cluster has declared this incarnation lost. Start another with [`crate::lost::restart`].
+    /// The cluster has declared this incarnation lost. Start another with [`crate::server::shutdown::lost::restart`].
     Lost,
     /// The cluster has removed this node. It cannot start again.
     Removed,
@@ -101,7 +89,7 @@ pub enum End {
 /// Runs one node until it is stopped, or the cluster declares it lost. Call it while the process has one
 /// thread. `log_lines` are those of this process.
 pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines) -> Result<End, ServerError> {
-    addresses::resolve(&mut config)?;
+    startup::addresses::resolve(&mut config)?;
     log_start(&config);
     let (data, worker_threads) = (config.data.clone(), config.worker_threads);
     let begun = if config.start.is_worker() {
@@ -138,9 +126,9 @@ pub fn run(mut config: Config, supervision: Supervision, log_lines: RecentLines)
 pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let settings = config.settings.clone();
     let errors = [
-        addresses::resolve(&mut config).err(),
+        startup::addresses::resolve(&mut config).err(),
         if let Start::Restore(restoration) = &config.start {
-            restoring::check(restoration).err()
+            startup::restoring::check(restoration).err()
         } else {
             None
         },
@@ -200,7 +188,7 @@ async fn run_begun(
     let Some(prepared) = preparation.open(supervision, shares, &mut stop).await? else {
         return Ok(End::Stopped);
     };
-    joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
+    startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
     let mut running = prepared.serve(shares, systemd, &vital)?;
     let reason = running.until_stopped(&mut stop).await;
     running.role.node.net.close();

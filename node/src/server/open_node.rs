@@ -9,11 +9,10 @@ use capstan_model::{
 use capstan_raft_store::handle::ClusterHandle;
 use tracing::info;
 
-use super::{error::ServerError, host::Host, joining::Member};
+use super::{error::ServerError, startup::joining::Member, work_parts::Host};
 use crate::{
     config::{Config, Start},
-    peer_net::PeerNet,
-    tls::NodeKey,
+    net::{peer::PeerNet, tls::NodeKey},
 };
 
 /// The parts of a node that most other modules use.

@@ -83,7 +83,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::entropy::SystemEntropy;
+    use crate::os::entropy::SystemEntropy;
 
     #[tokio::test]
     async fn a_token_is_read_as_it_was_written() {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use capstan_model::machine::versions;
-use capstan_node::instance::host::Folders;
+use capstan_node::work::instance::processes::Folders;
 
 use crate::harness::{
     Cluster, Node, Plan,
@@ -21,8 +21,7 @@ async fn line_with(node: &Node, parts: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_http_request_has_its_id_in_the_logs_of_two_nodes() {
-    let log =
-        r#"access = true, level = "info,capstan_node::actors::cell=debug,capstan_raft_store::write=debug""#;
+    let log = r#"access = true, level = "info,capstan_node::actors::host::cell=debug,capstan_raft_store::write=debug""#;
     let mut cluster = Cluster::start_as(Plan { log: Some(log), ..Plan::default() }).await;
     cluster.every_status("the newest version", |status| status.version == Some(versions::NEWEST)).await;
     desire(&mut cluster, &serving(1)).await;

@@ -10,8 +10,8 @@ use capstan_model::{
     ids::{ClusterId, Incarnation, NodeId},
     machine::versions,
 };
-use capstan_node::{
-    peer_net::{PeerNet, PeerNetOptions},
+use capstan_node::net::{
+    peer::{PeerNet, PeerNetOptions},
     tls::NodeKey,
 };
 use capstan_raft_store::{

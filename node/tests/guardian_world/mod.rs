@@ -18,7 +18,9 @@ use capstan_guardian::{
     protocol::{ToGuardian, frame},
 };
 use capstan_model::ids::{Epoch, Incarnation, JobId, NodeId, RequestId, TryNo};
-use capstan_node::executor::{ExecEvent, Executor, Outcome, StartSpec, Started, TryKey, host::HostExecutor};
+use capstan_node::work::executor::{
+    ExecEvent, Executor, Outcome, StartSpec, Started, TryKey, local::HostExecutor,
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

@@ -11,7 +11,7 @@ use capstan_guardian::{
     },
 };
 use capstan_model::{ids::Incarnation, requests::command::TryEnd};
-use capstan_node::executor::Executor;
+use capstan_node::work::executor::Executor;
 use tokio::time::timeout;
 
 use crate::{

@@ -16,18 +16,18 @@ use capstan_model::processes::lrp::{
     version::Health,
 };
 use capstan_node::{
-    instance::{
+    os::work_user::WorkUser,
+    work::instance::{
         driver::{Driver, Secrets},
         environment::{Environment, Identity},
-        host::{Contents, Folders, HostCell, HostDriver, Instance, Volumes, output_name},
         monitor::check_permits,
         network::{ADDRESS, Networks},
         observation::Observation,
         ports::{HostPorts, PortLease, PortMapping},
+        processes::{Contents, Folders, HostCell, HostDriver, Instance, Volumes, output_name},
         run::InstanceRun,
         stop::StopRules,
     },
-    work_user::WorkUser,
 };
 use nix::unistd::geteuid;
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use capstan_model::processes::lrp::{definition::Definition, version::Health};
-use capstan_node::instance::{
+use capstan_node::work::instance::{
     network::{GATEWAY, Networks},
     observation::Observation,
 };

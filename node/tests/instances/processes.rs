@@ -8,7 +8,7 @@ use capstan_model::processes::lrp::{
     definition::Definition,
     isolation::Limit,
 };
-use capstan_node::instance::observation::Observation;
+use capstan_node::work::instance::observation::Observation;
 use capstan_testing::{Right, require};
 use tokio::time::{interval, timeout};
 

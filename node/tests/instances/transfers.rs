@@ -8,7 +8,7 @@ use std::{
 };
 
 use capstan_model::processes::lrp::action::{Download, Kind, List, Upload};
-use capstan_node::instance::observation::Observation;
+use capstan_node::work::instance::observation::Observation;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,

@@ -8,8 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use capstan_model::{ids::NodeId, machine::versions};
-use capstan_node::{
-    peer_net::{PeerNet, PeerNetOptions},
+use capstan_node::net::{
+    peer::{PeerNet, PeerNetOptions},
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{Channel, PeerReply, PeerRequest, PeerService, SnapshotStep, Transport};

@@ -7,8 +7,8 @@ use capstan_model::{
     ids::{ClusterId, NodeId},
     machine::versions,
 };
-use capstan_node::{
-    peer_net::join::{JoinError, join},
+use capstan_node::net::{
+    peer::join::{JoinError, join},
     tls::NodeKey,
 };
 use capstan_raft_store::peer::{Channel, JoinRequest, Joined, PeerRequest, Transport};

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::atomic::Ordering};
 
 use bytes::BytesMut;
 use capstan_model::{ids::NodeId, machine::versions};
-use capstan_node::peer_net::{
+use capstan_node::net::peer::{
     frame::{self, Frames},
     message::{Hello, Message, PROTOCOL, PeerMessage},
 };

@@ -12,9 +12,8 @@ use capstan_model::{
     requests::spec::Specs,
 };
 use capstan_node::{
-    actors::{self, Alarm, Tools, liveness},
-    callbacks::HttpCallbacks,
-    jobs::JobTypes,
+    actors::{self, Alarm, Tools, callbacks::HttpCallbacks, leader::liveness},
+    work::jobs::JobTypes,
 };
 use capstan_raft_store::{ports::Entropy, timing::Timing};
 use capstan_testing::{

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::ids::NodeId;
-use capstan_node::actors::liveness;
+use capstan_node::actors::leader::liveness;
 use capstan_raft_store::peer::Channel;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use capstan_model::{ids::NodeId, placement::assignment::Assignment, sometimes};
-use capstan_node::worker::connection::WorkerLink;
+use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::{peer::Channel, timing::WorkerTiming};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};

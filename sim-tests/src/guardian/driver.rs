@@ -22,16 +22,16 @@ use capstan_model::processes::{
     },
     task::Task,
 };
-use capstan_node::{
+use capstan_node::work::{
     cell::{Driven, Drivers},
     executor::GuardianGone,
     instance::{
+        actions::Scope,
         driver::{
             Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
             Stream, UploadError,
         },
         ports::{self, HostPorts, PortLease},
-        steps::Scope,
     },
 };
 use futures::future::{BoxFuture, FutureExt, ready};

@@ -8,7 +8,7 @@ use std::{
 
 use capstan_guardian::protocol::{Stage, StartAnswer};
 use capstan_model::ids::{Incarnation, RequestId};
-use capstan_node::executor::{
+use capstan_node::work::executor::{
     BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey, Registered,
     Standing, StartRefused, StartSpec, Started,
 };

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use capstan_container::request::{Launch, Store};
 use capstan_model::{requests::steps::JobImage, sometimes};
-use capstan_node::jobs::container::Containers;
+use capstan_node::work::jobs::container::Containers;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Longer than a cell needs to become silent, so that faults strike during pulls.

@@ -7,7 +7,9 @@ use capstan_guardian::{
     protocol::{Cut, End, EndReport, StartAnswer},
 };
 use capstan_model::{ids::NodeId, requests::json::JsonMap, sometimes, time::Timestamp};
-use capstan_node::executor::{Outcome, ProcessKey, StartSpec, outcome::Context, result_file::ResultFile};
+use capstan_node::work::executor::{
+    Outcome, ProcessKey, StartSpec, outcome::Context, result_file::ResultFile,
+};
 use capstan_raft_store::ports::Clock;
 use rand::RngExt;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use capstan_model::requests::json::JsonText;
-use capstan_node::{
+use capstan_node::work::{
     executor::{StartSpec, TryKey},
     launch::{ARGUMENT, JobLaunch, LaunchRequest},
 };

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use capstan_guardian::protocol::{Stage, StartAnswer};
 use capstan_model::{ids::Incarnation, processes::lrp::bindings::Bindings};
-use capstan_node::{
+use capstan_node::work::{
     executor::{BootTime, GuardianGone, ProcessKey, StartSpec},
     instance::driver::{ProcessNo, Signal},
 };

@@ -7,7 +7,7 @@ use capstan_guardian::{
     protocol::{End, StartFailure, StartStep},
 };
 use capstan_model::requests::json::{JsonMap, JsonText};
-use capstan_node::{
+use capstan_node::work::{
     executor::{ProcessKey, StartSpec},
     instance::driver::{Keep, Process, ProcessEnd},
 };

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_model::{processes::lrp::bindings::Bindings, sometimes};
-use capstan_node::instance::driver::{Process, ProcessEnd, ProcessNo, Signal};
+use capstan_node::work::instance::driver::{Process, ProcessEnd, ProcessNo, Signal};
 use rand::{RngExt, rngs::SmallRng};
 use tokio::{sync::oneshot, time::Instant};
 

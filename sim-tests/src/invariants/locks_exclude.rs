@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use capstan_model::{machine::invariant::log::claims::Claims, requests::placement::locks::Lock};
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
 use crate::oracle::Observation;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use capstan_model::{machine::command::Command, requests::command::TryEnd};
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
 use crate::oracle::Observation;

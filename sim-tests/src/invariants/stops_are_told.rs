@@ -11,7 +11,7 @@ use capstan_model::{
     machine::invariant::log::claims::Claims,
     requests::event::WorkflowEvent,
 };
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
 use crate::oracle::Observation;

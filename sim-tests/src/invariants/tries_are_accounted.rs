@@ -16,7 +16,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
 use crate::{oracle::Observation, repeatable};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::machine::invariant::log::claims::Claims;
-use capstan_node::executor::TryKey;
+use capstan_node::work::executor::TryKey;
 
 use super::Invariant;
 use crate::oracle::Observation;

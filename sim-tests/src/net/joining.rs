@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use capstan_model::{auth::token::SecretHash, cluster::members::JoinToken, sometimes};
-use capstan_node::worker::admission::{self, Application};
+use capstan_node::net::worker::admission::{self, Application};
 use capstan_raft_store::peer::{JoinRefusal, JoinRequest, Joined};
 use futures::FutureExt;
 use tokio::sync::oneshot;

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use capstan_model::{cluster::members::KeyHash, sometimes};
-use capstan_node::{gateway::Stream, worker::connection::Dialer};
+use capstan_node::net::{gateway::Stream, worker::connection::Dialer};
 use capstan_raft_store::{peer::Channel, ports::Clock};
 use futures::future::{BoxFuture, FutureExt};
 use rand::RngExt;

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use capstan_model::{ids::Incarnation, machine::versions::UPDATES, sometimes};
-use capstan_node::{leave, link::Link, worker::connection::WorkerLink};
+use capstan_node::{
+    net::{link::Link, worker::connection::WorkerLink},
+    server::shutdown::leave,
+};
 use capstan_raft_store::handle::ClusterHandle;
 use rand::{RngExt, rngs::SmallRng};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use capstan_model::secrets::Key;
-use capstan_node::keyring::KeyStore;
+use capstan_node::net::keyring::KeyStore;
 
 use crate::{net::Place, oracle::Observation, world::Machines};
 

@@ -11,7 +11,7 @@ use capstan_model::{
     machine::{command::Command, versions},
     sometimes,
 };
-use capstan_node::worker::{admission::Application, identity::WorkerIdentity};
+use capstan_node::{config::worker_identity::WorkerIdentity, net::worker::admission::Application};
 use capstan_raft_store::peer::Joined;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tokio::{task::JoinSet, time::sleep};

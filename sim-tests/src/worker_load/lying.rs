@@ -10,7 +10,7 @@ use capstan_model::{
     sometimes,
     time::Timestamp,
 };
-use capstan_node::{
+use capstan_node::net::{
     link::{Link, Reported},
     worker::connection::Dialer,
 };

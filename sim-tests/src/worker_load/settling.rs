@@ -8,7 +8,7 @@ use capstan_model::{
     machine::{command::Command, state::State},
     sometimes,
 };
-use capstan_node::link::Link;
+use capstan_node::net::link::Link;
 use capstan_raft_store::peer::KnownPeer;
 use http::Method;
 use tokio::{

@@ -7,7 +7,7 @@ use std::sync::{
 
 use capstan_model::cluster::members::KeyHash;
 use capstan_model::secrets::Key;
-use capstan_node::worker::identity::WorkerIdentity;
+use capstan_node::config::worker_identity::WorkerIdentity;
 use rand::{RngExt, rngs::SmallRng};
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use capstan_model::sometimes;
-use capstan_node::worker::connection::WorkerLink;
+use capstan_node::net::worker::connection::WorkerLink;
 use capstan_raft_store::handle::ClusterHandle;
 use rand::{RngExt, rngs::SmallRng};
 

@@ -21,16 +21,17 @@ use capstan_model::{
     sometimes,
     time::Timestamp,
 };
-use capstan_node::keyring::Keyring;
+use capstan_node::net::keyring::Keyring;
 use capstan_node::{
-    actors::{self, Alarm, Tools, liveness},
-    callbacks::Callbacks,
-    cell::CellTools,
-    executor::{Executor, lease},
-    gateway::{Gateway, GatewayParts},
-    instance::monitor::check_permits,
-    jobs::JobTypes,
-    lost, specs_seed,
+    actors::{self, Alarm, Tools, callbacks::Callbacks, leader::liveness},
+    net::gateway::{Gateway, GatewayParts},
+    server::{shutdown::lost, specs::seed},
+    work::{
+        cell::CellTools,
+        executor::{Executor, lease},
+        instance::monitor::check_permits,
+        jobs::JobTypes,
+    },
 };
 use capstan_raft_store::{
     cluster::{self, Options, Parts, Started},
@@ -347,7 +348,7 @@ async fn end_as_told(watcher: Watcher, handle: ClusterHandle) {
 
 /// Gives the files of the node's directory to a cluster without specs, as a real node does.
 async fn seed(watcher: Watcher, files: Arc<[SpecFile]>, handle: ClusterHandle) {
-    if let Err(rejection) = specs_seed::seed(&files, &handle).await {
+    if let Err(rejection) = seed::seed(&files, &handle).await {
         let found = format!("node {}: {rejection}", watcher.node);
         watcher.machines.oracle.violated("a new cluster takes the specs of a node's directory", found);
     }

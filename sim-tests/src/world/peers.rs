@@ -7,10 +7,10 @@ use capstan_model::{
     cluster::members::{InvitationId, KeyHash},
     ids::NodeId,
 };
-use capstan_node::{
+use capstan_node::net::{
+    calls::{GET_KEY, STORE_KEY},
     gateway::Gateway,
     keyring::Keyring,
-    peer_calls::{GET_KEY, STORE_KEY},
 };
 use capstan_raft_store::peer::{
     Introduction, JoinRefusal, JoinRequest, Joined, PeerIdentity, PeerReply, PeerRequest, PeerService,

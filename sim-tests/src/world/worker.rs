@@ -11,12 +11,12 @@ use capstan_model::{
 };
 use capstan_node::{
     actors::{self, Alarm, host::HostTools},
-    executor::{Executor, lease},
-    link::{Link, ReportError, Reported},
-    worker::{
-        connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
-        identity::WorkerIdentity,
+    config::worker_identity::WorkerIdentity,
+    net::{
+        link::{Link, ReportError, Reported},
+        worker::connection::{CallHandler, Connection, Ended, WorkerLink, WorkerParts},
     },
+    work::executor::{Executor, lease},
 };
 use capstan_raft_store::{
     peer::{NodeFacts, Opaque, PeerReply},

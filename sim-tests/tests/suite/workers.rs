@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use capstan_model::ids::NodeId;
-use capstan_node::{link::Link, worker::connection::Ended};
+use capstan_node::net::{link::Link, worker::connection::Ended};
 use capstan_sim_tests::{
     disk::Loss,
     mutants::{self, Area, hunt::violated},

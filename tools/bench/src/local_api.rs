@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use bytes::Bytes;
 use capstan_api::Api;
-use capstan_node::{clock::SystemClock, entropy::SystemEntropy};
+use capstan_node::os::{clock::SystemClock, entropy::SystemEntropy};
 use capstan_raft_store::handle::ClusterHandle;
 use capstan_testing::api;
 use http::{Request, Response};

@@ -8,7 +8,7 @@ use capstan_model::{
     ids::VariableName,
     machine::command::{Command, Condition},
 };
-use capstan_node::telemetry::Metrics;
+use capstan_node::config::telemetry::Metrics;
 use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
 
 use crate::{

@@ -11,10 +11,11 @@ use capstan_model::{
     },
 };
 use capstan_node::{
-    clock::SystemClock,
-    entropy::SystemEntropy,
-    peer_net::{PeerNet, PeerNetOptions},
-    tls::NodeKey,
+    net::{
+        peer::{PeerNet, PeerNetOptions},
+        tls::NodeKey,
+    },
+    os::{clock::SystemClock, entropy::SystemEntropy},
 };
 use capstan_raft_store::{
     cluster::{self, Options, Parts, Started},

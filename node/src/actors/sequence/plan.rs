@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::executor::TryKey;
+use crate::work::executor::TryKey;
 
 /// A step of the plan, safe to repeat.
 #[derive(Debug, PartialEq, Eq)]

@@ -25,10 +25,12 @@ use tokio::{
 
 use super::{TRY_AGAIN, TryTools, child};
 use crate::{
-    executor::{Outcome, StartSpec, TryKey},
-    jobs::{JobType, Run, RunInput, container},
-    launch::{JobLaunch, SecretValues, StepOutputs},
-    link::Reported,
+    net::link::Reported,
+    work::{
+        executor::{Outcome, StartSpec, TryKey},
+        jobs::{JobType, Run, RunInput, container},
+        launch::{JobLaunch, SecretValues, StepOutputs},
+    },
 };
 
 /// The longest wait for a key, a plugin or a workspace. Then the try fails, and its retries apply.

@@ -16,8 +16,8 @@ use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN};
 use crate::{
-    executor::{Outcome, TryKey},
-    link::Reported,
+    net::link::Reported,
+    work::executor::{Outcome, TryKey},
 };
 
 impl Sequence {

@@ -10,7 +10,7 @@ use capstan_raft_store::handle::ProposeOptions;
 use tracing::Instrument;
 
 use super::{PUT_OFF, Sequence, SequenceMessage, TRY_AGAIN, Wait};
-use crate::executor::{StartSpec, TryKey};
+use crate::work::executor::{StartSpec, TryKey};
 
 impl Sequence {
     /// Proposes the retry of a failed try after its wait. The timer only wakes this actor: apply decides

@@ -13,8 +13,7 @@ use tokio::sync::Mutex;
 use super::ChildStarts;
 use crate::{
     actors::{Tools, host::HostTools},
-    executor::TryKey,
-    jobs::JobType,
+    work::{executor::TryKey, jobs::JobType},
 };
 
 /// The dependencies of sequences. All sequences with the same source share them.

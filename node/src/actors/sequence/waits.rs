@@ -10,7 +10,7 @@ use capstan_model::requests::command::TryEnd;
 use tokio::time::Instant;
 
 use super::{Held, Sequence, Stage};
-use crate::executor::{Outcome, TryKey};
+use crate::work::executor::{Outcome, TryKey};
 
 /// The most waits that end in one turn of the actor. Their reports leave before the next turn.
 const ENDS_MAX: usize = 256;

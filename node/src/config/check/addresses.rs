@@ -10,7 +10,7 @@ use capstan_model::ids::NodeId;
 
 use crate::config::{
     Start, VOTERS_MAX, Voter,
-    host::{self, host_of},
+    advertised::{self, host_of},
     settings::{PeerSettings, Settings, VoterSettings},
 };
 
@@ -131,11 +131,11 @@ pub(super) fn own_host(
     let listens_at = peer_listen.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
     match (listens_at, start) {
         (Some(ip), _) => Ok(Some(ip.to_string())),
-        (None, Some(Start::Node(_) | Start::Found | Start::Restore(_))) => host::choose(last).map(Some),
+        (None, Some(Start::Node(_) | Start::Found | Start::Restore(_))) => advertised::choose(last).map(Some),
         // A worker whose servers are on its own machine keeps its loopback address.
         (None, Some(Start::Worker(_))) => match last.filter(|last| is_loopback(last)) {
             Some(last) => Ok(Some(last.to_owned())),
-            None => host::choose(last).map(Some),
+            None => advertised::choose(last).map(Some),
         },
         (None, Some(Start::Join(_)) | None) => Ok(None),
     }

@@ -20,15 +20,14 @@ use url::Url;
 use self::addresses::{dial, http_names, listeners, own_host, peer, voters};
 use super::{
     Config, Voter,
+    advertised::host_of,
     directory::{Directory, JOIN_WANTED},
-    home,
-    host::host_of,
-    log_level,
+    home, log_level,
     secret::Secret,
     settings::{BackupSettings, CellSettings, LogSettings, ReceptorSettings, Settings, TelemetrySettings},
     start::{Restoration, Start, Wishes},
 };
-use crate::worker::identity;
+use crate::config::worker_identity;
 
 /// The default of `jobs.slots` for each core.
 const SLOTS_PER_CORE: usize = 16;
@@ -176,7 +175,7 @@ fn start(
     let is_voter = voters.iter().any(|voter| Some(voter.id) == id);
     let has_token = wishes.join.is_some()
         || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
-    let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(identity::FILE).exists());
+    let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(worker_identity::FILE).exists());
     let is_decided = is_voter && !is_worker && !wishes.found && !has_token && wishes.restore.is_none();
     let read = settings.node.data.as_deref().filter(|_| !is_decided).map(Directory::read);
     let started = read.unwrap_or_else(|| Ok(Directory::default())).and_then(|directory| {

@@ -30,7 +30,7 @@ use tracing::{info, warn};
 
 pub(super) use self::folder::first_needed;
 use self::{changes::Changes, folder::Folder};
-use crate::{actors::BackupFirst, clock::SystemClock, config::BackupSettings};
+use crate::{actors::BackupFirst, config::BackupSettings, os::clock::SystemClock};
 
 const AGE: Metric = Metric::gauge(
     "capstan_backup_age_seconds",

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context;
 use capstan_api::ports::Authorities;
-use capstan_node::{clock::SystemClock, tls::authority::RealAuthorities};
+use capstan_node::{net::tls::authority::RealAuthorities, os::clock::SystemClock};
 use capstan_raft_store::{handle::Consistency, ports::Clock};
 
 use crate::{

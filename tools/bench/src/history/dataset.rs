@@ -28,7 +28,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_node::clock::SystemClock;
+use capstan_node::os::clock::SystemClock;
 use capstan_raft_store::{
     handle::{ClusterHandle, ProposeOptions},
     ports::Clock,

@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use capstan_api::Api;
-use capstan_node::clock::SystemClock;
+use capstan_node::os::clock::SystemClock;
 use capstan_raft_store::ports::Clock;
 use hdrhistogram::Histogram;
 use http::Request;

@@ -22,18 +22,20 @@ use capstan_model::{
     requests::command::TryEnd,
 };
 use capstan_node::{
-    cell::{Driven, Drivers},
-    clock::SystemClock,
-    executor::{
-        BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
-        Registered, StartRefused, StartSpec, Started,
-    },
-    instance::{
-        driver::{
-            Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
-            Stream, UploadError,
+    os::clock::SystemClock,
+    work::{
+        cell::{Driven, Drivers},
+        executor::{
+            BootTime, ExecEvent, Executor, GuardianGone, Outcome, OutputPiece, OutputPlace, ProcessKey,
+            Registered, StartRefused, StartSpec, Started,
         },
-        steps::Scope,
+        instance::{
+            actions::Scope,
+            driver::{
+                Driver, Fetched, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal, StepId,
+                Stream, UploadError,
+            },
+        },
     },
 };
 use capstan_raft_store::ports::Clock;

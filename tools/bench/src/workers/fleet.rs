@@ -20,15 +20,18 @@ use capstan_node::{
         Alarm,
         host::{self, HostTools},
     },
-    cell::{CellTools, Shutdown},
-    clock::SystemClock,
-    entropy::SystemEntropy,
-    instance::monitor::check_permits,
-    jobs::JobTypes,
-    link::Link,
-    peer_net::workers::TlsDialer,
-    tls::NodeKey,
-    worker::connection::{Ended, WorkerLink, WorkerParts},
+    net::{
+        link::Link,
+        peer::workers::TlsDialer,
+        tls::NodeKey,
+        worker::connection::{Ended, WorkerLink, WorkerParts},
+    },
+    os::{clock::SystemClock, entropy::SystemEntropy},
+    work::{
+        cell::{CellTools, Shutdown},
+        instance::monitor::check_permits,
+        jobs::JobTypes,
+    },
 };
 use capstan_raft_store::{
     peer::{Joined, NodeFacts, PeerReply},

@@ -11,7 +11,7 @@ use std::{
 };
 
 use capstan_model::cluster::members::KeyHash;
-use capstan_node::{gateway::Stream, peer_net::workers::TlsDialer, worker::connection::Dialer};
+use capstan_node::net::{gateway::Stream, peer::workers::TlsDialer, worker::connection::Dialer};
 use futures::future::{BoxFuture, FutureExt, pending};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 

@@ -1,7 +1,7 @@
 //! Answers DNS queries.
 
 use capstan_model::processes::lrp::endpoints::Table;
-use capstan_node::dns::{Transport, answer};
+use capstan_node::net::dns::{Transport, answer};
 
 use crate::{Seed, Target, Verdict};
 

@@ -20,7 +20,7 @@ use capstan_model::{
     },
     time::Timestamp,
 };
-use capstan_node::gateway::{
+use capstan_node::net::gateway::{
     Gateway, GatewayParts,
     protocol::{FromWorker, Heartbeat, Hello, Request},
 };

@@ -15,9 +15,9 @@ use capstan_model::{
     processes::lrp::actual::ActualKey,
     time::Timestamp,
 };
-use capstan_node::{
-    peer_calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
-    peer_net::message::{Applicant, Hello, Hello2, Message, PROTOCOL, PeerMessage, WorkerApplicant},
+use capstan_node::net::{
+    calls::{LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT},
+    peer::message::{Applicant, Hello, Hello2, Message, PROTOCOL, PeerMessage, WorkerApplicant},
 };
 use capstan_raft_store::peer::{
     Batch, Channel, FetchStep, ForwardError, GivenVote, Heartbeat, HeartbeatReply, Joined, KnownPeer,

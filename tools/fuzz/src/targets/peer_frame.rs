@@ -1,12 +1,12 @@
 //! Reads frames between nodes, and the application messages in them.
 
 use bytes::BytesMut;
-use capstan_node::{
-    peer_calls::{
+use capstan_node::net::{
+    calls::{
         CALL_WORKER, HOST_NAME, LIVE_STATUS, MEASURE_INSTANCES, NODE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT,
         USAGE_HISTORY, WORKER_HEARTBEATS,
     },
-    peer_net::{
+    peer::{
         frame::{self, Frames, ReadError},
         message::{Message, PeerMessage},
     },

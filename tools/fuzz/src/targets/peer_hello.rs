@@ -9,7 +9,7 @@ use capstan_model::{
     ids::{ClusterId, DiskId, Incarnation, NodeId},
     machine::versions,
 };
-use capstan_node::peer_net::{
+use capstan_node::net::peer::{
     frame::{self, Frames},
     hello::{Caller, ThisNode},
     message::{Message, PeerMessage},

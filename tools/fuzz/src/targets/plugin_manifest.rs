@@ -1,6 +1,6 @@
 //! Reads the output of a plugin's `describe`.
 
-use capstan_node::jobs::plugin::manifest::Manifest;
+use capstan_node::work::jobs::plugin::manifest::Manifest;
 
 use crate::{Seed, Target, Verdict};
 

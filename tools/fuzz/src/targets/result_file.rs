@@ -1,6 +1,6 @@
 //! Reads the result file of a job.
 
-use capstan_node::executor::result_file;
+use capstan_node::work::executor::result_file;
 
 use crate::{Seed, Target, Verdict};
 

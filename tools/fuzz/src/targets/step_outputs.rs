@@ -1,6 +1,6 @@
 //! Reads the file `$CAPSTAN_OUTPUT` of a step.
 
-use capstan_node::launch::outputs::parse;
+use capstan_node::work::launch::outputs::parse;
 
 use crate::{Seed, Target, Verdict};
 

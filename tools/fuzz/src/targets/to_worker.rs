@@ -13,7 +13,7 @@ use capstan_model::{
     processes::task::{Phase, Task},
     time::Timestamp,
 };
-use capstan_node::{
+use capstan_node::net::{
     gateway::{
         Stream,
         protocol::{Acknowledgement, Closure, Response, ToWorker},

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use capstan_model::machine::encoding;
-use capstan_node::{
+use capstan_node::net::{
     gateway::wire::{Frame, Piece},
-    peer_net::frame,
+    peer::frame,
 };
 use capstan_raft_store::peer::NodeFacts;
 use serde::Serialize;

@@ -1,0 +1,436 @@
+//! The cell actor: starts the instances and tasks of this cell's assignment, ends all others, and
+//! reports their events.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
+use capstan_model::{
+    failpoint, mutant,
+    placement::assignment::{Assignment, GivenInstance, Report, Wish},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey},
+            bindings::Bindings,
+            guid::Guid,
+        },
+        task::Outcome,
+        volumes::{VolumeName, instance as own_volume},
+    },
+    secrets::SecretRefs,
+    sometimes,
+    time::Timestamp,
+};
+use capstan_raft_store::runtime;
+use futures::FutureExt;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::HostTools;
+use crate::{
+    actors::Alarm,
+    net::link::Link,
+    work::{
+        cell::{
+            CellTools,
+            counted::Counted,
+            plan::{CellAction, Held, Unit, plan},
+            report::{Reporter, Subject},
+            volumes::{self, Removals},
+        },
+        instance::{
+            driver::OpenError,
+            run::{Clearance, InstanceRun},
+            secrets::Secrets,
+            stop::StopRules,
+            task::TaskRun,
+        },
+    },
+};
+
+/// The wait before another look while the cell is not announced, or has kept units. Otherwise it needs no timer.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) enum CellMessage {
+    /// The assignment may have changed.
+    AssignmentChanged,
+    /// Nothing of this unit is left on the cell, and the report of its end is committed or refused.
+    Over(Unit),
+    /// Nothing is left of a kept unit that the cluster had replaced.
+    KeptOver,
+    /// An attempt to delete the directory of this volume has ended.
+    RemovalOver(VolumeName),
+}
+
+/// Has the instances and tasks of one incarnation of the node. They end with it, unless the guardian keeps
+/// them for the next one.
+pub(crate) struct Cell {
+    link: Arc<dyn Link>,
+    alarm: Alarm,
+    cell: CellTools,
+    reporter: Reporter,
+    held: BTreeMap<Unit, Holding>,
+    /// The number of kept units that are ending. Their volumes and ports are unknown.
+    kept_ending: usize,
+    removals: Removals,
+    /// The assignment of the last look.
+    known: Arc<Assignment>,
+    is_announcing: bool,
+    has_timer: bool,
+}
+
+/// An instance or task that runs here, or whose end is being reported.
+struct Holding {
+    /// Cancelling it ends the instance or task.
+    stop: CancellationToken,
+    bindings: Option<Arc<Bindings>>,
+}
+
+impl Cell {
+    pub(crate) fn new(tools: &HostTools, cell: CellTools) -> Self {
+        Self {
+            link: Arc::clone(&tools.link),
+            alarm: tools.alarm.clone(),
+            cell,
+            reporter: Reporter { link: Arc::clone(&tools.link), counted: Counted::new() },
+            held: BTreeMap::new(),
+            kept_ending: 0,
+            removals: Removals::default(),
+            known: Arc::default(),
+            is_announcing: false,
+            has_timer: false,
+        }
+    }
+
+    fn look(&mut self, ctx: &mut Context<Self>) {
+        // The assignment may still list a task that the shutdown has stopped. It must not start again.
+        if self.cell.shutdown.has_begun() {
+            return;
+        }
+        self.known = self.link.assignment();
+        let held = self.held.iter().map(|(unit, holding)| (unit.clone(), holding.view())).collect();
+        let kept: BTreeSet<u128> = self.cell.drivers.kept().into_iter().collect();
+        let knows_all_units = kept.is_empty() && self.kept_ending == 0;
+        for step in plan(&self.known, self.link.incarnation(), &held, &kept) {
+            match step {
+                CellAction::Announce => self.announce(ctx),
+                CellAction::Start(unit) if self.has_to_wait(&unit, knows_all_units) => {
+                    sometimes!("an instance waits for the end of one with its volume or its port");
+                }
+                CellAction::Start(unit) => self.start(unit, false, ctx),
+                CellAction::Continue(unit) => {
+                    sometimes!("a restarted node continues an instance or a task");
+                    self.start(unit, true, ctx);
+                }
+                CellAction::Stop(unit) => {
+                    sometimes!("a cell stops an instance or a task");
+                    tracing::debug!(parent: &unit.span(), "stopping");
+                    self.held[&unit].stop.cancel();
+                }
+                CellAction::Disown(unit) => self.disown(unit, ctx),
+                CellAction::EndKept(guid) => self.end_kept(guid, ctx),
+            }
+        }
+        if knows_all_units {
+            self.delete_volumes(ctx);
+        }
+        if (self.is_announcing || !knows_all_units) && !std::mem::replace(&mut self.has_timer, true) {
+            ctx.run_later(LOOK_AGAIN, |cell, ctx| {
+                cell.has_timer = false;
+                cell.look(ctx);
+            });
+        }
+    }
+
+    /// Whether the assignment differs from that of the last look in more than tries and networks.
+    fn has_news(&self) -> bool {
+        let (known, now) = (&self.known, self.link.assignment());
+        let is_same = now.instances.ptr_eq(&known.instances) && now.tasks.ptr_eq(&known.tasks);
+        !(is_same && now.volumes.ptr_eq(&known.volumes) && now.standing == known.standing)
+    }
+
+    /// Whether another unit on this cell may still have a volume or a fixed port of this one.
+    fn has_to_wait(&self, unit: &Unit, knows_all_units: bool) -> bool {
+        let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
+        let mut bound =
+            self.held.iter().filter_map(|(other, holding)| Some((other, holding.bindings.as_deref()?)));
+        let waits = !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other));
+        waits && !mutant!("started-before-old-ended")
+    }
+
+    fn delete_volumes(&mut self, ctx: &Context<Self>) {
+        let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
+        let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
+        for (name, revision) in self.removals.begin(&self.known, is_in_use) {
+            let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
+            let over = CellMessage::RemovalOver(name.clone());
+            self.spawn(async move { volumes::delete(name, revision, &*drivers, &reporter).await }, over, ctx);
+        }
+    }
+
+    fn announce(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.is_announcing, true) {
+            return;
+        }
+        let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
+        let kept = if mutant!("kept-not-announced") { vec![] } else { drivers.kept() };
+        let announced = self.link.report(Report::Announce { zone, capacity, rootfs, isolation, kept });
+        ctx.spawn(announced.into_actor(self).map(|announced, cell, _ctx| {
+            match announced.map(|reported| reported.refusal()) {
+                Ok(None) => tracing::info!("the cluster knows this node as a cell"),
+                Ok(Some(rejection)) => tracing::warn!(%rejection, "the cluster refuses this node as a cell"),
+                Err(error) => tracing::debug!(%error, "cannot announce this node as a cell yet"),
+            }
+            cell.is_announcing = false;
+        }));
+    }
+
+    /// `continues`: whether the guardian has kept the unit while the node restarted.
+    fn start(&mut self, unit: Unit, continues: bool, ctx: &mut Context<Self>) {
+        failpoint!("instance: given, not started");
+        let _span = unit.span().entered();
+        tracing::debug!(continues, "starting");
+        match unit {
+            Unit::Instance { key, instance } => self.start_instance(key, instance, continues, ctx),
+            Unit::Task { guid, created_at } => self.start_task(guid, created_at, continues, ctx),
+        }
+    }
+
+    fn start_instance(
+        &mut self,
+        key: ActualKey,
+        instance: InstanceKey,
+        continues: bool,
+        ctx: &mut Context<Self>,
+    ) {
+        let unit = Unit::Instance { key: key.clone(), instance };
+        let given = self.given(instance);
+        // Without this version of the LRP, its records are gone too, or have to be stopped.
+        let Some(program) = self.known.programs.get(&given.program_key()).cloned() else {
+            return self.disown(unit, ctx);
+        };
+        if !continues {
+            self.reporter.counted.starts.increment(1);
+        }
+        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        let definition = match self.own_volume(&given) {
+            Some(volume) => Ok(own_volume::mounted(&program.definition, volume)),
+            None if program.definition.sandbox.kept_paths().is_empty() => Ok(Arc::clone(&program.definition)),
+            None => {
+                Err("the cluster has too many volumes: remove unused ones with capstan volume rm".to_owned())
+            }
+        };
+        let driven =
+            match definition.and_then(|definition| self.cell.drivers.instance(&key, instance, &definition)) {
+                Ok(driven) => driven,
+                Err(reason) => {
+                    tracing::warn!(reason, "cannot create the instance");
+                    let reason = format!("failed to initialize container: {reason}");
+                    let report = async move { reporter.failed(key, instance, &reason).await };
+                    return self.run_to_its_end(unit, report, ctx);
+                }
+            };
+        let (observations, seen) = mpsc::unbounded_channel();
+        let subject = Subject { key, instance, net: driven.net };
+        if given.bindings.as_ref().and_then(|bindings| bindings.restarts).is_some_and(|it| it.has_run) {
+            return self.run_to_its_end(unit, async move { reporter.idle(&subject).await }, ctx);
+        }
+        let clearance =
+            self.clearance(&unit, Some(subject.clone()), program.definition.secret_refs(), continues);
+        let run = InstanceRun {
+            definition: program.definition,
+            health: program.health,
+            // Only LRPs with versions have rules.
+            version: given.stop_ms.and(Some(given.version)),
+            driver: Arc::clone(&driven.driver),
+            continues,
+            was_healthy: continues && given.net.as_ref() == Some(&subject.net),
+            checks: Arc::clone(&self.cell.checks),
+            stop,
+            stop_rules: StopRules::from(&*given),
+            observations,
+        };
+        let run = self.cell.shutdown.waits_for(run.finish(clearance));
+        let driver = driven.driver;
+        self.run_to_its_end(
+            unit,
+            async move {
+                futures::join!(run, reporter.follow(&subject, seen));
+                // The driver must exist until the report: see `Drivers::leave`.
+                drop(driver);
+            },
+            ctx,
+        );
+    }
+
+    fn start_task(&mut self, guid: Guid, created_at: Timestamp, continues: bool, ctx: &mut Context<Self>) {
+        let task = Arc::clone(&self.known.tasks[&guid]);
+        let unit = Unit::Task { guid: guid.clone(), created_at };
+        let (stop, reporter) = (self.hold(&unit), self.reporter.clone());
+        if !continues {
+            self.reporter.counted.tasks.increment(1);
+        }
+        let clearance = self.clearance(&unit, None, task.definition.secret_refs(), continues);
+        let driver = self.cell.drivers.task(&task);
+        let definition = Arc::clone(&task.definition);
+        let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
+        let ended = self.cell.shutdown.waits_for(async move {
+            match run {
+                Ok(run) => run.finish(clearance).await,
+                Err(reason) => Some(failed_task(&reason)),
+            }
+        });
+        let run = async move {
+            if let Some(outcome) = ended.await {
+                reporter.task_ended(&guid, created_at, outcome).await;
+            }
+            // The driver must exist until the report: see `Drivers::leave`.
+            drop(driver);
+        };
+        self.run_to_its_end(unit, run, ctx);
+    }
+
+    /// Provides the address and the volumes of a held unit, and decrypts its secrets.
+    fn clearance(
+        &self,
+        unit: &Unit,
+        instance: Option<Subject>,
+        refs: SecretRefs,
+        continues: bool,
+    ) -> Clearance {
+        let Holding { stop, bindings } = &self.held[unit];
+        // A kept unit has got its volumes before it was opened.
+        let names = bindings.iter().filter(|_| !continues).flat_map(|bindings| bindings.volumes.clone());
+        let (names, stop): (Vec<_>, _) = (names.collect(), stop.clone());
+        let (drivers, reporter) = (Arc::clone(&self.cell.drivers), self.reporter.clone());
+        async move {
+            if let Some(instance) = instance.filter(|instance| !continues && instance.net.door.is_some()) {
+                let attached =
+                    stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
+                attached.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+            }
+            for name in &names {
+                let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
+                provided.unwrap_or_else(|| Err("cancelled".to_owned())).map_err(OpenError::Failed)?;
+            }
+            Secrets::reveal(&refs, &*reporter.link, continues).await
+        }
+        .boxed()
+    }
+
+    /// Reports that an instance is not on this cell. Tasks need no such report: this incarnation has each of
+    /// its tasks from the start.
+    fn disown(&mut self, unit: Unit, ctx: &mut Context<Self>) {
+        let Unit::Instance { key, instance } = &unit else { return };
+        sometimes!("a cell gets work that was stopped before its start");
+        let (key, instance, reporter) = (key.clone(), *instance, self.reporter.clone());
+        // A kept instance that has to stop gets SIGTERM first.
+        let within = StopRules::from(&*self.given(instance)).within;
+        let ended = self.cell.drivers.end_kept(instance.instance_guid, within);
+        let ended = self.cell.shutdown.waits_for(ended);
+        self.hold(&unit).cancel();
+        let disowned = async move {
+            ended.await;
+            reporter.disown(key, instance).await;
+        };
+        self.run_to_its_end(unit, disowned, ctx);
+    }
+
+    fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
+        sometimes!("a restarted node ends an instance that the cluster has replaced");
+        // The cluster no longer has its record, which named the LRP and so the rules.
+        let ended = self.cell.drivers.end_kept(guid, StopRules::default().within);
+        self.kept_ending += 1;
+        self.spawn(ended, CellMessage::KeptOver, ctx);
+    }
+
+    fn hold(&mut self, unit: &Unit) -> CancellationToken {
+        let (stop, bindings) = (self.cell.shutdown.token(), self.bindings(unit));
+        self.held.insert(unit.clone(), Holding { stop: stop.clone(), bindings });
+        stop
+    }
+
+    /// An instance that the plan has found in the assignment.
+    fn given(&self, instance: InstanceKey) -> Arc<GivenInstance> {
+        Arc::clone(&self.known.instances[&instance.instance_guid])
+    }
+
+    fn own_volume(&self, given: &GivenInstance) -> Option<&VolumeName> {
+        given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
+        let (name, volume) = own_volume::in_use(self.known.volumes.iter(), &given.key)?;
+        (volume.is_attached || given.wish != Wish::Run).then_some(name)
+    }
+
+    /// With the volume of the index.
+    fn bindings(&self, unit: &Unit) -> Option<Arc<Bindings>> {
+        match unit {
+            Unit::Instance { instance, .. } => {
+                let given = self.given(*instance);
+                let mut bindings = given.bindings.clone()?;
+                if let Some(volume) = self.own_volume(&given) {
+                    Arc::make_mut(&mut bindings).volumes.push(volume.clone());
+                }
+                Some(bindings)
+            }
+            Unit::Task { guid, .. } => self.known.tasks[guid].definition.bindings(),
+        }
+    }
+
+    fn run_to_its_end(
+        &self,
+        unit: Unit,
+        run: impl Future<Output = ()> + Send + 'static,
+        ctx: &Context<Self>,
+    ) {
+        self.spawn(run.instrument(unit.span()), CellMessage::Over(unit), ctx);
+    }
+
+    /// Uses the runtime of the node, not the thread of the actors, so that instances do not delay them.
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static, over: CellMessage, ctx: &Context<Self>) {
+        let (actor, alarm): (Addr<Self>, _) = (ctx.address(), self.alarm.clone());
+        runtime::spawn(async move {
+            let _alarm = alarm;
+            work.await;
+            // If the actor has stopped, its node has ended.
+            let _ = actor.send(over).await;
+        });
+    }
+}
+
+fn failed_task(reason: &str) -> Outcome {
+    let failure_reason = format!("failed to initialize container: {reason}").into();
+    Outcome { failed: true, failure_reason, result: "".into() }
+}
+
+impl Holding {
+    fn view(&self) -> Held {
+        if self.stop.is_cancelled() { Held::Stopping } else { Held::Active }
+    }
+}
+
+impl Actor for Cell {
+    type Context = Context<Self>;
+}
+
+impl Handler<CellMessage> for Cell {
+    type Result = ();
+
+    fn handle(&mut self, message: CellMessage, ctx: &mut Self::Context) {
+        match message {
+            CellMessage::AssignmentChanged if !self.has_news() => return,
+            CellMessage::AssignmentChanged => {}
+            CellMessage::Over(unit) => {
+                self.held.remove(&unit);
+            }
+            CellMessage::KeptOver => self.kept_ending -= 1,
+            CellMessage::RemovalOver(name) => self.removals.finish(&name),
+        }
+        self.look(ctx);
+    }
+}

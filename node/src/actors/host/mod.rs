@@ -1,0 +1,134 @@
+//! Runs the work that the cluster gives to this machine: instances, tasks and placed tries. A worker has no other
+//! actors.
+//!
+//! Without changes nothing here wakes up, so one process can hold thousands of hosts.
+
+pub(super) mod cell;
+pub(super) mod placed;
+
+use std::{sync::Arc, time::Duration};
+
+use actix::{Actor, Addr};
+use capstan_model::{buggify, mutant, sometimes};
+use capstan_raft_store::ports::Clock;
+use futures::future::OptionFuture;
+use tokio::sync::broadcast::error::RecvError;
+
+use self::{
+    cell::{Cell, CellMessage},
+    placed::Placed,
+};
+use super::{
+    Alarm,
+    owner::{Owner, OwnerMessage},
+};
+use crate::{
+    net::link::Link,
+    work::{
+        cell::CellTools,
+        executor::{ExecEvent, Executor, Outcome, ProcessKey, Standing, TryKey},
+        jobs::JobTypes,
+    },
+};
+
+/// The delay of late ends in simulations.
+const LATE_BY: Duration = Duration::from_millis(50);
+
+/// The dependencies of the actors that run work.
+#[derive(Clone)]
+pub struct HostTools {
+    pub link: Arc<dyn Link>,
+    pub executor: Arc<dyn Executor>,
+    pub jobs: JobTypes,
+    /// For waits, and for the times in reports.
+    pub clock: Arc<dyn Clock>,
+    /// `None` if this machine is not a cell.
+    pub cell: Option<CellTools>,
+    /// Ends all actors when one of them panics.
+    pub alarm: Alarm,
+}
+
+/// Runs the actors of a worker until its guardian or its link is gone, or until one of them panics. Call it inside
+/// a `LocalSet`, after the executor has begun the incarnation.
+pub async fn run(tools: HostTools) {
+    let alarm = tools.alarm.clone();
+    tokio::select! {
+        biased;
+        () = run_beside(tools, None) => {}
+        () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
+    }
+}
+
+/// On a server, `owner` gets the ends of the tries that are not placed.
+pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
+    let networks = tools.cell.as_ref().map(|cell| cell.drivers.follow_networks(Arc::clone(&tools.link)));
+    let networks = async {
+        OptionFuture::from(networks).await;
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = dispatch(tools, owner) => {}
+        () = networks => {}
+    }
+}
+
+/// Passes changes of the assignment, and ends of processes, to the actors that they concern.
+async fn dispatch(mut tools: HostTools, owner: Option<&Addr<Owner>>) {
+    let (mut changes, mut events) = (tools.link.changes(), tools.executor.events());
+    let cell = tools.cell.take().map(|cell| Cell::new(&tools, cell).start());
+    let (link, executor) = (Arc::clone(&tools.link), Arc::clone(&tools.executor));
+    let mut placed = Placed::new(tools);
+    changes.mark_changed();
+    loop {
+        tokio::select! {
+            biased;
+            changed = changes.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                placed.look(link.assignment());
+                if let Some(cell) = &cell {
+                    // With a full mailbox, the cell looks anyway.
+                    drop(cell.try_send(CellMessage::AssignmentChanged));
+                }
+            }
+            event = events.recv() => {
+                let Some(ended) = ended_tries(event, &*executor).await else { return };
+                for (key, outcome) in ended.into_iter().filter(|(key, outcome)| !placed.take_end(*key, outcome)) {
+                    match owner {
+                        Some(owner) => drop(owner.send(OwnerMessage::Ended(key, outcome)).await),
+                        // The cluster no longer wants it, and would refuse its report.
+                        None => executor.forget(ProcessKey::Try(key)),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The ends that an event of the executor stands for; `None` if the guardian is gone.
+async fn ended_tries(
+    event: Result<ExecEvent, RecvError>,
+    executor: &dyn Executor,
+) -> Option<Vec<(TryKey, Arc<Outcome>)>> {
+    if buggify!("buggify: ends of processes are heard late") {
+        tokio::time::sleep(LATE_BY).await;
+    }
+    match event {
+        Ok(ExecEvent::Ended { key: ProcessKey::Try(key), outcome }) => Some(vec![(key, outcome)]),
+        Ok(ExecEvent::Ended { key: ProcessKey::Call(_), .. }) => Some(vec![]),
+        Err(RecvError::Lagged(_)) if mutant!("missed-ends-ignored") => Some(vec![]),
+        Err(RecvError::Lagged(missed)) => {
+            sometimes!("ends of processes are missed");
+            tracing::warn!(missed, "missed the ends of processes: reading them from the register");
+            let register = executor.register().await.unwrap_or_default();
+            let ended = register.into_iter().filter_map(|entry| match (entry.key, entry.standing) {
+                (ProcessKey::Try(key), Standing::Ended(outcome)) => Some((key, outcome)),
+                _ => None,
+            });
+            Some(ended.collect())
+        }
+        Ok(ExecEvent::Gone) | Err(RecvError::Closed) => None,
+    }
+}

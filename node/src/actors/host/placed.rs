@@ -1,0 +1,69 @@
+//! Has a [`Sequence`] actor for each request with tries that are placed on this machine.
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+
+use actix::{Actor, Addr};
+use capstan_model::{
+    ids::{JobId, RequestId},
+    placement::assignment::Assignment,
+    sometimes,
+};
+use tracing::error_span;
+
+use super::HostTools;
+use crate::{
+    actors::{
+        mailbox::deliver,
+        sequence::{Sequence, SequenceMessage, Source, TryTools},
+    },
+    work::executor::{Outcome, TryKey},
+};
+
+pub(super) struct Placed {
+    tools: Rc<TryTools>,
+    /// The sequences read this one, not that of the link. So none starts a try whose end this could not route.
+    known: Rc<RefCell<Arc<Assignment>>>,
+    sequences: BTreeMap<RequestId, Addr<Sequence>>,
+}
+
+impl Placed {
+    pub(crate) fn new(host: HostTools) -> Self {
+        let known = Rc::<RefCell<Arc<Assignment>>>::default();
+        let tools = Rc::new(TryTools::new(host, Source::Host(Rc::clone(&known))));
+        Self { tools, known, sequences: BTreeMap::new() }
+    }
+
+    /// Takes a newer assignment. The sequences look only at the tries that have changed.
+    pub(crate) fn look(&mut self, now: Arc<Assignment>) {
+        let before = self.known.replace(Arc::clone(&now));
+        let mut changed = BTreeMap::<RequestId, Vec<JobId>>::new();
+        for (request, job) in before.changed_tries(&now) {
+            changed.entry(request).or_default().push(job);
+        }
+        for (request, jobs) in changed {
+            let has_tries =
+                now.tries.get_next(&(request, JobId([0; 4]))).is_some_and(|(key, _)| key.0 == request);
+            if has_tries {
+                sometimes!("a host runs a placed try");
+                let span = || error_span!(parent: None, "request", id = %request);
+                let start = || span().in_scope(|| Sequence::new(request, Rc::clone(&self.tools))).start();
+                deliver(
+                    self.sequences.entry(request).or_insert_with(start),
+                    SequenceMessage::JobsChanged(jobs),
+                );
+            } else if let Some(sequence) = self.sequences.remove(&request) {
+                deliver(&sequence, SequenceMessage::NothingLeft);
+            }
+        }
+        self.tools.host.executor.keep_workspaces(&|request| now.workspaces.contains(&request));
+    }
+
+    /// Passes the end of a try to the sequence of its request. Returns whether the try is placed here.
+    pub(super) fn take_end(&self, key: TryKey, outcome: &Arc<Outcome>) -> bool {
+        let Some(sequence) = self.sequences.get(&key.request) else { return false };
+        // It may also hold a try that the cluster has taken away.
+        deliver(sequence, SequenceMessage::Ended(key, Arc::clone(outcome)));
+        let known = self.known.borrow();
+        known.tries.get(&(key.request, key.job)).is_some_and(|given| TryKey::from(&given.id) == key)
+    }
+}

@@ -1,0 +1,364 @@
+//! The leader's converger: proposes the changes that time, lost cells and drained cells require.
+//!
+//! The model lists them. This actor decides when to look, and how fast to replace lost instances.
+
+use std::time::Duration;
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
+use capstan_api::metrics::Metric;
+use capstan_model::{
+    auth::AuthCommand,
+    buggify, failpoint, history,
+    machine::{command::Command, rows::LoadError, state::State},
+    processes::{
+        lrp::{
+            command::LrpCommand,
+            convergence::{self, ConvergenceStep, STEPS_MAX},
+        },
+        task::{self, command::TaskCommand},
+    },
+    requests::archive,
+    time::Timestamp,
+};
+use capstan_raft_store::handle::View;
+use metrics::Counter;
+
+use super::proposals;
+use crate::actors::{Tools, log_clock::LogClock, state_changes::StateChanges};
+
+/// The most instances of lost cells that start elsewhere in a second, unless there are more open cells: then one
+/// for each. More at once would only slow each other down.
+const REPLACED_A_SECOND: u32 = 200;
+/// A look that took some time is followed by this many times as long a rest. Only thousands of simultaneous updates
+/// or drains make it noticeable.
+const REST_FACTOR: u32 = 9;
+/// A shorter look needs no rest.
+const SHORT_LOOK: Duration = Duration::from_millis(1);
+/// A look may also be slow because the process was paused.
+const REST_MAX: Duration = Duration::from_millis(500);
+/// The longest sleep. Changes that are due earlier end it.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+
+/// The sleep before an early look in simulations.
+const LOOK_EARLY: Duration = Duration::from_secs(1);
+
+/// The delay of a late convergence in simulations. A silent cell may report again in that time.
+const PUT_OFF: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub enum ConvergerMessage {
+    /// The state has changed. Losing this message does no harm.
+    StateChanged,
+    /// The last proposal is committed, or never will be.
+    Proposed,
+    /// This node no longer leads.
+    TermEnded,
+}
+
+const PASSES: Metric = Metric::counter(
+    "capstan_convergence_passes_total",
+    &[],
+    "Times that this node, as the leader, compared the desired with the actual state",
+);
+const STEPS: Metric = Metric::counter(
+    "capstan_convergence_steps_total",
+    &["of"],
+    "Corrections of LRPs and tasks that this node proposed as the leader",
+);
+pub(crate) const METRICS: &[Metric] = &[PASSES, STEPS];
+
+/// All its knowledge comes from State, except for the times of its next steps.
+pub struct Converger {
+    tools: Tools,
+    changes: StateChanges,
+    clock: LogClock,
+    /// The next time to replace lost instances, on the monotonic clock.
+    replaces_from: Duration,
+    /// The next time to look for rows beyond the limits, on the monotonic clock.
+    trims_from: Duration,
+    /// The end of the rest after the last look, on the monotonic clock.
+    rests_until: Duration,
+    counted: Counted,
+    is_proposing: bool,
+    /// For the next look.
+    timer: Option<SpawnHandle>,
+}
+
+struct Counted {
+    passes: Counter,
+    lrp_steps: Counter,
+    task_steps: Counter,
+}
+
+impl Counted {
+    fn new() -> Self {
+        let steps = |of| STEPS.as_counter(&[of]);
+        Self { passes: PASSES.as_counter(&[]), lrp_steps: steps("lrps"), task_steps: steps("tasks") }
+    }
+}
+
+/// The content of the next `Converge`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Next {
+    steps: u32,
+    /// The number of steps that replace records of lost cells.
+    replaced: u32,
+}
+
+/// `None` if there is nothing to do.
+fn next(state: &State, at: Timestamp) -> Option<Next> {
+    let mut next = Next { steps: 0, replaced: 0 };
+    for step in convergence::steps(state, at).take(STEPS_MAX) {
+        next.steps += 1;
+        next.replaced += u32::from(matches!(step, ConvergenceStep::Replace { .. }));
+    }
+    (next.steps > 0).then_some(next)
+}
+
+/// The pause after this number of replacements.
+fn pause_after(replaced: u32, open_cells: usize) -> Duration {
+    Duration::from_secs(replaced.into())
+        / REPLACED_A_SECOND.max(u32::try_from(open_cells).unwrap_or(u32::MAX))
+}
+
+/// The time until the next change that needs no other cause than time.
+fn next_due(state: &State, at: Timestamp) -> Duration {
+    let due = [convergence::next_due(state, at), task::convergence::next_due(state), state.auth.next_end()];
+    let first = due.into_iter().flatten().min();
+    first.map_or(LOOK_EVERY, |first| first.since(at).min(LOOK_EVERY))
+}
+
+/// Commands that remove rows beyond the limits in the settings, at most one of each kind.
+fn trims(view: &View, at: Timestamp) -> Result<Vec<Command>, LoadError> {
+    let state = view.state();
+    let events = history::trim_below(state, view, at)?.map(|below| Command::TrimEvents { below });
+    let requests = archive::trim_requests(state, view, at)?;
+    Ok(events.into_iter().chain(requests.map(|trim| Command::TrimRequests(Box::new(trim)))).collect())
+}
+
+impl Converger {
+    pub(super) fn new(tools: Tools, changes: StateChanges) -> Self {
+        let now = tools.clock.monotonic();
+        Self {
+            clock: LogClock::new(now),
+            replaces_from: now,
+            trims_from: now,
+            rests_until: now,
+            counted: Counted::new(),
+            is_proposing: false,
+            timer: None,
+            tools,
+            changes,
+        }
+    }
+
+    fn look(&mut self, ctx: &mut Context<Self>) {
+        if self.is_proposing {
+            return;
+        }
+        let view = self.tools.cluster.view();
+        let now = self.tools.clock.monotonic();
+        if now < self.rests_until {
+            return self.wake_after(self.rests_until - now, ctx);
+        }
+        let at = self.clock.at(&view, now);
+        let commands = self.plan(&view, at, now);
+        if commands.is_empty() {
+            let pause = self.replaces_from.saturating_sub(now);
+            let due = if pause.is_zero() { next_due(view.state(), at) } else { pause };
+            self.wake_after(due.min(self.trims_from.saturating_sub(now)), ctx);
+        } else {
+            failpoint!("convergence: due, not proposed");
+            self.propose(commands, ctx);
+        }
+    }
+
+    fn plan(&mut self, view: &View, at: Timestamp, now: Duration) -> Vec<Command> {
+        let state = view.state();
+        let mut commands = Vec::new();
+        self.counted.passes.increment(1);
+        if now >= self.replaces_from
+            && let Some(next) = next(state, at)
+        {
+            if buggify!("buggify: a convergence is put off") {
+                self.replaces_from = now + PUT_OFF;
+            } else {
+                self.counted.lrp_steps.increment(next.steps.into());
+                self.replaces_from = now + pause_after(next.replaced, state.lrps.open_cells());
+                commands.push(Command::Lrp(LrpCommand::Converge { draw: self.tools.entropy.u128() }));
+            }
+        }
+        let task_steps = task::convergence::steps(state, at).take(STEPS_MAX).count();
+        if task_steps > 0 {
+            self.counted.task_steps.increment(task_steps as u64);
+            commands.push(Command::Task(TaskCommand::Converge));
+        }
+        if state.auth.next_end().is_some_and(|end| end <= at) {
+            commands.push(Command::Auth(AuthCommand::DropExpired));
+        }
+        // The search for old rows below waits for the disk, and has a timer of its own.
+        let took = self.tools.clock.monotonic().saturating_sub(now);
+        self.rests_until =
+            now + if took < SHORT_LOOK { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
+        if now >= self.trims_from {
+            match trims(view, at) {
+                Ok(trims) if trims.is_empty() => {
+                    let is_early = buggify!("buggify: old events are looked for early");
+                    self.trims_from = now + if is_early { LOOK_EARLY } else { LOOK_EVERY };
+                }
+                Ok(trims) => commands.extend(trims),
+                Err(error) => {
+                    tracing::error!(%error, "cannot look for old events and requests");
+                    self.trims_from = now + LOOK_EVERY;
+                }
+            }
+        }
+        commands
+    }
+
+    fn propose(&mut self, commands: Vec<Command>, ctx: &Context<Self>) {
+        self.is_proposing = true;
+        let (cluster, actor, alarm) = (self.tools.cluster.clone(), ctx.address(), self.tools.alarm.clone());
+        actix::spawn(async move {
+            let _alarm = alarm;
+            proposals::commit(&cluster, commands, "a convergence").await;
+            // The actor may have stopped.
+            let _ = actor.send(ConvergerMessage::Proposed).await;
+        });
+    }
+
+    fn wake_after(&mut self, wait: Duration, ctx: &mut Context<Self>) {
+        if let Some(earlier) = self.timer.take() {
+            ctx.cancel_future(earlier);
+        }
+        self.timer = Some(ctx.run_later(wait, |converger, ctx| {
+            converger.timer = None;
+            converger.look(ctx);
+        }));
+    }
+}
+
+impl Actor for Converger {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.changes.wake(ctx.address(), || ConvergerMessage::StateChanged);
+        self.look(ctx);
+    }
+}
+
+impl Handler<ConvergerMessage> for Converger {
+    type Result = ();
+
+    fn handle(&mut self, message: ConvergerMessage, ctx: &mut Self::Context) {
+        match message {
+            ConvergerMessage::StateChanged => self.look(ctx),
+            ConvergerMessage::Proposed => {
+                self.is_proposing = false;
+                self.look(ctx);
+            }
+            ConvergerMessage::TermEnded => ctx.stop(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use capstan_model::{
+        ids::{CommandId, DiskId, Incarnation, NodeId},
+        machine::{
+            apply::apply,
+            command::{Entry, NodeJoined, Sealed},
+        },
+        processes::lrp::{
+            actual::InstanceKey,
+            cell::{Announcement, Capacity},
+            command::{AuctionResults, Desire, Placement},
+            definition::Changeable,
+        },
+    };
+
+    use super::*;
+
+    const INCARNATION: Incarnation = Incarnation { node: NodeId(1), boot: 1, nonce: 7 };
+    const INSTANCES: u32 = 300;
+
+    fn commit(state: &mut State, command: Command) {
+        let index = state.index() + 1;
+        let commands = vec![
+            Sealed::new(CommandId { incarnation: INCARNATION, seq: index }, None, command).expect("small"),
+        ];
+        let entry = Entry::V1 { time: Timestamp(index), settled: vec![], commands };
+        let applied = apply(state, index, &entry);
+        assert!(applied.replies.iter().all(|(_, reply)| reply.is_ok()), "{:?}", applied.replies);
+    }
+
+    fn busy_cell() -> State {
+        let mut state = State::default();
+        commit(
+            &mut state,
+            Command::NodeJoined(NodeJoined {
+                incarnation: INCARNATION,
+                disk: DiskId(1),
+                peer_address: "p".into(),
+                http_address: "h".into(),
+                slots: 1,
+                job_types: vec![],
+            }),
+        );
+        let capacity = Capacity { memory_mb: 1, disk_mb: 1, containers: INSTANCES };
+        let announcement = Announcement {
+            incarnation: INCARNATION,
+            zone: "z".into(),
+            capacity,
+            rootfs: Default::default(),
+            isolation: Default::default(),
+        };
+        commit(&mut state, Command::Lrp(LrpCommand::AnnounceCell(Box::new(announcement))));
+        let guid: capstan_model::processes::lrp::guid::Guid = "lrp".parse().unwrap();
+        let desire = Desire {
+            guid: guid.clone(),
+            definition: Default::default(),
+            changeable: Changeable { instances: INSTANCES, ..Changeable::default() },
+            draw: 1,
+        };
+        commit(&mut state, Command::Lrp(LrpCommand::Desire(Arc::new(desire))));
+        let placed: Vec<Placement> = state
+            .lrps
+            .groups_of(&guid)
+            .map(|(key, group)| Placement {
+                key: key.clone(),
+                tag: group.instance.as_ref().unwrap().tag,
+                instance: InstanceKey { instance_guid: u128::from(key.index), cell: INCARNATION },
+            })
+            .collect();
+        for placements in placed.chunks(100) {
+            let place = AuctionResults { placements: placements.to_vec(), failures: vec![] };
+            commit(&mut state, Command::Lrp(LrpCommand::Place(Box::new(place))));
+        }
+        state
+    }
+
+    #[test]
+    fn lost_instances_are_counted_for_each_command_that_replaces_them() {
+        let mut state = busy_cell();
+        assert_eq!(next(&state, state.log_time()), None, "there is nothing to do");
+        let silent = LrpCommand::CellSilent { incarnation: INCARNATION, term: state.term() };
+        commit(&mut state, Command::Lrp(silent));
+        for expected in [Some(256), Some(44), None] {
+            let expected = expected.map(|count| Next { steps: count, replaced: count });
+            assert_eq!(next(&state, state.log_time()), expected);
+            commit(&mut state, Command::Lrp(LrpCommand::Converge { draw: 2 }));
+        }
+    }
+
+    #[test]
+    fn two_hundred_or_one_for_each_open_cell_are_replaced_a_second() {
+        assert_eq!(pause_after(256, 3), Duration::from_millis(1_280));
+        assert_eq!(pause_after(256, 8_000), Duration::from_millis(32));
+        assert_eq!(pause_after(0, 3), Duration::ZERO, "restarts and evacuations do not wait");
+    }
+}

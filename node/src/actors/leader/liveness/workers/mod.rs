@@ -1,0 +1,167 @@
+//! Chooses the proposals about workers: new incarnations, alarms, silent cells and lost workers.
+//!
+//! Silence never counts from before the term began, which the proof of `docs/design/adr/0005` needs. All other rules
+//! here only make the leader wait longer.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, iter, time::Duration};
+
+use capstan_model::{
+    cluster::nodes::NodeRecord,
+    ids::NodeId,
+    machine::{state::State, versions},
+    mutant,
+};
+use capstan_raft_store::timing::WorkerTiming;
+use capstan_types::cluster::{WorkerCount, WorkerHealth};
+
+use super::{
+    brake::Brake,
+    step::{LivenessChange, StepKey},
+};
+use crate::net::gateway::roster::Table;
+
+/// The scans of all workers in one period of heartbeats.
+const SCANS: u32 = 4;
+/// The most workers that a summary names for each problem.
+const NAMES_MAX: usize = 10;
+
+/// Its times are on the monotonic clock.
+pub(super) struct WorkerJudge {
+    timing: WorkerTiming,
+    /// The last poll. There is none without a quorum.
+    polled: Duration,
+    scan_due: Duration,
+    /// This leader has received heartbeats without a break since then.
+    receiving_since: Duration,
+    /// Silence counts from then: the end of the last break, or of the brake.
+    judging_since: Duration,
+    brake: Brake,
+}
+
+impl WorkerJudge {
+    pub(super) fn new(timing: WorkerTiming, now: Duration) -> Self {
+        Self {
+            timing,
+            polled: now,
+            scan_due: now,
+            receiving_since: now,
+            judging_since: now,
+            brake: Brake::Off,
+        }
+    }
+
+    /// At most `room` steps that are not `proposed` yet. Gives up the incarnations that they declare lost.
+    pub(super) fn plan(
+        &mut self,
+        table: &mut Table,
+        state: &State,
+        now: Duration,
+        room: usize,
+        proposed: &BTreeSet<StepKey>,
+    ) -> Vec<LivenessChange> {
+        // A shorter break makes no worker leave its gateway.
+        if now.saturating_sub(self.polled) > self.timing.response_max() / 2 {
+            (self.receiving_since, self.judging_since) = (now, now);
+        }
+        self.polled = now;
+        let mut steps = Vec::new();
+        if now >= self.scan_due {
+            self.scan_due = now + self.timing.heartbeat / SCANS;
+            table.prune(state);
+            table.summary = self.survey(table, state, now);
+            let records = state.workers.iter().filter_map(|(_, worker)| worker.record.as_ref());
+            let judged = records.filter_map(|record| {
+                self.judge(table, state, record, now).or_else(|| alarm(table, state, record))
+            });
+            steps.extend(judged.filter(|step| !proposed.contains(&step.key())).take(room));
+        }
+        for step in &steps {
+            if let LivenessChange::Lose(incarnation) = step {
+                table.give_up(*incarnation);
+            }
+        }
+        // If a proposal fails, the next heartbeat brings the facts again.
+        let joining = iter::from_fn(|| table.joining.pop_first()).take(room - steps.len());
+        steps.extend(joining.map(|(_, (joined, newest))| LivenessChange::AdmitWorker(joined, newest)));
+        steps
+    }
+
+    /// Counts the workers with problems, and sets the brake.
+    fn survey(&mut self, table: &Table, state: &State, now: Duration) -> WorkerHealth {
+        let mut health = WorkerHealth::default();
+        let (mut running, mut silent) = (0, 0);
+        for (node, worker) in state.workers.iter().filter(|(_, worker)| !worker.is_revoked) {
+            let Some(record) = &worker.record else { continue };
+            let heard = table.heard(node);
+            let since = heard.map_or(self.receiving_since, |heard| heard.at.max(self.receiving_since));
+            let is_silent = now.saturating_sub(since) > self.timing.unreachable_after();
+            // The silence of a worker that has announced its end says nothing about the network.
+            if !record.lost && !record.leaving {
+                (running, silent) = (running + 1, silent + usize::from(is_silent));
+            }
+            let problems = [
+                (&mut health.alarmed, heard.is_some_and(|heard| heard.has_alarm)),
+                (&mut health.other_binary, heard.is_some_and(|heard| heard.has_other_binary)),
+            ];
+            if is_silent || record.lost {
+                count(&mut health.unreachable, state, node);
+            } else {
+                problems.into_iter().filter(|(_, has)| *has).for_each(|(all, _)| count(all, state, node));
+            }
+        }
+        if self.brake.is_on() {
+            self.judging_since = now;
+        }
+        self.brake = self.brake.next(silent, running, now, self.timing);
+        WorkerHealth { brake: self.brake.is_on(), ..health }
+    }
+
+    fn judge(
+        &self,
+        table: &Table,
+        state: &State,
+        record: &NodeRecord,
+        now: Duration,
+    ) -> Option<LivenessChange> {
+        let incarnation = record.incarnation;
+        if record.lost {
+            return None;
+        }
+        // The heartbeats of a newer incarnation count too: it is about to replace this one.
+        let heard = table.heard(incarnation.node);
+        let counted = heard.filter(|heard| heard.at >= self.judging_since);
+        let silence = now.saturating_sub(counted.map_or(self.judging_since, |heard| heard.at));
+        let may_judge = !self.brake.is_on();
+        if table.has_given_up(incarnation) || (may_judge && silence > self.timing.lost_after) {
+            return Some(LivenessChange::Lose(incarnation));
+        }
+        if state.lrps.cell_of(incarnation)?.silent {
+            let heard = heard.filter(|heard| heard.incarnation == incarnation)?;
+            let is_back = now.saturating_sub(heard.at) <= self.timing.unreachable_after();
+            return is_back.then_some(LivenessChange::EndSilence(incarnation));
+        }
+        let patience = match counted {
+            Some(heard) if heard.is_gone => self.timing.silent_after(),
+            _ if mutant!("gateway-loss-counts-as-silence") => self.timing.response_max(),
+            _ => self.timing.silent_after() * 2,
+        };
+        (may_judge && silence > patience).then_some(LivenessChange::Silence(incarnation))
+    }
+}
+
+fn alarm(table: &Table, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
+    let heard =
+        table.heard(record.incarnation.node).filter(|heard| heard.incarnation == record.incarnation)?;
+    let is_news = heard.has_alarm != record.is_impaired && state.allows(versions::V5);
+    is_news.then_some(LivenessChange::SetImpaired(record.incarnation, heard.has_alarm))
+}
+
+fn count(workers: &mut WorkerCount, state: &State, node: NodeId) {
+    workers.count += 1;
+    if workers.names.len() < NAMES_MAX {
+        workers.names.push(state.name(node).to_string());
+    }
+}

@@ -1,0 +1,85 @@
+//! Starts the leader's actors for one term, and stops them at its end.
+//!
+//! If one of them proposes a change after that, apply or the log refuses it.
+
+pub mod auctioneer;
+pub mod converger;
+pub mod liveness;
+mod placer;
+pub(super) mod proposals;
+pub mod resolver;
+pub mod scheduler;
+pub mod steward;
+
+use actix::{Actor, Addr};
+use tokio::task::JoinHandle;
+
+use self::{
+    auctioneer::{Auctioneer, AuctioneerMessage},
+    converger::{Converger, ConvergerMessage},
+    liveness::{Liveness, LivenessMessage},
+    resolver::{Resolver, ResolverMessage},
+    scheduler::Scheduler,
+    steward::{Steward, StewardMessage},
+};
+use super::{Tools, state_changes::StateChanges};
+
+/// The actors of this node as the leader of one term.
+struct LeaderActors {
+    term: u64,
+    liveness: Addr<Liveness>,
+    auctioneer: Addr<Auctioneer>,
+    converger: Addr<Converger>,
+    placer: JoinHandle<()>,
+    resolver: Addr<Resolver>,
+    scheduler: Addr<Scheduler>,
+    steward: Addr<Steward>,
+}
+
+impl LeaderActors {
+    fn start(term: u64, tools: &Tools, changes: &StateChanges) -> Self {
+        tracing::info!(term, "leading");
+        Self {
+            term,
+            liveness: Liveness::new(term, tools.clone()).start(),
+            auctioneer: Auctioneer::new(tools.clone(), changes.clone()).start(),
+            converger: Converger::new(tools.clone(), changes.clone()).start(),
+            placer: actix::spawn(placer::run(tools.clone())),
+            resolver: Resolver::new(tools.clone(), changes.clone()).start(),
+            scheduler: Scheduler::new(tools.clone()).start(),
+            steward: Steward::new(term, tools.clone()).start(),
+        }
+    }
+
+    fn end(self) {
+        tracing::info!(term = self.term, "no longer leading");
+        self.liveness.do_send(LivenessMessage::TermEnded);
+        self.auctioneer.do_send(AuctioneerMessage::TermEnded);
+        self.converger.do_send(ConvergerMessage::TermEnded);
+        self.placer.abort();
+        self.resolver.do_send(ResolverMessage::TermEnded);
+        self.scheduler.do_send(scheduler::TermEnded);
+        self.steward.do_send(StewardMessage::TermEnded);
+    }
+}
+
+/// Starts and stops these actors with the leadership of this node. Runs on the node's actor thread.
+pub(super) async fn run(tools: Tools, changes: StateChanges) {
+    let mut leadership = tools.cluster.leadership();
+    let mut actors: Option<LeaderActors> = None;
+    loop {
+        let term = *leadership.borrow_and_update();
+        if actors.as_ref().map(|actors| actors.term) != term {
+            if let Some(ended) = actors.take() {
+                ended.end();
+            }
+            actors = term.map(|term| LeaderActors::start(term, &tools, &changes));
+        }
+        if leadership.changed().await.is_err() {
+            break;
+        }
+    }
+    if let Some(ended) = actors {
+        ended.end();
+    }
+}

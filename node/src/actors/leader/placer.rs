@@ -1,0 +1,124 @@
+//! The leader's placer. It proposes hosts for the waiting parts of requests, and fails the parts that no machine
+//! has matched for too long. [`capstan_model::placement::auction::parts`] plans both.
+
+use std::{cell::Cell, collections::BTreeMap, time::Duration};
+
+use capstan_model::{
+    ids::Incarnation,
+    machine::{command::Command, state::State},
+    placement::auction::parts,
+    requests::{
+        UNMATCHED_WAIT_MAX,
+        command::{FailUnmatched, PartPlacement, WaitingTry},
+    },
+    time::Timestamp,
+};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::proposals;
+use crate::actors::{Tools, log_clock::LogClock};
+
+/// The jobs in one command.
+const BATCH: usize = 512;
+/// After a plan, the placer rests this many times as long as the plan took. While the cluster is full, each
+/// report would otherwise cost a search of all machines.
+const REST_FACTOR: u32 = 4;
+/// The time between two searches for unmatched parts.
+const SEARCH_EVERY: Duration = Duration::from_secs(5);
+/// The wait before a plan that changed nothing is proposed again, and between plans while a machine is late.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+/// Runs for one term.
+pub(crate) async fn run(tools: Tools) {
+    tokio::select! {
+        () = place(&tools) => {}
+        () = fail_unmatched(&tools) => {}
+    }
+}
+
+async fn place(tools: &Tools) {
+    let (mut requests, mut nodes) = (tools.cluster.request_changes(), tools.cluster.watch_nodes());
+    let mut last: Vec<PartPlacement> = Vec::new();
+    loop {
+        // No log entry announces the heartbeat of a late machine.
+        let mut awaits_heartbeat = false;
+        if tools.cluster.view().state().requests.has_waiting_parts() {
+            let began = tools.clock.monotonic();
+            let plan;
+            (plan, awaits_heartbeat) = plan_now(tools);
+            let rest = tools.clock.monotonic().saturating_sub(began) * REST_FACTOR;
+            if !plan.is_empty() && plan == last {
+                sleep(TRY_AGAIN).await;
+            }
+            let commands = plan.chunks(BATCH).map(|batch| Command::PlaceParts(batch.to_vec())).collect();
+            proposals::commit(&tools.cluster, commands, "hosts for parts").await;
+            // A timer takes a millisecond at least, which small clusters need not wait.
+            if rest >= Duration::from_millis(1) {
+                sleep(rest).await;
+            }
+            last = plan;
+            if !last.is_empty() {
+                continue;
+            }
+        }
+        let is_open = tokio::select! {
+            changed = requests.next() => changed.is_some(),
+            changed = nodes.changed() => changed.is_ok(),
+            () = sleep(TRY_AGAIN), if awaits_heartbeat => true,
+        };
+        if !is_open {
+            return;
+        }
+    }
+}
+
+/// A plan, and whether it has left out a machine with a late heartbeat.
+fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
+    let (view, servers, now) = (tools.cluster.view(), tools.cluster.heartbeats(), tools.clock.monotonic());
+    let has_late = Cell::new(false);
+    let is_late = |host: Incarnation| {
+        let is_punctual = match view.state().is_worker(host.node) {
+            true => tools.workers.is_punctual(host, now),
+            false => servers
+                .iter()
+                .any(|seen| seen.incarnation == host && seen.silence <= tools.cell_silent_after / 2),
+        };
+        has_late.set(has_late.get() || !is_punctual);
+        !is_punctual
+    };
+    (parts::plan(view.state(), &is_late), has_late.get())
+}
+
+async fn fail_unmatched(tools: &Tools) {
+    let (mut clock, mut unmatched) = (LogClock::new(tools.clock.monotonic()), Unmatched::default());
+    let mut searches = interval(SEARCH_EVERY);
+    searches.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        searches.tick().await;
+        let commands = {
+            let view = tools.cluster.view();
+            unmatched.search(view.state(), clock.at(&view, tools.clock.monotonic()))
+        };
+        proposals::commit(&tools.cluster, commands, "the failure of unmatched parts").await;
+    }
+}
+
+/// The log time since which each job has been unmatched in every search. A new leader counts from the start.
+#[derive(Default)]
+struct Unmatched(BTreeMap<WaitingTry, Timestamp>);
+
+impl Unmatched {
+    /// The commands for the jobs whose time is over.
+    fn search(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
+        let found: Vec<_> =
+            parts::unmatched(state).map(|job| (job, self.0.get(&job).copied().unwrap_or(now))).collect();
+        self.0 = found.iter().copied().collect();
+        let due: Vec<_> =
+            found.into_iter().filter(|(_, since)| since.after(UNMATCHED_WAIT_MAX) <= now).collect();
+        let command = |batch: &[(WaitingTry, Timestamp)]| {
+            let (jobs, times): (Vec<_>, Vec<_>) = batch.iter().copied().unzip();
+            Some(Command::FailUnmatched(FailUnmatched { jobs, since: times.into_iter().max()? }))
+        };
+        due.chunks(BATCH).filter_map(command).collect()
+    }
+}

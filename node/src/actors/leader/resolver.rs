@@ -1,0 +1,194 @@
+//! The leader's resolver: calls the completion callback of a task that has ended, and then removes the task.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use capstan_model::{
+    machine::command::Command,
+    processes::{
+        lrp::guid::Guid,
+        task::{Task, command::TaskCommand},
+    },
+};
+use capstan_raft_store::handle::{ClusterHandle, ProposeOptions};
+
+use crate::actors::{
+    Tools,
+    callbacks::{self, Callbacks},
+    state_changes::StateChanges,
+};
+
+/// The most calls at the same time.
+const CALLS_MAX: usize = 32;
+/// The most attempts in a row while the receiver of a callback is busy.
+const ATTEMPTS_MAX: usize = 3;
+/// The wait after a command that was not committed.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub enum ResolverMessage {
+    /// The state has changed. Losing this message does no harm.
+    StateChanged,
+    /// The call for this task has ended, with or without success.
+    Over(Guid),
+    /// This node no longer leads.
+    TermEnded,
+}
+
+/// The state shows the tasks whose callbacks are being called. If a call takes too long, another one follows.
+pub struct Resolver {
+    tools: Tools,
+    changes: StateChanges,
+    calling: BTreeSet<Guid>,
+}
+
+impl Resolver {
+    pub(super) fn new(tools: Tools, changes: StateChanges) -> Self {
+        Self { tools, changes, calling: BTreeSet::new() }
+    }
+
+    fn look(&mut self, ctx: &Context<Self>) {
+        let view = self.tools.cluster.view();
+        let room = CALLS_MAX - self.calling.len();
+        let waiting = view.state().callbacks().filter(|task| !self.calling.contains(&task.guid));
+        let next: Vec<Arc<Task>> = waiting.take(room).cloned().collect();
+        for task in next {
+            self.calling.insert(task.guid.clone());
+            let (tools, actor) = (self.tools.clone(), ctx.address());
+            actix::spawn(async move {
+                let _alarm = tools.alarm;
+                resolve(&tools.cluster, &*tools.callbacks, &task).await;
+                // The actor may have stopped.
+                let _ = actor.send(ResolverMessage::Over(task.guid.clone())).await;
+            });
+        }
+    }
+}
+
+/// Announces the call with a command, makes it, and removes the task with another command. If that is not
+/// committed, another call follows.
+async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<Task>) {
+    let guid = || task.guid.clone();
+    if commit(cluster, TaskCommand::Resolving { guid: guid() }).await
+        && call_back(callbacks, task).await
+        && !commit(cluster, TaskCommand::Resolved { guid: guid() }).await
+    {
+        tracing::debug!(task = %task.guid, "the callback was called, but the task is not removed yet");
+    }
+}
+
+/// Returns whether the receiver answered. If not, the state has the time of the next call.
+async fn call_back(callbacks: &dyn Callbacks, task: &Arc<Task>) -> bool {
+    let Some(body) = callbacks::body(task) else { return false };
+    for _ in 0..ATTEMPTS_MAX {
+        match callbacks.post(&task.definition.completion_callback_url, body.clone()).await {
+            Ok(503 | 504) => {}
+            Ok(status) => {
+                tracing::debug!(task = %task.guid, status, "called back");
+                return true;
+            }
+            Err(_) => {
+                tracing::info!(task = %task.guid, "no response from the callback URL of a task");
+                return false;
+            }
+        }
+    }
+    tracing::info!(task = %task.guid, "the callback URL of a task responds that it is busy");
+    false
+}
+
+async fn commit(cluster: &ClusterHandle, command: TaskCommand) -> bool {
+    match cluster.propose(Command::Task(command), ProposeOptions::progress()).await {
+        Ok(committed) => committed.reply.is_ok(),
+        Err(error) => {
+            tracing::debug!(%error, "cannot commit the progress of a callback yet");
+            tokio::time::sleep(TRY_AGAIN).await;
+            false
+        }
+    }
+}
+
+impl Actor for Resolver {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.changes.wake(ctx.address(), || ResolverMessage::StateChanged);
+        self.look(ctx);
+    }
+}
+
+impl Handler<ResolverMessage> for Resolver {
+    type Result = ();
+
+    fn handle(&mut self, message: ResolverMessage, ctx: &mut Self::Context) {
+        match message {
+            ResolverMessage::StateChanged => self.look(ctx),
+            ResolverMessage::Over(guid) => {
+                self.calling.remove(&guid);
+                self.look(ctx);
+            }
+            ResolverMessage::TermEnded => ctx.stop(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use capstan_model::{
+        processes::task::{Completed, Outcome, Phase, definition::TaskDefinition},
+        time::Timestamp,
+    };
+    use futures::future::{BoxFuture, FutureExt};
+
+    use super::*;
+
+    /// Gives these answers in their order, and records all calls.
+    struct Answers {
+        statuses: Mutex<Vec<Result<u16, String>>>,
+        calls: Mutex<Vec<(String, String)>>,
+    }
+
+    impl Callbacks for Answers {
+        fn post(&self, url: &str, body: String) -> BoxFuture<'static, Result<u16, String>> {
+            self.calls.lock().unwrap().push((url.to_owned(), body));
+            let status = self.statuses.lock().unwrap().remove(0);
+            async move { status }.boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_busy_receiver_is_called_three_times_and_a_missing_one_once() {
+        let outcome = Outcome { failed: true, failure_reason: "why".into(), result: "".into() };
+        let task = Arc::new(Task {
+            guid: "some-task".parse().unwrap(),
+            definition: Arc::new(TaskDefinition {
+                completion_callback_url: "http://there/".into(),
+                annotation: "note".into(),
+                ..TaskDefinition::default()
+            }),
+            created_at: Timestamp(7),
+            updated_at: Timestamp(8),
+            phase: Phase::Resolving(Completed { cell: None, at: Timestamp(8), outcome }),
+        });
+        let missing = || Err("refused".to_owned());
+        let cases = [
+            (vec![Ok(200)], true, 1),
+            (vec![Ok(404)], true, 1),
+            (vec![Ok(503), Ok(504), Ok(200)], true, 3),
+            (vec![Ok(503), Ok(503), Ok(504), Ok(200)], false, 3),
+            (vec![missing(), Ok(200)], false, 1),
+            (vec![Ok(503), missing(), Ok(200)], false, 2),
+        ];
+        for (statuses, is_answered, count) in cases {
+            let answers = Answers { statuses: Mutex::new(statuses.clone()), calls: Mutex::default() };
+            assert_eq!(call_back(&answers, &task).await, is_answered, "{statuses:?}");
+            let calls = answers.calls.into_inner().unwrap();
+            assert_eq!(calls.len(), count, "{statuses:?}");
+            let body = r#"{"annotation":"note","created_at":7,"failed":true,"failure_reason":"why","result":"","task_guid":"some-task"}"#;
+            assert!(calls.iter().all(|(url, sent)| url == "http://there/" && sent == body), "{calls:?}");
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! The leader's scheduler: copies the triggers of the current specs into the state, and starts their requests.
+//!
+//! It keeps nothing that matters. Each command names the due time or the end that it serves, so apply refuses
+//! the repeats of another leader.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, WrapFuture};
+use capstan_api::{build_request, draw_request_id};
+use capstan_model::{
+    failpoint,
+    machine::{command::Command, rejection::Rejection, state::State, versions},
+    requests::{
+        build::graph::{BuildError, Built},
+        command::CreateWithTerms,
+        json::JsonText,
+        spec::Specs,
+        spec_store::SpecsId,
+        steps::{Scope, url_of_request},
+        triggers::{self, Cause, Declared, Fire, Overlap, Pending, Schedule, TriggerCommand, When},
+    },
+    time::Timestamp,
+};
+use capstan_raft_store::{
+    handle::{ProposeError, ProposeOptions, View},
+    runtime,
+};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{liveness::misses_server, proposals};
+use crate::actors::{Tools, log_clock::LogClock};
+
+/// The most starts of each kind that are proposed at a time.
+const BATCH: usize = 256;
+/// A request that cannot be built for this long is recorded as missed.
+const PATIENCE: Duration = Duration::from_secs(5 * 60);
+/// The time for one attempt. Other starts of its batch wait for it.
+const BUILD_MAX: Duration = Duration::from_secs(3);
+const BUILD_AGAIN: Duration = Duration::from_secs(10);
+const PROPOSE_AGAIN: Duration = Duration::from_millis(200);
+/// The estimate of log time lags by a fiftieth of the time since the last entry. Near a due time, an entry
+/// this old is followed by an empty one. So a start is at most 0.4 s late.
+const STAMP_AGE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct TermEnded;
+
+pub struct Scheduler(Tools);
+
+impl Scheduler {
+    pub(crate) fn new(tools: Tools) -> Self {
+        Self(tools)
+    }
+}
+
+/// A start that is due: its trigger, and the number of its pending end.
+type StartKey = (Arc<str>, Option<u64>);
+
+struct Rounds {
+    tools: Tools,
+    clock: LogClock,
+    /// The newest specs that need no declaration.
+    declared: Option<SpecsId>,
+    /// Starts that have failed, with the first failure and the next attempt.
+    failing: BTreeMap<StartKey, (Instant, Instant)>,
+}
+
+/// The result of an attempt to start.
+enum Attempt {
+    Served,
+    /// The state or the leader has changed.
+    NotCommitted,
+    Failed,
+}
+
+impl Rounds {
+    async fn run(mut self) {
+        let mut changes = self.tools.cluster.watch_nodes();
+        loop {
+            changes.mark_unchanged();
+            let wait = self.round().await;
+            if let Ok(Err(_)) = timeout(wait, changes.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns the time until the next round.
+    async fn round(&mut self) -> Duration {
+        let view = self.tools.cluster.view();
+        let state = view.state();
+        if !state.allows(versions::BUDGETS) || state.is_held() {
+            return STAMP_AGE_MAX;
+        }
+        if self.declare(state).await {
+            return PROPOSE_AGAIN;
+        }
+        let now = self.clock.at(&view, self.tools.clock.monotonic());
+        let is_resting =
+            |key: &StartKey| self.failing.get(key).is_some_and(|(_, again)| Instant::now() < *again);
+        let due = state
+            .triggers
+            .scheduled()
+            .take_while(|(at, _)| *at <= now)
+            .map(|(_, name)| ((name.clone(), None), None));
+        let ended = state
+            .triggers
+            .pending()
+            .map(|(number, pending)| ((pending.trigger.clone(), Some(number)), Some(&**pending)));
+        let is_ready = |(key, _): &(StartKey, _)| !is_resting(key);
+        let starts: Vec<_> =
+            due.filter(is_ready).take(BATCH).chain(ended.filter(is_ready).take(BATCH)).collect();
+        if starts.is_empty() {
+            self.failing.retain(|_, (_, again)| Instant::now() < *again);
+            return self.rest(&view, now).await;
+        }
+        if misses_server(state, &self.tools.cluster.heartbeats()) {
+            return PROPOSE_AGAIN;
+        }
+        let specs = self.tools.specs.version(state, None).await;
+        let attempts =
+            join_all(starts.iter().map(|(key, pending)| self.attempt(state, &specs, key, *pending, now)))
+                .await;
+        let mut pause = Duration::ZERO;
+        for ((key, _), attempt) in starts.into_iter().zip(attempts) {
+            match attempt {
+                Attempt::Served => drop(self.failing.remove(&key)),
+                Attempt::NotCommitted => pause = PROPOSE_AGAIN,
+                Attempt::Failed => {
+                    self.failing.entry(key).or_insert((Instant::now(), Instant::now())).1 =
+                        Instant::now() + BUILD_AGAIN;
+                }
+            }
+        }
+        sleep(pause).await;
+        Duration::ZERO
+    }
+
+    /// Keeps the estimate of log time good for the next schedule and the next deadline of a request.
+    async fn rest(&self, view: &View, now: Timestamp) -> Duration {
+        let state = view.state();
+        let scheduled = state.triggers.scheduled().map(|(at, _)| *at).find(|at| *at > now);
+        let latest = now.after(view.age() / 20).max(self.tools.clock.wall()).after(STAMP_AGE_MAX);
+        if view.age() >= STAMP_AGE_MAX
+            && scheduled.into_iter().chain(state.requests.next_deadline()).any(|at| at <= latest)
+        {
+            // It changes nothing unless requests need an owner.
+            proposals::commit(&self.tools.cluster, vec![Command::TakeOver], "a new stamp of log time").await;
+        }
+        let until = scheduled.map_or(Duration::MAX, |at| at.since(now) + Duration::from_millis(1));
+        until.min(STAMP_AGE_MAX / 4)
+    }
+
+    /// Proposes the triggers of new specs. Returns whether the state is to change.
+    async fn declare(&mut self, state: &State) -> bool {
+        let is_known = [self.declared, state.triggers.specs()].contains(&state.specs.current_id());
+        let Some(version) = state.specs.current().filter(|_| !is_known) else { return false };
+        self.declared = None;
+        // Parsing takes time, and most specs have no triggers.
+        let may_have_any = state
+            .specs
+            .files(version)
+            .any(|(_, text)| text.contains("triggers") || text.contains("schedule"));
+        let specs =
+            if may_have_any { self.tools.specs.version(state, None).await } else { Ok(Arc::default()) };
+        let now = self.tools.clock.wall().max(state.log_time());
+        // A time since the push is due, even if the leader changed in between.
+        let triggers = specs.map(|specs| declared(&specs, version.pushed_at.max(now.before(PATIENCE))));
+        let refusal = match triggers {
+            Ok(triggers) if triggers.is_empty() && state.triggers.is_empty() => None,
+            Ok(triggers) => match self.propose(TriggerCommand::Declare { specs: version.id, triggers }).await
+            {
+                Ok(Err(refusal @ Rejection::TooMany { .. })) => Some(refusal.to_string()),
+                Err(error @ ProposeError::TooLarge { .. }) => Some(error.to_string()),
+                Ok(_) | Err(_) => return true,
+            },
+            Err(reason) => Some(reason),
+        };
+        refusal.inspect(|reason| tracing::error!(reason, "the triggers of the new specs are not in effect"));
+        self.declared = Some(version.id);
+        false
+    }
+
+    async fn attempt(
+        &self,
+        state: &State,
+        specs: &Result<Arc<Specs>, String>,
+        key @ (name, number): &StartKey,
+        pending: Option<&Pending>,
+        now: Timestamp,
+    ) -> Attempt {
+        let (cause, too_late) =
+            number.map_or_else(|| due(state, name, now), |number| (Cause::End(number), None));
+        let may_wait = self.failing.get(key).is_none_or(|(first, _)| first.elapsed() < PATIENCE);
+        let request = match too_late {
+            Some(reason) => Err(reason),
+            None => match self.build(state, specs, name, pending).await {
+                Err((reason, true)) if may_wait => {
+                    tracing::warn!(trigger = &**name, reason, "cannot build the request of a trigger yet");
+                    return Attempt::Failed;
+                }
+                built => built.map_err(|(reason, _)| reason),
+            },
+        };
+        let fire = |request: Result<_, String>| {
+            TriggerCommand::Fire(Box::new(Fire {
+                trigger: name.clone(),
+                cause,
+                request: request.map_err(Arc::from),
+            }))
+        };
+        failpoint!("trigger: built, not fired");
+        let refusal = match self.propose(fire(request)).await {
+            Ok(Ok(())) => return Attempt::Served,
+            Ok(Err(Rejection::StateFull(_))) if may_wait => return Attempt::Failed,
+            Ok(Err(refusal @ Rejection::StateFull(_))) => refusal.to_string(),
+            Err(error @ ProposeError::TooLarge { .. }) => error.to_string(),
+            Ok(Err(_)) | Err(_) => return Attempt::NotCommitted,
+        };
+        if let Ok(Ok(())) = self.propose(fire(Err(refusal))).await {
+            Attempt::Served
+        } else {
+            Attempt::NotCommitted
+        }
+    }
+
+    /// The error says whether another attempt may succeed.
+    async fn build(
+        &self,
+        state: &State,
+        specs: &Result<Arc<Specs>, String>,
+        name: &str,
+        pending: Option<&Pending>,
+    ) -> Result<CreateWithTerms, (String, bool)> {
+        let specs = specs.clone().map_err(|reason| (reason, true))?;
+        let trigger =
+            specs.trigger(name).ok_or_else(|| ("the specs no longer have the trigger".to_owned(), true))?;
+        let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();
+        let args = trigger.args.clone();
+        let args =
+            runtime::compute(move || args.render_fields(&scope)).await.map_err(|reason| (reason, false))?;
+        let Tools { jobs, entropy, clock, .. } = &self.tools;
+        let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), state);
+        let built = timeout(BUILD_MAX, built)
+            .await
+            .map_err(|_| ("its job types did not respond in time".to_owned(), true))?;
+        let built =
+            built.map_err(|error| (error.to_string(), matches!(error, BuildError::NotCreated { .. })))?;
+        let built = Built { specs: state.specs.current_id(), ..built };
+        Ok(built.with_terms(draw_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
+    }
+
+    async fn propose(&self, command: TriggerCommand) -> Result<Result<(), Rejection>, ProposeError> {
+        let committed =
+            self.tools.cluster.propose(Command::Trigger(command), ProposeOptions::progress()).await?;
+        Ok(committed.reply.map(drop))
+    }
+}
+
+fn declared(specs: &Specs, from: Timestamp) -> Vec<Declared> {
+    let declared = |trigger: &triggers::TriggerSpec| {
+        let next = trigger.when.schedule().and_then(|schedule| schedule.after(from));
+        Declared { name: trigger.name.clone(), when: trigger.when.clone(), next }
+    };
+    specs.sequences().flat_map(|sequence| &sequence.options.triggers).map(declared).collect()
+}
+
+/// The due times of a schedule, and the reason if even the newest one is too late.
+fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
+    let trigger = state.triggers.get(name).expect("the index has only triggers of the state");
+    let (When::Cron { cron, zone, overlap, late }, Some(first)) = (&trigger.when, trigger.next) else {
+        unreachable!("the index has only schedules")
+    };
+    let cause = match Schedule::new(cron, zone) {
+        Ok(schedule) => schedule.due(first, now),
+        // This node lacks the zone. An hour later, another one may lead.
+        Err(reason) => {
+            return (
+                Cause::Due {
+                    first,
+                    newest: first,
+                    passed: 0,
+                    next: Some(now.after(Duration::from_secs(3_600))),
+                },
+                Some(reason),
+            );
+        }
+    };
+    let Cause::Due { newest, .. } = cause else { unreachable!("a schedule has due times") };
+    // A start that has waited for the last request is not late.
+    let waited_until =
+        trigger.last.and_then(|last| last.ended).map(|(_, at)| at).filter(|_| *overlap == Overlap::Wait);
+    let is_late = now.since(newest.max(waited_until.unwrap_or(newest))) > late.duration();
+    (
+        cause,
+        is_late.then(|| {
+            format!("the cluster could not start it within {late} of {}", triggers::rfc3339(newest))
+        }),
+    )
+}
+
+fn scope_of(state: &State, pending: &Pending) -> Scope {
+    let mut event: serde_json::Map<_, _> =
+        pending.event.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect();
+    let request = event.get("id").and_then(|id| id.as_str()?.parse().ok());
+    event.insert(
+        "url".to_owned(),
+        request.map(|request| url_of_request(state, request)).unwrap_or_default().into(),
+    );
+    Scope {
+        args: pending.args.clone(),
+        others: [("event".into(), JsonText::from(&serde_json::Value::from(event)))].into(),
+        ..Scope::default()
+    }
+}
+
+impl Actor for Scheduler {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let (tools, clock) = (self.0.clone(), LogClock::new(self.0.clock.monotonic()));
+        ctx.spawn(Rounds { tools, clock, declared: None, failing: BTreeMap::new() }.run().into_actor(self));
+    }
+}
+
+impl Handler<TermEnded> for Scheduler {
+    type Result = ();
+
+    fn handle(&mut self, _: TermEnded, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

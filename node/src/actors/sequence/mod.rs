@@ -1,0 +1,378 @@
+//! Starts the tries of one sequence, reports their ends, and proposes its retries when they are due. On a host, one
+//! such actor has all placed tries of a request.
+//!
+//! * `source`: the wanted tries; `plan`: chooses the next steps, a pure function; `prepare`: steps and secrets;
+//!   `child`: child requests; `report`: the reports; `retry`: the retries; `waits`: the timers.
+
+mod child;
+mod plan;
+pub(crate) mod prepare;
+mod report;
+mod retry;
+mod source;
+mod waits;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use capstan_model::{
+    buggify, failpoint,
+    ids::{Epoch, JobId, RequestId, TryNo},
+    placement::assignment::JobInput,
+    requests::{command::TryEnd, trace::TraceParent},
+    sometimes,
+    time::Timestamp,
+};
+use tokio::time::Instant;
+use tracing::{Instrument, Span, error_span};
+
+pub(super) use self::{
+    child::ChildStarts,
+    source::{Source, TryTools},
+};
+use self::{
+    plan::{HeldView, SequenceAction, plan},
+    prepare::Prepared,
+    source::{Snapshot, Wanted},
+    waits::{Wait, Waits},
+};
+use super::Alarm;
+use crate::{
+    actors::traces::ids::{self, TRACEPARENT},
+    work::{
+        executor::{Outcome, ProcessKey, Standing, StartRefused, StartSpec, Started, TryKey},
+        jobs::{MACHINE_NAME, Run, RunInput, container},
+    },
+};
+
+/// The time from SIGTERM to SIGKILL.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+/// The wait before another attempt, after a start was refused for the moment or a report found no leader.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+/// The delay of late steps in simulations.
+const PUT_OFF: Duration = Duration::from_millis(60);
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub enum SequenceMessage {
+    /// The tries or retries of these jobs have changed.
+    JobsChanged(Vec<JobId>),
+    /// Anything may have changed. Only these jobs have tries to run or retries to start.
+    AnythingChanged(Vec<JobId>),
+    Ended(TryKey, Arc<Outcome>),
+    /// `None` if the state no longer wanted the try.
+    Prepared(TryKey, Option<Prepared>),
+    /// The child of a try cannot be created, for this reason.
+    ChildRefused(TryKey, String),
+    StartAnswered(TryKey, Result<Started, StartRefused>),
+    /// The report of a try is committed, or refused for good.
+    Reported(TryKey),
+    /// A retry was proposed.
+    Woken(TryKey),
+    /// This sequence has no more work for this node.
+    NothingLeft,
+}
+
+/// All its knowledge about tries comes from its source and the register, except for the timers of `sleep`.
+///
+/// A sequence may have ten thousand jobs that run side by side. So the end of one must not cost a look at the
+/// others.
+pub struct Sequence {
+    request: RequestId,
+    /// That of the request, whose actor creates this one.
+    span: Span,
+    tools: Rc<TryTools>,
+    alarm: Alarm,
+    held: BTreeMap<TryKey, Held>,
+    /// Retries that wait, with the ends of their waits; `None` once the retry is proposed.
+    waking: BTreeMap<TryKey, Option<Instant>>,
+    waits: Waits,
+    /// Set by [`SequenceMessage::NothingLeft`]. The actor ends after its last report.
+    dismissed: bool,
+}
+
+/// A try that this actor has started.
+struct Held {
+    span: Span,
+    stream_bytes_max: usize,
+    trace_parent: Option<TraceParent>,
+    stage: Stage,
+}
+
+enum Stage {
+    /// Its work is being prepared.
+    Preparing,
+    /// The executor runs it.
+    Process { stopping: bool },
+    /// This actor waits for its time to pass. The wait began at this wall clock time.
+    Timer { began: Timestamp, end: Instant },
+    /// It has ended, and its report is on the way or committed.
+    Reporting,
+}
+
+impl Sequence {
+    pub(super) fn new(request: RequestId, tools: Rc<TryTools>) -> Self {
+        let (held, waking, waits) = Default::default();
+        let alarm = tools.host.alarm.clone();
+        Self { request, span: Span::current(), tools, alarm, held, waking, waits, dismissed: false }
+    }
+
+    /// Compares all tries with the state, in which only these jobs have work.
+    fn look_at_all(&mut self, mut jobs: Vec<JobId>, ctx: &mut Context<Self>) {
+        jobs.extend(self.held.keys().chain(self.waking.keys()).map(|key| key.job));
+        jobs.sort_unstable();
+        jobs.dedup();
+        self.look(&jobs, ctx);
+    }
+
+    /// Compares the tries of some jobs with the state.
+    fn look(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
+        failpoint!("actor: a sequence looks");
+        let snapshot = self.tools.snapshot();
+        let Wanted { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
+        let (mut held, mut waking) = (BTreeMap::new(), BTreeSet::new());
+        for job in jobs {
+            held.extend(of_job(&self.held, self.request, *job).map(|(key, held)| (*key, held.view())));
+            waking.extend(of_job(&self.waking, self.request, *job).map(|(key, _)| *key));
+        }
+        let due = retries.keys().copied().collect();
+        for step in plan(&wanted, &due, &held, &waking) {
+            match step {
+                SequenceAction::Start(key) if buggify!("buggify: a start is put off") => {
+                    ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.look(&[key.job], ctx));
+                }
+                SequenceAction::Start(key) => self.start(key, wanted[&key], &snapshot, ctx),
+                SequenceAction::Stop(key) => {
+                    sometimes!("a try is taken away while it runs", !wanted.contains_key(&key));
+                    self.stop(key, ctx);
+                }
+                SequenceAction::Forget(key) => self.forget(key),
+                SequenceAction::Wake(key) => self.wake_after(retries[&key], key),
+                SequenceAction::CancelWake(key) => {
+                    if let Some(Some(end)) = self.waking.remove(&key) {
+                        self.waits.cancel(end, Wait::Retry(key));
+                    }
+                }
+            }
+        }
+        self.end_waits(ctx);
+    }
+
+    fn start(&mut self, key: TryKey, stop_requested: bool, snapshot: &Snapshot, ctx: &mut Context<Self>) {
+        let (id, span, tools) = (self.tools.id(key), self.span_of(key), Rc::clone(&self.tools));
+        let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
+        tracing::debug!(parent: &span, name = &*job.name, "starting");
+        let hold = |stage| Held { span, stream_bytes_max, trace_parent: job.trace_parent, stage };
+        let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
+            let reason = format!("no job type {} on node {}", job.job_type, id.incarnation.node);
+            self.held.insert(key, hold(Stage::Reporting));
+            return self.ended(key, Outcome::unmade(&reason), ctx);
+        };
+        if stop_requested && !capstan_model::mutant!("stop-not-checked-at-start") {
+            sometimes!("a try is stopped before it is started");
+            let now = tools.host.clock.wall();
+            self.held.insert(key, hold(Stage::Reporting));
+            return self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
+        }
+        if !snapshot.is_ready(&**job_type) {
+            ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.look(&[key.job], ctx));
+            return;
+        }
+        let held = hold(Stage::Preparing);
+        let span = held.span.clone();
+        self.held.insert(key, held);
+        match &job.input {
+            JobInput::Job { bytes, data, secrets: None, .. }
+                if *job.job_type != *container::NAME && !job.is_offer =>
+            {
+                let run = job_type.run(RunInput { key, bytes: bytes.clone(), job_data: Arc::clone(data) });
+                self.run(key, run, ctx);
+            }
+            _ => {
+                let (actor, alarm) = (ctx.address(), self.alarm.clone());
+                let prepare = async move {
+                    let _alarm = alarm;
+                    // The number of running tries bounds these messages.
+                    actor.do_send(SequenceMessage::Prepared(key, prepare::prepare(&tools, id, job).await));
+                };
+                actix::spawn(prepare.instrument(span));
+            }
+        }
+    }
+
+    fn prepared(&mut self, key: TryKey, prepared: Option<Prepared>, ctx: &mut Context<Self>) {
+        // A stop may have come first.
+        if !matches!(self.held.get(&key), Some(Held { stage: Stage::Preparing, .. })) {
+            return;
+        }
+        match prepared {
+            Some(Prepared::Run(run)) => self.run(key, run, ctx),
+            Some(Prepared::Child(start, permits)) => self.delegate(key, start, permits, ctx),
+            None => drop(self.held.remove(&key)),
+        }
+        self.end_waits(ctx);
+    }
+
+    fn run(&mut self, key: TryKey, run: Run, ctx: &mut Context<Self>) {
+        let Some(held) = self.held.get_mut(&key) else { return };
+        match run {
+            Run::Process(mut spec) => {
+                if self.tools.host.executor.is_traced() {
+                    spec.env.push((TRACEPARENT.to_owned(), ids::parent_of(&key, held.trace_parent)));
+                }
+                if let Source::Host(assignment) = &self.tools.source {
+                    spec.env.push((MACHINE_NAME.to_owned(), assignment.borrow().name.to_string()));
+                }
+                held.stage = Stage::Process { stopping: false };
+                self.start_process(key, spec, ctx);
+            }
+            Run::Timer { duration, status: _ } => {
+                held.stage = Stage::Timer {
+                    began: self.tools.host.clock.wall(),
+                    end: self.waits.begin(duration, Wait::Try(key)),
+                };
+            }
+            Run::Done(outcome) => self.ended(key, outcome, ctx),
+        }
+    }
+
+    fn span_of(&self, key: TryKey) -> Span {
+        error_span!(parent: &self.span, "try", job = %key.job, number = key.try_no.0)
+    }
+
+    fn start_process(&self, key: TryKey, spec: StartSpec, ctx: &mut Context<Self>) {
+        failpoint!("try: claimed, not started");
+        let (start, actor, alarm) = (self.tools.host.executor.start(spec), ctx.address(), self.alarm.clone());
+        actix::spawn(async move {
+            let _alarm = alarm;
+            let answer = start.await;
+            // If this actor has stopped, the next one repeats the start with the same key.
+            let _ = actor.send(SequenceMessage::StartAnswered(key, answer)).await;
+        });
+    }
+
+    fn start_answered(
+        &mut self,
+        key: TryKey,
+        answer: Result<Started, StartRefused>,
+        ctx: &mut Context<Self>,
+    ) {
+        match answer {
+            Ok(Started::Now | Started::Before(Standing::Running)) => failpoint!("try: started"),
+            Ok(Started::Before(Standing::Ended(outcome))) => self.ended(key, outcome, ctx),
+            Err(StartRefused::Settled { .. }) => {
+                // It ran, and its end was committed. The state of this node shows that already, or soon.
+                if let Some(held) = self.held.get_mut(&key) {
+                    held.stage = Stage::Reporting;
+                }
+                self.look(&[key.job], ctx);
+            }
+            Err(refused @ StartRefused::TooLarge { .. }) => {
+                self.ended(key, Outcome::unmade(&refused.to_string()), ctx);
+            }
+            Err(refused) => {
+                sometimes!("a start is refused for a passing reason");
+                tracing::warn!(parent: &self.span_of(key), %refused, "a try was not started");
+                if capstan_model::mutant!("refused-start-not-repeated") {
+                    return;
+                }
+                ctx.run_later(TRY_AGAIN, move |actor, ctx| {
+                    if matches!(actor.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
+                        actor.held.remove(&key);
+                        actor.look(&[key.job], ctx);
+                    }
+                });
+            }
+        }
+    }
+
+    fn stop(&mut self, key: TryKey, ctx: &mut Context<Self>) {
+        let Some(held) = self.held.get_mut(&key) else { return };
+        match &mut held.stage {
+            Stage::Process { stopping } => {
+                sometimes!("a process gets a stop signal");
+                *stopping = true;
+                self.tools.host.executor.stop(ProcessKey::Try(key), STOP_GRACE);
+            }
+            Stage::Timer { began, end } => {
+                sometimes!("a timer job is stopped");
+                self.waits.cancel(*end, Wait::Try(key));
+                let outcome = Outcome::plain(TryEnd::Stopped, *began, self.tools.host.clock.wall());
+                self.ended(key, outcome, ctx);
+            }
+            Stage::Preparing => {
+                let now = self.tools.host.clock.wall();
+                self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
+            }
+            Stage::Reporting => {}
+        }
+    }
+
+    fn forget(&mut self, key: TryKey) {
+        self.held.remove(&key);
+        self.tools.host.executor.forget(ProcessKey::Try(key));
+    }
+}
+
+impl Held {
+    fn view(&self) -> HeldView {
+        HeldView {
+            reporting: matches!(self.stage, Stage::Reporting),
+            stopping: matches!(self.stage, Stage::Process { stopping: true }),
+        }
+    }
+}
+
+/// The tries of one job, among those of its request.
+fn of_job<V>(
+    tries: &BTreeMap<TryKey, V>,
+    request: RequestId,
+    job: JobId,
+) -> impl Iterator<Item = (&TryKey, &V)> {
+    let first = TryKey { request, job, try_no: TryNo(0), epoch: Epoch(0) };
+    tries.range(first..).take_while(move |(key, _)| key.job == job)
+}
+
+impl Actor for Sequence {
+    type Context = Context<Self>;
+}
+
+impl Handler<SequenceMessage> for Sequence {
+    type Result = ();
+
+    fn handle(&mut self, message: SequenceMessage, ctx: &mut Self::Context) {
+        match message {
+            SequenceMessage::JobsChanged(jobs) => self.look(&jobs, ctx),
+            SequenceMessage::AnythingChanged(jobs) => self.look_at_all(jobs, ctx),
+            SequenceMessage::Ended(key, outcome) => {
+                if matches!(self.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
+                    self.ended(key, outcome, ctx);
+                }
+            }
+            SequenceMessage::Prepared(key, prepared) => self.prepared(key, prepared, ctx),
+            SequenceMessage::ChildRefused(key, reason) => self.ended(key, Outcome::refused(reason), ctx),
+            SequenceMessage::StartAnswered(key, answer) => self.start_answered(key, answer, ctx),
+            SequenceMessage::Reported(key) => self.look(&[key.job], ctx),
+            SequenceMessage::Woken(key) => {
+                // After a pause it may wait again.
+                if matches!(self.waking.get(&key), Some(None)) {
+                    self.waking.remove(&key);
+                }
+                self.look(&[key.job], ctx);
+            }
+            SequenceMessage::NothingLeft => {
+                self.dismissed = true;
+                self.look_at_all(Vec::new(), ctx);
+            }
+        }
+        // The processes that still run have their order to stop. The executor kills them after the grace.
+        if self.dismissed && !self.held.values().any(|held| matches!(held.stage, Stage::Reporting)) {
+            ctx.stop();
+        }
+    }
+}

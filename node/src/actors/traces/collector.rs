@@ -1,0 +1,198 @@
+//! Posts spans to a collector, and interprets its response as
+//! [OTLP/HTTP](https://opentelemetry.io/docs/specs/otlp/#otlphttp-response) defines it.
+
+use std::time::Duration;
+
+use capstan_client::spin_cycle::UtcTime;
+use capstan_model::time::Timestamp;
+use capstan_raft_store::ports::Clock;
+use serde_json::Value;
+use tokio::task::spawn_blocking;
+use ureq::{
+    Agent,
+    http::{HeaderName, Response, header},
+};
+
+use crate::{actors::callbacks, os::clock::SystemClock};
+
+/// A wrong `Retry-After` must not stop traces until the next restart.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+/// The part of a collector's message that the log gets.
+const MESSAGE_CHARS_MAX: usize = 300;
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+pub(super) struct Collector {
+    url: String,
+    agent: Agent,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The collector has all spans but the `refused` ones, which must not be sent again.
+    Final { refused: u64, message: String },
+    /// The same request may succeed later, but not before `after`.
+    Retry { reason: String, after: Duration },
+}
+
+impl Collector {
+    /// `base` is the value of `telemetry.otlp`, with or without the path for traces.
+    pub(super) fn new(base: &str) -> Self {
+        let base = base.trim_end_matches('/').trim_end_matches("/v1/traces");
+        Self { url: format!("{base}/v1/traces"), agent: callbacks::agent() }
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Sends a body with this many spans, once.
+    pub(super) async fn post(&self, body: String, spans: u64) -> Outcome {
+        let request = self.agent.post(&self.url).header(header::CONTENT_TYPE, "application/json");
+        // A redirect would turn the POST into a GET without the spans.
+        let request = request.config().max_redirects(0).build();
+        let posted = spawn_blocking(move || {
+            let (head, mut body) = request.send(body)?.into_parts();
+            let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
+            Ok::<_, ureq::Error>(Response::from_parts(head, body))
+        });
+        let posted = posted.await.map_err(|error| error.to_string());
+        match posted.and_then(|posted| posted.map_err(|error| error.to_string())) {
+            Ok(response) => outcome(&response, spans, SystemClock.wall()),
+            Err(reason) => Outcome::Retry { reason, after: Duration::ZERO },
+        }
+    }
+}
+
+fn outcome(response: &Response<Vec<u8>>, spans: u64, now: Timestamp) -> Outcome {
+    let header = |name: HeaderName| response.headers().get(name).and_then(|value| value.to_str().ok());
+    let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let text = |value: &Value| {
+        value.as_str().unwrap_or_default().chars().take(MESSAGE_CHARS_MAX).collect::<String>()
+    };
+    let all_refused = |message| Outcome::Final { refused: spans, message };
+    match response.status().as_u16() {
+        200..300 if header(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html")) => {
+            all_refused("the response is a web page: set telemetry.otlp to a collector".to_owned())
+        }
+        200..300 => {
+            let partial = &body["partialSuccess"];
+            // Protobuf's JSON has 64-bit integers as strings or as numbers.
+            let rejected = &partial["rejectedSpans"];
+            let rejected = rejected.as_u64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or(0);
+            Outcome::Final { refused: rejected.min(spans), message: text(&partial["errorMessage"]) }
+        }
+        status @ 300..400 => {
+            // The query of a sign-in page may have secrets.
+            let to = header(header::LOCATION).and_then(|to| to.split('?').next()).unwrap_or_default();
+            all_refused(format!(
+                "HTTP {status} redirects to {to}: set telemetry.otlp to the collector itself"
+            ))
+        }
+        status @ (429 | 502..=504) => {
+            let after = header(header::RETRY_AFTER).and_then(|value| retry_after(value, now));
+            Outcome::Retry {
+                reason: format!("HTTP {status}"),
+                after: after.unwrap_or_default().min(RETRY_AFTER_MAX),
+            }
+        }
+        status => all_refused(format!("HTTP {status} {}", text(&body["message"])).trim_end().to_owned()),
+    }
+}
+
+/// Reads seconds, or a date such as `Fri, 18 Dec 2026 12:05:00 GMT` (RFC 9110, section 10.2.3).
+fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
+    match value.split_whitespace().collect::<Vec<_>>()[..] {
+        [seconds] => seconds.parse().ok().map(Duration::from_secs),
+        [_, day, month, year, time, "GMT"] => {
+            let month = MONTHS.iter().position(|name| *name == month)? + 1;
+            let at = UtcTime::parse(&format!("{year}-{month:02}-{day}T{time}Z"))?;
+            Some(Timestamp(at.unix_nanos().try_into().ok()?).since(now))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// 2026-12-18T12:05:00Z.
+    const NOW: Timestamp = Timestamp(1_797_595_500_000_000_000);
+
+    fn of(status: u16, (name, value): (&str, &str), body: &str) -> Outcome {
+        outcome(&Response::builder().status(status).header(name, value).body(body.into()).unwrap(), 5, NOW)
+    }
+
+    #[test]
+    fn only_spans_that_the_collector_has_count_as_sent() {
+        let json = ("content-type", "application/json");
+        for (status, body, refused, message) in [
+            (200, "{}", 0, ""),
+            (204, "", 0, ""),
+            (200, r#"{"partialSuccess":{}}"#, 0, ""),
+            (200, r#"{"partialSuccess":{"errorMessage":"old schema"}}"#, 0, "old schema"),
+            (200, r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"quota"}}"#, 2, "quota"),
+            (200, r#"{"partialSuccess":{"rejectedSpans":99}}"#, 5, ""),
+            (400, r#"{"message":"no tenant"}"#, 5, "HTTP 400 no tenant"),
+            (500, "", 5, "HTTP 500"),
+        ] {
+            assert_eq!(
+                of(status, json, body),
+                Outcome::Final { refused, message: message.to_owned() },
+                "{body}"
+            );
+        }
+        let page = of(200, ("content-type", "text/html; charset=utf-8"), "<p>Sign in");
+        assert!(matches!(page, Outcome::Final { refused: 5, .. }), "{page:?}");
+    }
+
+    #[test]
+    fn the_collector_chooses_the_earliest_retry() {
+        for (status, value, seconds) in [
+            (429, "30", 30),
+            (503, "Fri, 18 Dec 2026 12:06:30 GMT", 90),
+            (503, "Fri, 18 Dec 2026 12:00:00 GMT", 0),
+            (429, "999999999", 3_600),
+            (502, "soon", 0),
+        ] {
+            let expected =
+                Outcome::Retry { reason: format!("HTTP {status}"), after: Duration::from_secs(seconds) };
+            assert_eq!(of(status, ("retry-after", value), ""), expected, "{value}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        for status in [301, 302, 303, 307, 308] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let collector = Collector::new(&format!("http://{}", listener.local_addr().unwrap()));
+            let redirect = async move {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                while stream.read_u8().await.unwrap() != b'}' {}
+                let head =
+                    format!("HTTP/1.1 {status} Moved\r\nLocation: /login?key=1\r\nContent-Length: 0\r\n\r\n");
+                stream.write_all(head.as_bytes()).await.unwrap();
+            };
+            let (outcome, ()) = tokio::join!(collector.post("{}".to_owned(), 5), redirect);
+            let message =
+                format!("HTTP {status} redirects to /login: set telemetry.otlp to the collector itself");
+            assert_eq!(outcome, Outcome::Final { refused: 5, message });
+        }
+    }
+
+    #[test]
+    fn the_url_has_the_path_for_traces_once() {
+        for base in ["http://a:4318", "https://a/otlp"] {
+            for path in ["", "/", "/v1/traces", "/v1/traces/"] {
+                assert_eq!(Collector::new(&format!("{base}{path}")).url(), format!("{base}/v1/traces"));
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The workers of a development cluster. They start once the servers are ready, and join as any worker does.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use capstan_client::{
+    Client,
+    cluster::{InvitationCreate, MachineState},
+};
+use capstan_model::ids::NodeId;
+
+use super::DevError;
+use crate::config::{
+    directory::{self, JOIN_WANTED},
+    worker_identity::WorkerIdentity,
+};
+
+/// The most workers. They share the host ports of one machine.
+pub(super) const WORKERS_MAX: usize = 32;
+/// A worker that has stopped looks like a drained one until its next process has connected, which takes less.
+const DRAINED_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct WorkerLayout {
+    /// From 1. The cluster chooses its id.
+    pub(super) number: usize,
+    /// Has the data and the configuration file.
+    pub(super) directory: PathBuf,
+}
+
+impl WorkerLayout {
+    pub(super) fn name(&self) -> String {
+        format!("w{}", self.number)
+    }
+
+    /// `None` before it has joined.
+    pub(super) fn id(&self) -> Option<NodeId> {
+        Some(WorkerIdentity::read(&self.directory).ok()??.node)
+    }
+
+    /// Whether the cluster has its process of this `age` as running. If callers need a token, its join has to
+    /// be enough.
+    pub(super) async fn is_ready(&self, client: &Client, age: Duration) -> bool {
+        let Some(id) = self.id() else { return false };
+        match client.machine(&id.to_string()).await {
+            Ok(machine) if machine.state == MachineState::Draining => age > DRAINED_AFTER,
+            Ok(machine) => machine.state == MachineState::Up,
+            Err(error) => matches!(error.status(), Some(401 | 403)),
+        }
+    }
+
+    /// Leaves a join token in its directory, unless it has joined.
+    pub(super) async fn invite(&self, client: &Client) -> Result<(), DevError> {
+        if self.id().is_some() {
+            return Ok(());
+        }
+        let invitation =
+            client.invite(&InvitationCreate { worker: true, ..InvitationCreate::default() }).await;
+        let token =
+            invitation.map_err(|source| DevError::Invite { name: self.name(), source: source.into() })?.token;
+        let written = directory::write_private(&self.directory, JOIN_WANTED, &token);
+        written.map_err(|source| DevError::File { path: self.directory.clone(), source })
+    }
+}
+
+/// The workers in `directory`: as many as `wanted`, or else as many as it has.
+pub(super) fn plan(directory: &Path, wanted: Option<usize>) -> Result<Vec<WorkerLayout>, DevError> {
+    let all = (1..=WORKERS_MAX)
+        .map(|number| WorkerLayout { number, directory: directory.join(format!("w{number}")) });
+    match wanted {
+        Some(workers) if workers > WORKERS_MAX => Err(DevError::WorkerCount { workers }),
+        Some(workers) => Ok(all.take(workers).collect()),
+        None => Ok(all.filter(|worker| worker.directory.is_dir()).collect()),
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads specs and creates jobs for `capstan spec`, as a node does.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+    process,
+    sync::Arc,
+};
+
+use capstan_api::ports::JobTypes as _;
+use capstan_cli::ports::{JobFactory, LocalNode, SpecFiles, SpecTools};
+use capstan_guardian::Guardian;
+use capstan_model::{
+    ids::{Incarnation, NodeId},
+    requests::{
+        build::graph::{CreateCall, Created},
+        spec::JobSignature,
+    },
+};
+use futures::future::{BoxFuture, FutureExt};
+
+use crate::{
+    commands::local_node::TemporaryNode,
+    server::specs::directory,
+    work::{
+        executor::{Executor, local::HostExecutor},
+        jobs::{JobTypes, plugin},
+    },
+};
+
+/// The incarnation for the plugins that a command runs. No node has it.
+const NO_NODE: Incarnation = Incarnation { node: NodeId(0), boot: 0, nonce: 0 };
+
+#[derive(Debug, Clone, Copy)]
+pub struct NodeTools;
+
+impl SpecTools for NodeTools {
+    fn read(&self, directory: &Path) -> Result<SpecFiles, String> {
+        directory::read(directory).map_err(|error| error.to_string())
+    }
+
+    fn manifest_schema(&self) -> serde_json::Value {
+        capstan_api::manifest_schema()
+    }
+
+    fn local_node(&self, jobs: Option<&Path>, images: bool) -> Result<Box<dyn LocalNode>, String> {
+        Ok(Box::new(TemporaryNode::start(jobs, images).map_err(|error| error.to_string())?))
+    }
+
+    fn job_types(&self, directory: Option<&Path>) -> BoxFuture<'static, Result<Box<dyn JobFactory>, String>> {
+        let directory = directory.map(Path::to_owned);
+        async move {
+            let Some(directory) = directory else {
+                return Ok(
+                    Box::new(Factory { types: JobTypes::built_in(), _plugins: None }) as Box<dyn JobFactory>
+                );
+            };
+            let mut types = JobTypes::built_in();
+            let workshop = Workshop::open().await.map_err(|error| format!("cannot run plugins: {error}"))?;
+            let executor = Arc::clone(&workshop.executor) as Arc<dyn Executor>;
+            plugin::discover(&directory, &executor, &mut types).map_err(|error| error.to_string())?;
+            Ok(Box::new(Factory { types, _plugins: Some(workshop) }) as _)
+        }
+        .boxed()
+    }
+}
+
+/// Job types, and the guardian that runs the plugins among them.
+struct Factory {
+    types: JobTypes,
+    _plugins: Option<Workshop>,
+}
+
+impl JobFactory for Factory {
+    fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<Created>> {
+        self.types.create(calls)
+    }
+
+    fn signatures(&self) -> BoxFuture<'static, BTreeMap<Arc<str>, JobSignature>> {
+        self.types.signatures()
+    }
+}
+
+/// A guardian in a temporary folder.
+struct Workshop {
+    executor: Arc<HostExecutor>,
+    folder: PathBuf,
+}
+
+impl Workshop {
+    async fn open() -> io::Result<Self> {
+        let folder = std::env::temp_dir().join(format!("capstan-spec-{}", process::id()));
+        fs::create_dir(&folder)?;
+        let executor = Arc::new(HostExecutor::connect(Guardian::launch(&folder)?)?);
+        executor.begin(NO_NODE).await.map_err(io::Error::other)?;
+        Ok(Self { executor, folder })
+    }
+}
+
+impl Drop for Workshop {
+    fn drop(&mut self) {
+        // On an error a few empty folders stay in the system's temporary directory.
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}

@@ -1,0 +1,155 @@
+//! The calls between nodes that the store passes on without reading them. Each has its numbers and types.
+//! Nodes of different releases must understand each other, so a released number keeps its types.
+
+use std::{marker::PhantomData, time::Duration};
+
+use bytes::Bytes;
+use capstan_api::ports::{
+    ExecAccepted, ExecError, ExecInput, ExecOutput, ExecStart, JobOutputRead, MeasuredInstance, OutputPage,
+    ReadJobOutput, ReadOutput, ResolveError, SessionKey, TryStatus,
+};
+use capstan_model::{
+    auth::Author,
+    ids::{NodeId, RequestId},
+    secrets::{Key, KeyId},
+};
+use capstan_raft_store::peer::{Channel, Opaque, PeerReply, PeerRequest, Transport};
+use futures::future::{BoxFuture, FutureExt};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::net::gateway::{Batch, CallError, Verdicts, protocol::Numbered};
+
+/// Gets the statuses of the tries that run on a node, of one request or of all.
+pub const LIVE_STATUS: PeerCall<Option<RequestId>, Vec<TryStatus>> = PeerCall::new(9, 7);
+/// Reads the output of an instance on a node. The error is the reason that the files cannot be read.
+pub const READ_OUTPUT: PeerCall<ReadOutput, Result<OutputPage, String>> = PeerCall::new(10, 8);
+/// Gets the status of a node, as the JSON of `GET /cluster/v1/status`. Later versions may add members. Nodes
+/// know this call from [`capstan_model::machine::versions::MEMBERS`] on.
+pub const NODE_STATUS: PeerCall<(), Vec<u8>> = PeerCall::new(12, 10);
+/// Reads the output of a try that runs on a node. Only programs that know
+/// [`capstan_model::machine::versions::MEMBERS`] answer it.
+pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::new(13, 11);
+/// Measures instances on a node, by their guids. Nodes know this call from
+/// [`capstan_model::machine::versions::MEMBERS`] on.
+pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCall::new(14, 12);
+/// Wraps another call: the id of the HTTP request that it serves, its number and its content. The reply is
+/// that of the other call. Nodes know it from [`capstan_model::machine::versions::BUDGETS`] on.
+pub const FOR_HTTP_REQUEST: PeerCall<(String, u32, Bytes), ()> = PeerCall::new(15, 13);
+
+/// Gets a key of the secrets, if the node has it. Nodes know this call from
+/// [`capstan_model::machine::versions::BUDGETS`] on.
+pub const GET_KEY: PeerCall<KeyId, Option<Key>> = PeerCall::new(16, 14);
+
+/// Makes a node store a new key of the secrets durably. Nodes know this call from
+/// [`capstan_model::machine::versions::BUDGETS`] on.
+pub const STORE_KEY: PeerCall<Key, Result<(), String>> = PeerCall::new(17, 15);
+
+/// Resolves the tag of an image to its digest. Cells that announce images know this call.
+pub const RESOLVE_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(18, 16);
+
+/// Creates a session of `capstan exec` for a caller, in the instance with this guid. Nodes know this call and
+/// the next two from [`capstan_model::machine::versions::BUDGETS`] on.
+pub const CREATE_EXEC: PeerCall<(Author, u128, ExecStart), Result<u128, ExecError>> = PeerCall::new(19, 17);
+/// Sends input to a session.
+pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, ExecError>> =
+    PeerCall::new(20, 18);
+/// Waits for the output of a session after an offset.
+pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
+
+/// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
+/// [`capstan_model::machine::versions::BUDGETS`] on.
+pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
+/// Asks the leader for the gateway of a worker.
+pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
+/// Passes another call to a worker of this gateway, with the time for which its caller waits.
+pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, CallError>> =
+    PeerCall::new(24, 22);
+
+/// Gets the images that a worker is pulling, as a JSON list. Servers have them in their [`NODE_STATUS`].
+pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
+
+/// Gets the usage history of the instance with this guid, or of the machine, as JSON. Nodes know this call and
+/// the next one from [`capstan_model::machine::versions::BUDGETS`] on.
+pub const USAGE_HISTORY: PeerCall<Option<u128>, Vec<u8>> = PeerCall::new(26, 24);
+/// Gets the host name of a machine.
+pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);
+
+/// As [`READ_OUTPUT`], for the lines that match a pattern. Nodes of 0.2.0 do not know this call.
+pub const SEARCH_OUTPUT: PeerCall<(ReadOutput, String), Result<OutputPage, String>> = PeerCall::new(28, 26);
+
+/// Reads the `ImageDefaults` of an image, as JSON. Nodes know this call from [`capstan_model::machine::versions::V5`] on.
+pub const INSPECT_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(29, 27);
+
+/// A call with a request of type `Q` and a reply of type `A`.
+pub struct PeerCall<Q, A> {
+    request: u32,
+    reply: u32,
+    types: PhantomData<fn(Q) -> A>,
+}
+
+impl<Q, A> PeerCall<Q, A>
+where
+    Q: Serialize + DeserializeOwned,
+    A: Serialize + DeserializeOwned,
+{
+    const fn new(request: u32, reply: u32) -> Self {
+        Self { request, reply, types: PhantomData }
+    }
+
+    pub fn request(&self, request: &Q) -> PeerRequest {
+        PeerRequest::Application(Opaque { number: self.request, content: encode(request) })
+    }
+
+    pub fn reply(&self, reply: &A) -> PeerReply {
+        PeerReply::Application(Opaque { number: self.reply, content: encode(reply) })
+    }
+
+    /// Calls a node. The error is the reason that it gave no reply.
+    pub fn call(
+        &self,
+        transport: &dyn Transport,
+        node: NodeId,
+        request: &Q,
+        time_max: Duration,
+    ) -> BoxFuture<'static, Result<A, String>>
+    where
+        Q: 'static,
+        A: 'static,
+    {
+        let this = Self::new(self.request, self.reply);
+        let reply = transport.call(node, Channel::Forward, self.request(request), time_max);
+        reply.map(move |reply| this.read_reply(reply.map_err(|error| error.to_string())?)).boxed()
+    }
+
+    /// Decodes a request; `None` if it is that of another call, or damaged.
+    pub fn read_request(&self, message: &Opaque) -> Option<Q> {
+        decode(self.request, message)
+    }
+
+    /// Decodes the reply to a request of this call.
+    ///
+    /// # Errors
+    /// The other node failed, or its reply cannot be decoded.
+    pub fn read_reply(&self, reply: PeerReply) -> Result<A, String> {
+        match reply {
+            PeerReply::Application(message) => decode(self.reply, &message),
+            PeerReply::Failed(reason) => return Err(reason),
+            _ => None,
+        }
+        .ok_or_else(|| "its reply cannot be decoded".to_owned())
+    }
+}
+
+fn encode<T: Serialize>(content: &T) -> Bytes {
+    postcard::to_stdvec(content).expect("calls are serialisable").into()
+}
+
+fn decode<T: DeserializeOwned>(number: u32, message: &Opaque) -> Option<T> {
+    if message.number != number {
+        return None;
+    }
+    match postcard::take_from_bytes(&message.content) {
+        Ok((content, [])) => Some(content),
+        Ok(_) | Err(_) => None,
+    }
+}

@@ -1,0 +1,140 @@
+//! Takes the calls of [`crate::net::calls`] to workers, and serves the calls between gateways.
+//!
+//! A server that does not have the worker asks the leader which gateway relayed its last heartbeat.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, Transport};
+use futures::future::{BoxFuture, FutureExt, ready};
+use serde::{Deserialize, Serialize};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::{Gateway, Shared, protocol::Numbered, sessions::Call};
+use crate::net::calls::{CALL_WORKER, FIND_WORKER, WORKER_HEARTBEATS};
+
+/// Why a call to a worker has no reply. Nodes exchange it, so new variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallError {
+    /// The call was not sent.
+    Unreachable(String),
+    /// The worker may have served it.
+    NoResponse(String),
+    /// The worker could not serve it.
+    Failed(String),
+}
+
+struct WithWorkers {
+    shared: Arc<Shared>,
+    servers: Arc<dyn Transport>,
+}
+
+impl Gateway {
+    /// A transport that reaches workers too, with [`PeerRequest::Application`].
+    pub fn transport(&self, servers: Arc<dyn Transport>) -> Arc<dyn Transport> {
+        Arc::new(WithWorkers { shared: Arc::clone(&self.0), servers })
+    }
+
+    /// Serves a call of the server `from`; `None` if it is not for the gateway.
+    pub fn serve_call(&self, from: NodeId, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
+        if let Some(batch) = WORKER_HEARTBEATS.read_request(message) {
+            return Some(ready(WORKER_HEARTBEATS.reply(&self.0.acknowledge(from, batch))).boxed());
+        }
+        if let Some(worker) = FIND_WORKER.read_request(message) {
+            return Some(ready(FIND_WORKER.reply(&self.0.gateway_of(worker))).boxed());
+        }
+        let (worker, request, time_max) = CALL_WORKER.read_request(message)?;
+        let shared = Arc::clone(&self.0);
+        Some(async move { CALL_WORKER.reply(&shared.call_own(worker, request, time_max).await) }.boxed())
+    }
+}
+
+impl Transport for WithWorkers {
+    fn call(
+        &self,
+        node: NodeId,
+        channel: Channel,
+        request: PeerRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+        let request = match request {
+            PeerRequest::Application(it) if self.shared.parts.cluster.view().state().is_worker(node) => it,
+            request => return self.servers.call(node, channel, request, deadline),
+        };
+        let shared = Arc::clone(&self.shared);
+        async move {
+            let reply =
+                timeout(deadline, shared.call(node, (request.number, request.content), deadline)).await;
+            match reply.unwrap_or_else(|_| Err(late(deadline))) {
+                Ok((number, content)) => Ok(PeerReply::Application(Opaque { number, content })),
+                Err(CallError::Failed(reason)) => Ok(PeerReply::Failed(reason)),
+                Err(CallError::Unreachable(reason)) => Err(PeerError::Unreachable { node, reason }),
+                Err(CallError::NoResponse(reason)) => Err(PeerError::NoAnswer { node, reason }),
+            }
+        }
+        .boxed()
+    }
+
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        self.servers.members_at(address)
+    }
+}
+
+impl Shared {
+    async fn call(
+        &self,
+        worker: NodeId,
+        request: Numbered,
+        time_max: Duration,
+    ) -> Result<Numbered, CallError> {
+        let gateway = self.find(worker, time_max).await.map_err(CallError::Unreachable)?;
+        if gateway == self.parts.cluster.node_id() {
+            return self.call_own(worker, request, time_max).await;
+        }
+        let reply = CALL_WORKER.call(&*self.parts.transport, gateway, &(worker, request, time_max), time_max);
+        reply.await.map_err(|reason| CallError::NoResponse(format!("its server fails: {reason}")))?
+    }
+
+    /// The gateway of a worker.
+    async fn find(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, String> {
+        let me = self.parts.cluster.node_id();
+        if self.sessions.get(worker).is_some() {
+            return Ok(me);
+        }
+        match self.leader()? {
+            leader if leader == me => self.gateway_of(worker),
+            leader => FIND_WORKER.call(&*self.parts.transport, leader, &worker, time_max).await?,
+        }
+    }
+
+    /// On the leader: the gateway that relayed the last heartbeat of a worker.
+    fn gateway_of(&self, worker: NodeId) -> Result<NodeId, String> {
+        let table = self.roster.of_leader(&self.parts.cluster).ok_or("the leader is changing")?;
+        table.heard(worker).map(|heard| heard.gateway).ok_or_else(not_connected)
+    }
+
+    /// Calls a worker of this gateway.
+    async fn call_own(
+        &self,
+        worker: NodeId,
+        request: Numbered,
+        time_max: Duration,
+    ) -> Result<Numbered, CallError> {
+        let (reply, replied) = oneshot::channel();
+        let session = self.sessions.get(worker).ok_or_else(|| CallError::Unreachable(not_connected()))?;
+        session.post(|mail| mail.calls.push(Call { request, time_max, reply }));
+        drop(session);
+        match timeout(time_max, replied).await.map_err(|_| late(time_max))? {
+            Ok(reply) => reply.map_err(CallError::Failed),
+            Err(_dropped) => Err(CallError::NoResponse("its connection has ended".to_owned())),
+        }
+    }
+}
+
+fn not_connected() -> String {
+    "the worker is not connected".to_owned()
+}
+
+fn late(time_max: Duration) -> CallError {
+    CallError::NoResponse(format!("no reply within {:.1} s", time_max.as_secs_f64()))
+}

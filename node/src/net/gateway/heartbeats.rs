@@ -1,0 +1,222 @@
+//! Takes the heartbeats of a gateway's workers to the leader in batches, and its verdicts back.
+//!
+//! A gateway never acknowledges a heartbeat by itself: a lease rests on the leader's record of it.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::{DiskId, Incarnation, NodeId},
+    mutant, sometimes,
+};
+use capstan_raft_store::{
+    peer::{Channel, NodeFacts},
+    timing::WorkerTiming,
+};
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Notify, time::sleep};
+
+use super::{
+    Shared,
+    protocol::{Acknowledgement, Closure, Heartbeat, Hello, RELEASE},
+    sessions::{Mailbox, lock},
+};
+use crate::net::calls::WORKER_HEARTBEATS;
+
+/// The batches in one period of heartbeats.
+const BATCHES: u32 = 8;
+/// The most heartbeats in a batch that carry the facts of a new incarnation. Others wait for their next one.
+const JOINS_MAX: usize = 256;
+/// The most workers that a gateway sheds after a batch.
+const SHED_MAX: usize = 3;
+/// A gateway keeps this many workers beyond 1.2 times its share, so that small clusters shed none.
+const SHED_ABOVE: usize = 10;
+
+/// What a gateway has heard since its last successful batch.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Batch {
+    /// Workers that have closed their connections or stopped sending, through no fault of the gateway.
+    pub(crate) gone: Vec<Incarnation>,
+    pub(crate) heartbeats: Vec<Relayed>,
+}
+
+/// A heartbeat on its way to the leader.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Relayed {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) disk: DiskId,
+    pub(crate) has_alarm: bool,
+    pub(crate) has_other_binary: bool,
+    /// The facts and the newest version of an incarnation that the state does not have yet.
+    pub(crate) joining: Option<Box<(NodeFacts, u32)>>,
+}
+
+/// The leader's reply to a batch.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Verdicts {
+    /// One for each heartbeat.
+    verdicts: Vec<Result<(), Closure>>,
+    timing: WorkerTiming,
+    /// The number of servers that the leader hears.
+    servers: usize,
+}
+
+/// The content of the next batch.
+#[derive(Default)]
+pub(super) struct Queue {
+    queued: Mutex<Queued>,
+    filled: Notify,
+}
+
+#[derive(Default)]
+struct Queued {
+    gone: BTreeMap<NodeId, Incarnation>,
+    /// The newest heartbeat of each session, by its serial number, until the leader has replied to it.
+    heartbeats: BTreeMap<u64, Waiting>,
+}
+
+#[derive(Clone)]
+struct Waiting {
+    session: Arc<Mailbox>,
+    hello: Arc<Hello>,
+    heartbeat: Heartbeat,
+}
+
+impl Queue {
+    /// Queues a heartbeat. It replaces an earlier one of the same session.
+    pub(super) fn push(&self, session: &Arc<Mailbox>, hello: &Arc<Hello>, heartbeat: Heartbeat) {
+        let waiting = Waiting { session: Arc::clone(session), hello: Arc::clone(hello), heartbeat };
+        lock(&self.queued).heartbeats.insert(session.serial, waiting);
+        self.filled.notify_one();
+    }
+
+    pub(super) fn remove(&self, session: &Mailbox) {
+        lock(&self.queued).heartbeats.remove(&session.serial);
+    }
+
+    pub(super) fn report_gone(&self, incarnation: Incarnation) {
+        lock(&self.queued).gone.insert(incarnation.node, incarnation);
+        self.filled.notify_one();
+    }
+
+    async fn next(&self) -> (Vec<Incarnation>, Vec<Waiting>) {
+        loop {
+            {
+                let mut queued = lock(&self.queued);
+                if !queued.gone.is_empty() || !queued.heartbeats.is_empty() {
+                    let gone = mem::take(&mut queued.gone).into_values().collect();
+                    return (gone, queued.heartbeats.values().cloned().collect());
+                }
+            }
+            self.filled.notified().await;
+        }
+    }
+}
+
+pub(super) async fn run(shared: Arc<Shared>) {
+    loop {
+        // If a batch fails, the workers in `gone` only get more patience.
+        let (gone, waiting) = shared.queue.next().await;
+        let pause = sleep(shared.roster.timing().heartbeat / BATCHES);
+        let current = shared.check_current();
+        let verdicts = match &current {
+            Ok(()) => shared.ask_leader(shared.batch(gone, &waiting)).await,
+            Err(closure) => Err(closure.to_string()),
+        };
+        match (verdicts, current) {
+            (Ok(verdicts), _) => shared.deliver(waiting, verdicts),
+            _ if mutant!("gateway-acknowledges-alone") => {
+                let (verdicts, timing) = (vec![Ok(()); waiting.len()], shared.roster.timing());
+                shared.deliver(waiting, Verdicts { verdicts, timing, servers: 1 });
+            }
+            (Err(reason), Ok(())) => {
+                tracing::debug!(reason, "the leader did not take the heartbeats of workers");
+            }
+            (Err(_), Err(closure)) => {
+                sometimes!("a gateway without a current state closes its connections");
+                let all = shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
+                all.for_each(|session| session.close(closure.clone()));
+            }
+        }
+        pause.await;
+    }
+}
+
+impl Shared {
+    fn batch(&self, gone: Vec<Incarnation>, waiting: &[Waiting]) -> Batch {
+        let view = self.parts.cluster.view();
+        let mut joins = 0..JOINS_MAX;
+        let relayed = |Waiting { hello, heartbeat, .. }: &Waiting| {
+            let record = view.state().record(hello.incarnation.node);
+            let is_new = record.is_none_or(|record| record.incarnation != hello.incarnation);
+            Relayed {
+                incarnation: hello.incarnation,
+                disk: hello.disk,
+                has_alarm: heartbeat.has_alarm,
+                has_other_binary: *hello.release != *RELEASE,
+                joining: (is_new && joins.next().is_some())
+                    .then(|| Box::new((hello.facts.clone(), hello.newest))),
+            }
+        };
+        Batch { gone, heartbeats: waiting.iter().map(relayed).collect() }
+    }
+
+    async fn ask_leader(&self, batch: Batch) -> Result<Verdicts, String> {
+        let leader = self.leader()?;
+        if leader == self.parts.cluster.node_id() {
+            return self.acknowledge(leader, batch);
+        }
+        // After a lost call there is time for another before the workers give up.
+        let time_max = self.roster.timing().response_max() / 3;
+        let request = WORKER_HEARTBEATS.request(&batch);
+        let reply = self.parts.transport.call(leader, Channel::Heartbeat, request, time_max).await;
+        WORKER_HEARTBEATS.read_reply(reply.map_err(|error| error.to_string())?)?
+    }
+
+    /// Records a batch of the gateway `from`, if this server leads and a quorum has acknowledged it lately.
+    pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, String> {
+        let (cluster, timing) = (&self.parts.cluster, self.roster.timing());
+        let table = self.roster.of_leader(cluster).filter(|_| cluster.has_quorum());
+        let mut table = table.ok_or("it does not lead, or has no quorum")?;
+        // Both are read under the lock of the table, so they are at least as new as its content.
+        let (view, now) = (cluster.view(), self.parts.clock.monotonic());
+        let verdicts = table.receive(view.state(), from, batch, now);
+        drop(table);
+        let servers = cluster.heartbeats().iter().filter(|seen| seen.silence <= timing.heartbeat).count();
+        Ok(Verdicts { verdicts, timing, servers })
+    }
+
+    fn deliver(&self, waiting: Vec<Waiting>, Verdicts { verdicts, timing, servers }: Verdicts) {
+        let workers = self.parts.cluster.view().state().workers.len();
+        let share = workers / servers.max(1);
+        let mut excess = self.sessions.count().saturating_sub(share + share / 5 + SHED_ABOVE).min(SHED_MAX);
+        let (workers, wall) = (u32::try_from(workers).unwrap_or(u32::MAX), self.parts.clock.wall());
+        for (Waiting { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in
+            waiting.into_iter().zip(verdicts)
+        {
+            self.dequeue(&session, sent);
+            let acknowledged = Some(Acknowledgement { sent, timing, wall, workers });
+            match verdict {
+                Err(closure) => session.close(closure),
+                Ok(()) => session.post(|mail| mail.acknowledged = acknowledged),
+            }
+            // The leader has just heard this worker, so it has the most time to find another server.
+            if excess > 0 && self.sessions.get(session.node).is_some() {
+                excess -= 1;
+                session.close(Closure::Retry("the server has more than its share of workers".to_owned()));
+            }
+        }
+    }
+
+    /// Removes a heartbeat from the queue, unless a newer one has replaced it.
+    fn dequeue(&self, session: &Mailbox, sent: Duration) {
+        let heartbeats = &mut lock(&self.queue.queued).heartbeats;
+        if heartbeats.get(&session.serial).is_some_and(|queued| queued.heartbeat.sent == sent) {
+            heartbeats.remove(&session.serial);
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The requests of a worker, and their bounds.
+//!
+//! Requests beyond the rate wait while the session continues to read, so they delay no heartbeat. A worker
+//! has few of them in flight, so waiting slows it down.
+
+use std::{future::pending, mem, sync::Arc, time::Duration};
+
+use capstan_model::{
+    failpoint,
+    ids::Incarnation,
+    machine::rejection::Rejection,
+    mutant,
+    placement::assignment::{Assignment, REPORT_BYTES_MAX, Report},
+    requests::command::TryId,
+    secrets::SecretName,
+};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    Shared,
+    follow::Followed,
+    protocol::{REQUESTS_MAX, Request, Response},
+    wire::WireError,
+};
+use crate::net::link::{self, Reported};
+
+/// A worker may send 100 requests a second.
+const REQUEST_EVERY: Duration = Duration::from_millis(10);
+/// The requests that a worker may send at once after a pause.
+const REQUEST_BURST: u32 = 200;
+/// A message counts once more against a rate for each of these.
+const BYTES_PER_TURN: usize = 16 * 1024;
+/// The bytes of other reports than the end of a try count so many times. Honest ones are small, and all enter the
+/// log, so this bounds a worker without work to 100 KiB of log a second.
+const SMALL_REPORT_WEIGHT: usize = 16;
+/// The most bytes of the unfinished requests of a worker.
+const REQUEST_BYTES_MAX: usize = 2 * REPORT_BYTES_MAX;
+/// The most instances of a name that a worker gets.
+const WINDOW_MAX: usize = 100;
+
+/// A rate limit, by the generic cell rate algorithm.
+pub(super) struct Rate {
+    every: Duration,
+    burst: u32,
+    /// The time by which all messages so far are paid for.
+    paid: Instant,
+}
+
+impl Rate {
+    pub(super) fn new(every: Duration, burst: u32) -> Self {
+        Self { every, burst, paid: Instant::now() }
+    }
+
+    /// Counts a message, and returns the time from which it is within the rate.
+    pub(super) fn take(&mut self, bytes: usize) -> Instant {
+        let now = Instant::now();
+        self.paid = self.paid.max(now) + self.every * (1 + bytes / BYTES_PER_TURN) as u32;
+        now + (self.paid - now).saturating_sub(self.every * self.burst)
+    }
+}
+
+/// The requests of one worker whose responses are not sent yet.
+pub(super) struct Requests {
+    rate: Rate,
+    /// Each yields its id, its size and its response.
+    running: FuturesUnordered<BoxFuture<'static, (u64, usize, Response)>>,
+    running_bytes: usize,
+    finished: Vec<(u64, Box<Response>)>,
+}
+
+impl Default for Requests {
+    fn default() -> Self {
+        let (running, running_bytes, finished) = Default::default();
+        Self { rate: Rate::new(REQUEST_EVERY, REQUEST_BURST), running, running_bytes, finished }
+    }
+}
+
+impl Request {
+    /// How many times its bytes count against the rate.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Self::Report(Report::TryEnded { .. }) | Self::Secret(_) | Self::Endpoints(_) => 1,
+            Self::Report(_) => SMALL_REPORT_WEIGHT,
+        }
+    }
+}
+
+impl Requests {
+    /// Begins a request of this size and weight, which `response` serves.
+    pub(super) fn begin(
+        &mut self,
+        id: u64,
+        bytes: usize,
+        weight: usize,
+        response: impl Future<Output = Response> + Send + 'static,
+    ) -> Result<(), WireError> {
+        if self.running.len() + self.finished.len() >= REQUESTS_MAX {
+            return Err(WireError::invalid(format!("more than {REQUESTS_MAX} requests at once")));
+        }
+        let due = self.rate.take(bytes * weight);
+        let response = (self.running_bytes + bytes <= REQUEST_BYTES_MAX).then_some(response);
+        let bytes = if response.is_some() { bytes } else { 0 };
+        self.running_bytes += bytes;
+        let served = async move {
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            match response {
+                Some(response) => (id, bytes, response.await),
+                None => (id, bytes, Response::Failed("too many large requests at once".to_owned())),
+            }
+        };
+        self.running.push(served.boxed());
+        Ok(())
+    }
+
+    /// Waits until a request has finished. Dropping the future loses nothing.
+    pub(super) async fn finish_one(&mut self) {
+        let Some((id, bytes, response)) = self.running.next().await else { return pending().await };
+        self.running_bytes -= bytes;
+        self.finished.push((id, Box::new(response)));
+    }
+
+    pub(super) fn take_finished(&mut self) -> Vec<(u64, Box<Response>)> {
+        mem::take(&mut self.finished)
+    }
+}
+
+impl Shared {
+    /// Serves a request of the worker `from`, which was last sent this assignment.
+    pub(super) async fn respond(
+        self: Arc<Self>,
+        from: Incarnation,
+        sent: Arc<Assignment>,
+        request: Box<Request>,
+    ) -> Response {
+        let response = match *request {
+            Request::Report(report) => self.report(from, report).await,
+            Request::Secret(name) => self.secret(from, &sent, &name).await,
+            Request::Endpoints(name) => self.endpoints(from, &name),
+        };
+        response.unwrap_or_else(Response::Failed)
+    }
+
+    async fn report(&self, from: Incarnation, report: Report) -> Result<Response, String> {
+        let (reported, index) = if let Some(refused) = self.refuse_stale_try(from, &report) {
+            refused
+        } else {
+            let _turn = self.reports.acquire().await.map_err(|closed| closed.to_string())?;
+            let proposed = link::propose(&self.parts.cluster, report, from, self.parts.entropy.u128()).await;
+            proposed.map_err(|error| error.to_string())?
+        };
+        failpoint!("gateway: report committed");
+        if mutant!("report-answered-before-assignment") {
+            return Ok(Response::Reported(reported, 0));
+        }
+        // The session sends the assignment of this index before the response.
+        let is_reached = |now: &Option<Followed>| now.as_ref().is_some_and(|now| now.state.index() >= index);
+        self.followed.subscribe().wait_for(is_reached).await.map_err(|closed| closed.to_string())?;
+        Ok(Response::Reported(reported, index))
+    }
+
+    /// Keeps a report on a try that the worker does not run out of the log. Returns the refusal with its log index.
+    ///
+    /// A session takes requests only after this server has reached the index of the worker's assignment. So even a
+    /// server that lags has the start of every try that the worker knows, and a missing try is over.
+    fn refuse_stale_try(&self, from: Incarnation, report: &Report) -> Option<(Reported, u64)> {
+        let (Report::TryEnded { request, job, try_no, epoch, .. }
+        | Report::TryAccepted { request, job, try_no, epoch }) = *report
+        else {
+            return None;
+        };
+        let (id, view) =
+            (TryId { request, job, try_no, epoch, incarnation: from }, self.parts.cluster.view());
+        let runs = view.state().placed_under(from).any(|running| running.id == id);
+        (!runs).then(|| (Reported::Rejected(Rejection::TryOver { job, try_no }), view.index()))
+    }
+
+    /// The newest state decides, because a worker that does not read could keep an old assignment.
+    async fn secret(
+        &self,
+        from: Incarnation,
+        sent: &Assignment,
+        name: &SecretName,
+    ) -> Result<Response, String> {
+        let view = self.parts.cluster.view();
+        let state = view.state();
+        let is_trusted = state.workers.get(from.node).is_some_and(|worker| !worker.is_revoked);
+        if !is_trusted || !sent.refreshed(state, from).has_secret(name) {
+            return Err(format!("no work of worker {} uses the secret {name}", from.node));
+        }
+        Ok(Response::Secret(self.parts.secret_keys.reveal(state, name).await))
+    }
+
+    fn endpoints(&self, from: Incarnation, name: &str) -> Result<Response, String> {
+        let table = self.tables.get().and_then(|tables| tables.borrow().clone());
+        let table = table.ok_or("the server has not listed the endpoints yet")?;
+        // Neighbouring ids get distant windows.
+        let seed = xxhash_rust::xxh3::xxh3_64(&from.node.0.to_le_bytes());
+        Ok(Response::Endpoints(table.window(name, seed, WINDOW_MAX)))
+    }
+}

@@ -1,0 +1,290 @@
+//! The messages between two nodes: a hello each way, then calls in one direction and replies in the other.
+//!
+//! On an encrypted connection the hello is a [`Hello2`]. A machine that is no member yet sends a
+//! [`Message::Join`] instead; the module `join` describes the messages after it.
+
+use std::{fmt, sync::Arc};
+
+use capstan_model::{cluster::members::InvitationId, ids::NodeId};
+use capstan_raft_store::peer::{Channel, Joined, PeerIdentity, PeerReply, PeerRequest};
+use serde::{Deserialize, Serialize};
+
+/// The version of this protocol. Both ends must have the same one.
+pub const PROTOCOL: u32 = 1;
+
+/// The content of a frame. A released version never changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerMessage {
+    V1(Message),
+}
+
+/// A message of the first version. New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Message {
+    /// The first frame each way on a plain connection.
+    Hello(Box<Hello>),
+    /// Comes instead of a hello, or right after it. Then the sender closes the connection.
+    Refused {
+        /// With the remedy.
+        reason: String,
+    },
+    /// From the node that has dialled.
+    Call {
+        /// Unique on this connection.
+        id: u64,
+        /// The time for which the caller waits from now on.
+        deadline_ms: u32,
+        request: PeerRequest,
+    },
+    Reply {
+        /// That of the call.
+        id: u64,
+        reply: PeerReply,
+    },
+    /// The first frame each way on an encrypted connection.
+    Hello2(Box<Hello2>),
+    /// From a machine that wants to become a member.
+    Join { invitation: InvitationId },
+    /// The member knows the invitation.
+    JoinProof { proof: [u8; 32] },
+    /// The machine trusts the member from now on.
+    JoinRequest(Applicant),
+    /// The machine is a member. The connection ends.
+    Joined(Joined),
+    /// Comes instead of a hello on an encrypted connection: the cluster has removed the node that dialled.
+    Removed {
+        /// With the remedy.
+        reason: String,
+    },
+    /// Comes instead of a proof or an admission: a machine may ask again later.
+    NotNow { reason: String },
+    /// Comes instead of a `JoinRequest`, from a machine that wants to become a worker.
+    WorkerRequest(WorkerApplicant),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// [`PROTOCOL`] of the sender.
+    pub protocol: u32,
+    /// The node that dials chooses it, and the other end repeats it.
+    pub channel: Channel,
+    pub identity: PeerIdentity,
+}
+
+/// The hello of programs that know [`capstan_model::machine::versions::MEMBERS`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello2 {
+    /// [`PROTOCOL`] of the sender.
+    pub protocol: u32,
+    /// The node that dials chooses it, and the other end repeats it.
+    pub channel: Channel,
+    pub identity: PeerIdentity,
+    /// The newest cluster version that the sender's program knows.
+    pub newest: u32,
+    /// `host:port` at which the sender listens to its peers.
+    pub address: Arc<str>,
+    /// Shows that the sender has the same `peer.secret`; `None` if it has none.
+    pub proof: Option<[u8; 32]>,
+}
+
+/// A machine that wants to become a member.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applicant {
+    /// That of the invitation.
+    pub secret: [u8; 16],
+    /// `host:port` at which it will listen to its peers.
+    pub address: Arc<str>,
+    /// The newest cluster version that its program knows.
+    pub newest: u32,
+}
+
+/// The secret stays out of logs.
+impl fmt::Debug for Applicant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Applicant({}, version {})", self.address, self.newest)
+    }
+}
+
+/// A machine that wants to become a worker.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerApplicant {
+    /// That of the invitation.
+    pub secret: [u8; 16],
+    pub name: Arc<str>,
+    /// The newest cluster version that its binary knows.
+    pub newest: u32,
+    /// The id of a machine that has joined before, and only asks for the servers.
+    pub known_as: Option<NodeId>,
+}
+
+/// The secret stays out of logs.
+impl fmt::Debug for WorkerApplicant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "WorkerApplicant({:?}, version {})", self.name, self.newest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_api::ports::{
+        JobOutputPiece, JobOutputPlace, JobOutputRead, OutputFrom, OutputLine, OutputPage, OutputPlace,
+        OutputStream, ReadJobOutput, ReadOutput, TryStatus,
+    };
+    use capstan_model::{
+        cluster::members::KeyHash,
+        ids::{ClusterId, DiskId, Incarnation, JobId, RequestId, TryNo},
+        processes::lrp::actual::ActualKey,
+        time::Timestamp,
+    };
+    use capstan_raft_store::peer::KnownPeer;
+
+    use super::*;
+    use crate::net::calls::{LIVE_STATUS, READ_JOB_OUTPUT, READ_OUTPUT};
+
+    fn identity() -> PeerIdentity {
+        PeerIdentity {
+            cluster: Some(ClusterId(3)),
+            node: NodeId(2),
+            disk: DiskId(4),
+            incarnation: Incarnation { node: NodeId(2), boot: 5, nonce: 6 },
+            cluster_version: 1,
+        }
+    }
+
+    fn hello() -> Message {
+        Message::Hello(Box::new(Hello { protocol: 1, channel: Channel::Forward, identity: identity() }))
+    }
+
+    fn check(cases: &[(Message, &[u8])]) {
+        for (message, bytes) in cases {
+            let message = PeerMessage::V1(message.clone());
+            assert_eq!(postcard::to_stdvec(&message).unwrap(), *bytes, "{message:?}");
+            assert_eq!(postcard::from_bytes::<PeerMessage>(bytes).unwrap(), message);
+        }
+    }
+
+    /// Nodes of the first release read and write exactly these.
+    #[test]
+    fn shipped_messages_keep_their_bytes() {
+        let status = TryStatus {
+            request: RequestId([1; 12]),
+            job: JobId(*b"jobA"),
+            try_no: TryNo(2),
+            status: "half".to_owned(),
+        };
+        let query = ReadOutput {
+            key: ActualKey::new(&"p".parse().unwrap(), 3),
+            from: OutputFrom::Lines { since: Some(Timestamp(5)), tail: Some(9) },
+            stream: Some(OutputStream::Stderr),
+            grep: None,
+        };
+        let line = OutputLine {
+            at: Timestamp(5),
+            stream: OutputStream::Stderr,
+            source: "APP".to_owned(),
+            text: "hi".to_owned(),
+        };
+        let page = OutputPage {
+            lines: vec![line],
+            next: OutputPlace { file: 2, offset: 7 },
+            is_last: true,
+            is_known: true,
+        };
+        let cases: [(Message, &[u8]); 8] = [
+            (hello(), &[0, 0, 1, 2, 1, 3, 2, 4, 2, 5, 6, 1]),
+            (Message::Refused { reason: "no".into() }, &[0, 1, 2, b'n', b'o']),
+            (
+                Message::Call { id: 7, deadline_ms: 300, request: PeerRequest::ReadIndex },
+                &[0, 2, 7, 172, 2, 6],
+            ),
+            (Message::Reply { id: 7, reply: PeerReply::IsEmpty(true) }, &[0, 3, 7, 5, 1]),
+            (
+                Message::Call { id: 7, deadline_ms: 300, request: LIVE_STATUS.request(&None) },
+                &[0, 2, 7, 172, 2, 9, 0],
+            ),
+            (
+                Message::Reply { id: 7, reply: LIVE_STATUS.reply(&vec![status]) },
+                b"\0\x03\x07\x07\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01jobA\x02\x04half",
+            ),
+            (
+                Message::Call { id: 7, deadline_ms: 300, request: READ_OUTPUT.request(&query) },
+                &[0, 2, 7, 172, 2, 10, 1, b'p', 3, 0, 1, 5, 1, 9, 1, 1],
+            ),
+            (
+                Message::Reply { id: 7, reply: READ_OUTPUT.reply(&Ok(page)) },
+                b"\0\x03\x07\x08\0\x01\x05\x01\x03APP\x02hi\x02\x07\x01\x01",
+            ),
+        ];
+        check(&cases);
+    }
+
+    #[test]
+    fn messages_about_running_jobs_keep_their_bytes() {
+        let selection = ReadJobOutput {
+            request: RequestId([1; 12]),
+            job: JobId(*b"jobA"),
+            try_no: TryNo(2),
+            after: JobOutputPlace { stdout: 5, stderr: 300 },
+            index: 9,
+        };
+        let piece = JobOutputPiece {
+            at: Timestamp(5),
+            stream: OutputStream::Stderr,
+            start: 7,
+            bytes: b"hi".as_slice().into(),
+        };
+        let reply = |read| Message::Reply { id: 7, reply: READ_JOB_OUTPUT.reply(&read) };
+        check(&[
+            (
+                Message::Call { id: 7, deadline_ms: 300, request: READ_JOB_OUTPUT.request(&selection) },
+                &[b"\0\x02\x07\xac\x02\x0d".as_slice(), &[1; 12], b"jobA\x02\x05\xac\x02\x09"].concat(),
+            ),
+            (reply(JobOutputRead::Written(vec![piece])), b"\0\x03\x07\x0b\0\x01\x05\x01\x07\x02hi"),
+            (reply(JobOutputRead::Ended { index: 9 }), b"\0\x03\x07\x0b\x01\x09"),
+        ]);
+    }
+
+    #[test]
+    fn messages_of_encrypted_connections_keep_their_bytes() {
+        let hello = Hello2 {
+            protocol: 1,
+            channel: Channel::Raft,
+            identity: identity(),
+            newest: 2,
+            address: "a:1".into(),
+            proof: None,
+        };
+        let proven = Hello2 { proof: Some([9; 32]), ..hello.clone() };
+        let start = [0, 4, 1, 0, 1, 3, 2, 4, 2, 5, 6, 1, 2, 3, b'a', b':', b'1'];
+        let invitation = InvitationId([8; 8]);
+        let applicant = Applicant { secret: [7; 16], address: "a:1".into(), newest: 2 };
+        let member = KnownPeer { node: NodeId(1), key: Some(KeyHash([6; 32])), address: "b:2".into() };
+        let joined = Joined { cluster: ClusterId(3), node: NodeId(4), peers: vec![member], learner: true };
+        check(&[
+            (Message::Hello2(hello.into()), &[&start[..], &[0]].concat()),
+            (Message::Hello2(proven.into()), &[&start[..], &[1], &[9; 32]].concat()),
+            (Message::Join { invitation }, &[&[0, 5][..], &[8; 8]].concat()),
+            (Message::JoinProof { proof: [9; 32] }, &[&[0, 6][..], &[9; 32]].concat()),
+            (Message::JoinRequest(applicant), &[&[0, 7][..], &[7; 16], b"\x03a:1\x02"].concat()),
+            (Message::Joined(joined), &[&[0, 8, 3, 4, 1, 1, 1][..], &[6; 32], b"\x03b:2\x01"].concat()),
+            (Message::Removed { reason: "no".into() }, &[0, 9, 2, b'n', b'o']),
+            (Message::NotNow { reason: "no".into() }, &[0, 10, 2, b'n', b'o']),
+            (
+                Message::WorkerRequest(WorkerApplicant {
+                    secret: [2; 16],
+                    name: "a".into(),
+                    newest: 4,
+                    known_as: Some(NodeId(7)),
+                }),
+                &[0, 11, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 1, b'a', 4, 1, 7],
+            ),
+        ]);
+    }
+
+    #[test]
+    fn the_secret_of_an_invitation_is_never_shown() {
+        let applicant = Applicant { secret: [0xab; 16], address: "a:1".into(), newest: 2 };
+        let text = format!("{:?}", Message::JoinRequest(applicant));
+        assert!(text.contains("a:1") && !text.contains("171") && !text.contains("ab"), "{text}");
+    }
+}

@@ -1,0 +1,271 @@
+//! The [`Transport`] over TCP, with TLS 1.3.
+//!
+//! A node dials its peers for its own calls only: one connection for each [`Channel`], at the first call. A
+//! connection carries many calls at the same time. After a failure, calls fail at once until a pause of up to
+//! half a second is over.
+//!
+//! Both ends of a connection show their permanent keys, and the cluster knows the keys of its members. Nodes
+//! of the first release cannot encrypt. A node talks to them only as long as [`PeerService::allows_plain`]
+//! says so, and only without `peer.secret`.
+//!
+//! * `link`: the calls of one outgoing connection. `dialer`: connects a link and moves its bytes.
+//! * `listener`: accepts connections. `serving`: answers their calls. `exchange`: moves the bytes of both.
+//! * `connect`: opens connections. `secure`: encrypts them. `socket`: their options.
+//! * `hello`: the handshake of nodes. `join`: that of a new machine. `proof`: proofs of a common secret.
+//! * `workers`: the connections of workers to the same port.
+//! * `message`: the messages. `frame`: their encoding.
+//! * `log_limit`: limits repeated log lines.
+//!
+//! Some modules are public for the fuzzer.
+
+mod connect;
+mod dialer;
+pub(crate) mod exchange;
+#[doc(hidden)]
+pub mod frame;
+#[doc(hidden)]
+pub mod hello;
+pub mod join;
+mod link;
+mod listener;
+pub(crate) mod log_limit;
+#[doc(hidden)]
+pub mod message;
+#[doc(hidden)]
+pub mod proof;
+mod secure;
+mod serving;
+mod socket;
+pub mod workers;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
+
+use capstan_model::{cluster::members::JoinToken, ids::NodeId};
+use capstan_raft_store::peer::{
+    Channel, KnownPeer, PeerError, PeerReply, PeerRequest, PeerService, Transport,
+};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::{net::TcpListener, runtime::Handle};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+pub(crate) use self::dialer::METRICS;
+use self::{
+    hello::ThisNode,
+    link::{Link, Needs},
+    secure::Tls,
+    workers::WorkerPort,
+};
+use crate::net::tls::NodeKey;
+
+/// The connections of one node.
+#[derive(Clone)]
+pub struct PeerNet(Arc<Shared>);
+
+pub struct PeerNetOptions {
+    /// The key that this node shows.
+    pub key: Arc<NodeKey>,
+    /// The `host:port` of peers that this node reaches at another address than the other nodes do.
+    pub dial: BTreeMap<NodeId, String>,
+    /// `peer.secret`: if it is set, peers must prove that they know it until the cluster knows their keys.
+    pub secret: Option<String>,
+    /// `host:port` at which peers reach this node.
+    pub address: Arc<str>,
+    /// The newest cluster version that this program knows.
+    pub newest: u32,
+    /// Lets this node trust members that it does not know, if they know the invitation.
+    pub invitation: Option<JoinToken>,
+}
+
+struct Shared {
+    tls: Tls,
+    dial: BTreeMap<NodeId, String>,
+    secret: Option<String>,
+    address: Arc<str>,
+    newest: u32,
+    invitation: Option<JoinToken>,
+    /// Made at the first call.
+    links: Mutex<BTreeMap<(NodeId, Channel), Arc<Link>>>,
+    /// Set while this node serves. Its service holds the net, so only [`PeerNet::close`] lets both be
+    /// dropped.
+    this: Mutex<Option<Arc<ThisNode>>>,
+    closing: CancellationToken,
+    /// Connections run on the runtime on which the net was made, also if another one polls their first call.
+    runtime: Handle,
+}
+
+impl PeerNet {
+    /// Calls fail with `Unreachable` until [`Self::serve`].
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn new(options: PeerNetOptions) -> Self {
+        let PeerNetOptions { key, dial, secret, address, newest, invitation } = options;
+        Self(Arc::new(Shared {
+            tls: Tls::new(&key),
+            dial,
+            secret,
+            address,
+            newest,
+            invitation,
+            links: Mutex::default(),
+            this: Mutex::default(),
+            closing: CancellationToken::new(),
+            runtime: Handle::current(),
+        }))
+    }
+
+    /// Starts to accept connections and to make calls as the node that `service` identifies.
+    ///
+    /// # Panics
+    /// When called twice.
+    pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>) {
+        self.serve_with(listener, service, None);
+    }
+
+    /// As [`Self::serve`], and passes the connections of workers to `workers`.
+    ///
+    /// # Panics
+    /// When called twice.
+    pub fn serve_with(
+        &self,
+        listener: TcpListener,
+        service: Arc<dyn PeerService>,
+        workers: Option<WorkerPort>,
+    ) {
+        let this = self.0.introduced_by(service);
+        assert!(self.0.this().replace(Arc::clone(&this)).is_none(), "a peer net serves one node");
+        self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));
+    }
+
+    /// Closes all connections and the listener. Calls fail from now on.
+    pub fn close(&self) {
+        self.0.closing.cancel();
+        // The service is dropped after the lock is released.
+        let _this = self.0.this().take();
+    }
+}
+
+/// The calls of a node that does not serve its peers yet. Its connections close when this is dropped.
+struct BeforeServing(PeerNet);
+
+impl Drop for BeforeServing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+impl Shared {
+    /// This node, with the service that knows its identity.
+    fn introduced_by(&self, service: Arc<dyn PeerService>) -> Arc<ThisNode> {
+        Arc::new(ThisNode {
+            service,
+            newest: self.newest,
+            address: Arc::clone(&self.address),
+            secret: self.secret.clone(),
+        })
+    }
+
+    /// Queues a call. Starts a dialler if there is none.
+    fn start(
+        self: &Arc<Self>,
+        to: NodeId,
+        channel: Channel,
+        request: PeerRequest,
+        deadline: Duration,
+    ) -> Result<link::Ticket, PeerError> {
+        let this = self.running().map_err(|reason| PeerError::Unreachable { node: to, reason })?;
+        let link = self.link(to, channel);
+        let (ticket, needs) = link.start(request, deadline)?;
+        if needs == Needs::Dialler {
+            self.runtime.spawn(dialer::run(link, Arc::clone(self), this));
+        }
+        Ok(ticket)
+    }
+
+    /// This node, if it makes calls now.
+    fn running(&self) -> Result<Arc<ThisNode>, String> {
+        if self.closing.is_cancelled() {
+            return Err("this node is shutting down".to_owned());
+        }
+        self.this().clone().ok_or_else(|| "this node is still starting".to_owned())
+    }
+
+    fn this(&self) -> MutexGuard<'_, Option<Arc<ThisNode>>> {
+        self.this.lock().expect("no holder panics")
+    }
+
+    fn link(&self, to: NodeId, channel: Channel) -> Arc<Link> {
+        let mut links = self.links.lock().expect("no holder panics");
+        Arc::clone(links.entry((to, channel)).or_insert_with(|| Arc::new(Link::new(to, channel))))
+    }
+}
+
+impl Transport for PeerNet {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: Channel,
+        request: PeerRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+        let shared = Arc::clone(&self.0);
+        async move {
+            let started = Instant::now();
+            let answer = shared.start(to, channel, request, deadline)?.answer(deadline).await?;
+            // The calls of this channel are short, and need no disk.
+            if channel == Channel::Heartbeat {
+                dialer::ROUND_TRIP.as_histogram(&[&to.to_string()]).record(started.elapsed());
+            }
+            Ok(answer)
+        }
+        .boxed()
+    }
+
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        let (shared, address) = (Arc::clone(&self.0), address.to_owned());
+        async move {
+            let this = shared.running()?;
+            let runtime = shared.runtime.clone();
+            let asking = runtime.spawn(async move { dialer::members_at(&address, &shared, &this).await });
+            AbortOnDropHandle::new(asking).await.map_err(|panicked| panicked.to_string())?
+        }
+        .boxed()
+    }
+
+    fn before_serving(&self, this: Arc<dyn PeerService>) -> Option<Arc<dyn Transport>> {
+        let Shared { tls, dial, secret, address, newest, invitation, closing, runtime, .. } = &*self.0;
+        let net = PeerNet(Arc::new(Shared {
+            tls: tls.clone(),
+            dial: dial.clone(),
+            secret: secret.clone(),
+            address: Arc::clone(address),
+            newest: *newest,
+            invitation: invitation.clone(),
+            links: Mutex::default(),
+            this: Mutex::new(Some(self.0.introduced_by(this))),
+            closing: closing.child_token(),
+            runtime: runtime.clone(),
+        }));
+        Some(Arc::new(BeforeServing(net)))
+    }
+}
+
+impl Transport for BeforeServing {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: Channel,
+        request: PeerRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+        self.0.call(to, channel, request, deadline)
+    }
+
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        self.0.members_at(address)
+    }
+}

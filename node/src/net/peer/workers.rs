@@ -1,0 +1,184 @@
+//! The connections of workers, up to the stream that [`crate::net::gateway`] and [`crate::net::worker::connection`] use.
+//!
+//! A worker dials the peer port, and sends three bytes before its TLS handshake. So a server tells it from a
+//! peer at once: thousands of workers that reconnect take none of the peers' connections, and none gets a
+//! peer's large buffers. After [`JOIN`] come the messages of [`super::join`], with a `WorkerRequest`.
+
+use std::{io, net::IpAddr, time::Duration};
+
+use capstan_model::{
+    cluster::members::{JoinToken, KeyHash},
+    ids::NodeId,
+    machine::versions,
+};
+use capstan_raft_store::{handle::ClusterHandle, peer::Joined};
+use futures::future::{BoxFuture, FutureExt};
+use rand::seq::SliceRandom;
+use tokio::{io::AsyncWriteExt, net::TcpStream, sync::Semaphore, time::timeout};
+use tokio_rustls::{client, server};
+use tracing::debug;
+
+use super::{
+    connect::{self, ConnectError},
+    frame::Frames,
+    hello::{HelloError, receive, refuse},
+    join::{self, AttemptError, JoinError},
+    message::{Message, WorkerApplicant},
+    proof::Secured,
+    secure::Tls,
+};
+use crate::net::{
+    gateway::{Gateway, Stream},
+    tls::NodeKey,
+    worker::{
+        admission::{self, Application},
+        connection::Dialer,
+    },
+};
+
+/// The first bytes of a worker's connection to a gateway. Neither TLS nor a plain hello begins like this.
+pub(super) const WORK: [u8; 3] = *b"cw1";
+/// The first bytes of a machine that wants to become a worker.
+pub(super) const JOIN: [u8; 3] = *b"cj1";
+
+/// The most TLS handshakes with workers at a time.
+const HANDSHAKES_MAX: usize = 64;
+/// The longest wait for a turn. After it, the worker would give up before the handshake is complete.
+const TURN_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Opens the connections of one worker.
+#[derive(Clone)]
+pub struct TlsDialer(Tls);
+
+impl TlsDialer {
+    pub fn new(key: &NodeKey) -> Self {
+        Self(Tls::new(key))
+    }
+
+    /// Makes this machine a worker of the cluster that issued `token`. Returns its id with the servers, and
+    /// the address from which it has reached them. If a response is lost, the next call returns the same id.
+    ///
+    /// # Errors
+    /// No address of the token has a server that accepts this machine.
+    pub async fn join(&self, token: &JoinToken, name: &str) -> Result<(Joined, IpAddr), JoinError> {
+        let mut addresses = token.addresses.clone();
+        // Thousands of machines may have the same token.
+        addresses.shuffle(&mut rand::rng());
+        join::at_any(addresses, |address| self.apply(address, token, name, None)).await
+    }
+
+    /// Asks the server at `address` for the present servers, as the worker `node`. Leaves the token unused.
+    pub(crate) async fn find_servers(
+        &self,
+        address: String,
+        token: &JoinToken,
+        node: NodeId,
+    ) -> Result<Joined, JoinError> {
+        let asked = self.apply(address.clone(), token, "", Some(node)).await;
+        asked.map(|(joined, _)| joined).map_err(|error| match error {
+            AttemptError::Refused { reason } => JoinError::Refused { address, reason },
+            error => JoinError::NoAnswer { tried: vec![format!("{address}: {error}")] },
+        })
+    }
+
+    async fn apply(
+        &self,
+        address: String,
+        token: &JoinToken,
+        name: &str,
+        known_as: Option<NodeId>,
+    ) -> Result<(Joined, IpAddr), AttemptError> {
+        let (mut socket, secured) = self.connect(&address, JOIN).await?;
+        let local = socket.get_ref().0.local_addr().map_err(HelloError::Unsent)?;
+        let applicant =
+            WorkerApplicant { secret: token.secret, name: name.into(), newest: versions::NEWEST, known_as };
+        let joined = join::apply(&mut socket, &secured, token, Message::WorkerRequest(applicant)).await?;
+        Ok((joined, local.ip()))
+    }
+
+    async fn connect(
+        &self,
+        address: &str,
+        purpose: [u8; 3],
+    ) -> Result<(client::TlsStream<TcpStream>, Secured), ConnectError> {
+        let mut tcp = connect::plain(address).await?;
+        let handshake = async {
+            tcp.write_all(&purpose).await?;
+            self.0.connect_on(tcp).await
+        };
+        handshake.await.map_err(|source| {
+            let source = if connect::is_closed(&source) {
+                io::Error::other("it closed the connection: it may be busy, or run a binary without workers")
+            } else {
+                source
+            };
+            ConnectError::Encrypt { address: address.to_owned(), source }
+        })
+    }
+}
+
+impl Dialer for TlsDialer {
+    fn dial(&self, address: &str) -> BoxFuture<'static, Result<(Box<dyn Stream>, KeyHash), String>> {
+        let (this, address) = (self.clone(), address.to_owned());
+        async move {
+            let (socket, secured) = this.connect(&address, WORK).await.map_err(|error| error.to_string())?;
+            Ok((Box::new(socket) as Box<dyn Stream>, secured.peer))
+        }
+        .boxed()
+    }
+}
+
+/// Accepts the connections of workers on a server.
+pub struct WorkerPort {
+    cluster: ClusterHandle,
+    gateway: Gateway,
+    connections: Semaphore,
+    handshakes: Semaphore,
+}
+
+impl WorkerPort {
+    pub fn new(cluster: ClusterHandle, gateway: Gateway, connections_max: usize) -> Self {
+        let (connections, handshakes) = (Semaphore::new(connections_max), Semaphore::new(HANDSHAKES_MAX));
+        Self { cluster, gateway, connections, handshakes }
+    }
+
+    /// Serves a connection that began with `purpose`, until it ends.
+    pub(super) async fn serve(&self, tcp: TcpStream, purpose: [u8; 3], tls: &Tls) -> Result<(), HelloError> {
+        let refused = |reason: &str| HelloError::Refused { reason: reason.to_owned() };
+        let _connection = self.connections.try_acquire().map_err(|_full| {
+            refused("this server has no file descriptor for another worker: raise LimitNOFILE= or ulimit -Hn")
+        })?;
+        let turn = timeout(TURN_PATIENCE, self.handshakes.acquire()).await;
+        let turn = turn.map_err(|_late| refused("too many workers connect at once: they try again"))?;
+        // The boxes keep handshake and join out of the task, which lives as long as the connection.
+        let (socket, secured) = Box::pin(tls.accept_on(tcp)).await.map_err(HelloError::Unencrypted)?;
+        drop(turn);
+        let socket = Box::new(socket);
+        if purpose == JOIN {
+            let node = Box::pin(self.admit(socket, &secured)).await?;
+            debug!(%node, "a worker joined the cluster through this node");
+        } else {
+            self.gateway.serve(socket, secured.peer).await;
+        }
+        Ok(())
+    }
+
+    async fn admit(
+        &self,
+        mut socket: Box<server::TlsStream<TcpStream>>,
+        secured: &Secured,
+    ) -> Result<NodeId, HelloError> {
+        let (socket, mut frames) = (&mut socket, Frames::default());
+        let Message::Join { invitation } = receive(socket, &mut frames).await? else {
+            return refuse(socket, "the id of an invitation comes first".to_owned()).await;
+        };
+        let hash = join::prove(socket, secured, admission::invitation(&self.cluster, invitation)).await?;
+        let Message::WorkerRequest(applicant) = receive(socket, &mut frames).await? else {
+            return refuse(socket, "the request of a worker comes next".to_owned()).await;
+        };
+        let WorkerApplicant { secret, name, newest, known_as } = applicant;
+        join::check_secret(socket, &hash, &secret).await?;
+        let application = Application { invitation, hash, key: secured.peer, name, newest, known_as };
+        join::conclude(socket, admission::admit(&self.cluster, application).await).await
+    }
+}

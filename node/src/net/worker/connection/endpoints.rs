@@ -1,0 +1,73 @@
+//! The endpoints of the names that programs on this worker have asked for.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use capstan_model::processes::lrp::endpoints::Table;
+use tokio::time::{Instant, timeout};
+
+use super::WorkerLink;
+use crate::net::gateway::protocol::{Request, Response};
+
+/// The time for which a list is served without asking again.
+const FRESH_FOR: Duration = Duration::from_secs(2);
+/// The longest wait for a server. Resolvers wait a little longer.
+const FETCH_MAX: Duration = Duration::from_secs(1);
+/// The most names in the cache.
+const NAMES_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(super) struct Cache {
+    tables: Mutex<BTreeMap<String, (Instant, Arc<Table>)>>,
+    /// One fetch runs at a time, so that a flood of queries delays no report.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Cache {
+    fn get(&self, name: &str, age_max: Duration) -> Option<Arc<Table>> {
+        let tables = self.lock();
+        tables.get(name).filter(|(at, _)| at.elapsed() <= age_max).map(|(_, table)| Arc::clone(table))
+    }
+
+    /// Beyond the limit it drops names that do not exist before others, the oldest first.
+    fn put(&self, name: &str, table: Table) {
+        let mut tables = self.lock();
+        if tables.len() >= NAMES_MAX && !tables.contains_key(name) {
+            let least = tables.iter().min_by_key(|(name, (at, table))| (table.list(name).is_some(), *at));
+            if let Some(name) = least.map(|(name, _)| name.clone()) {
+                tables.remove(&name);
+            }
+        }
+        tables.insert(name.to_owned(), (Instant::now(), Arc::new(table)));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, Arc<Table>)>> {
+        self.tables.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl WorkerLink {
+    /// A table that has this name if it exists. Without a server it is the last one that was fetched; `None`
+    /// if there is none.
+    pub async fn endpoints(&self, name: &str) -> Option<Arc<Table>> {
+        let (cache, name) = (&self.0.endpoints, name.to_ascii_lowercase());
+        let fetch = async {
+            let _turn = cache.turn.lock().await;
+            if cache.get(&name, FRESH_FOR).is_none()
+                && let Ok(Response::Endpoints(table)) =
+                    self.clone().request(Request::Endpoints(name.clone())).await
+            {
+                cache.put(&name, table);
+            }
+        };
+        let is_connected = *self.0.is_connected.borrow();
+        if is_connected && cache.get(&name, FRESH_FOR).is_none() {
+            // An old list is better than none.
+            let _ = timeout(FETCH_MAX, fetch).await;
+        }
+        cache.get(&name, Duration::MAX)
+    }
+}

@@ -1,0 +1,212 @@
+//! The connection of a worker to the cluster: the other end of [`crate::net::gateway`].
+//!
+//! [`WorkerLink`] is what the actors see. [`Connection`] keeps it up to date through any server.
+//!
+//! * `reconnect`: chooses servers and dials them. `session`: one connection.
+//! * `endpoints`: the cache for DNS.
+
+mod endpoints;
+mod reconnect;
+mod session;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use capstan_api::ports::SecretError;
+use capstan_model::{
+    cluster::members::KeyHash,
+    ids::{DiskId, Incarnation},
+    placement::assignment::{Assignment, Report},
+    secrets::SecretName,
+};
+use capstan_raft_store::{
+    peer::{KnownPeer, NodeFacts, Opaque, PeerReply},
+    ports::{Clock, Entropy},
+    timing::{Timing, WorkerTiming},
+};
+use futures::future::{BoxFuture, FutureExt};
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::timeout,
+};
+
+use self::endpoints::Cache;
+use crate::net::{
+    gateway::{
+        Stream,
+        protocol::{Request, Response},
+    },
+    link::{Link, ReportError, Reported},
+};
+
+/// The time limit of a request, including the wait for a connection. A gateway proposes for 10 s.
+const REQUEST_MAX: Duration = Duration::from_secs(15);
+
+/// A connection, and the key that its other end has proved.
+pub type Dialled = (Box<dyn Stream>, KeyHash);
+
+/// Opens connections to servers.
+pub trait Dialer: Send + Sync + 'static {
+    /// Connects to `host:port`. The caller limits the time, and checks the key.
+    fn dial(&self, address: &str) -> BoxFuture<'static, Result<Dialled, String>>;
+}
+
+/// Serves the calls of [`crate::net::calls`].
+pub type CallHandler = Arc<dyn Fn(Opaque) -> BoxFuture<'static, PeerReply> + Send + Sync>;
+
+pub struct WorkerParts {
+    pub dialer: Arc<dyn Dialer>,
+    pub incarnation: Incarnation,
+    pub disk: DiskId,
+    /// Its addresses may be empty.
+    pub facts: NodeFacts,
+    /// The newest cluster version that this binary knows.
+    pub newest: u32,
+    /// The worker trusts only these keys, until one of these servers sends a newer list.
+    pub servers: Vec<KnownPeer>,
+    /// Further `host:port` at which any of the servers may listen: those of the token.
+    pub seeds: Vec<String>,
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    /// It counts until a server has sent its own.
+    pub timing: Timing,
+}
+
+/// Why an incarnation cannot connect any more.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Ended {
+    /// The worker needs a new incarnation.
+    #[error("the cluster has declared this incarnation lost")]
+    Lost,
+    #[error("the cluster has removed this worker, or does not know its key")]
+    Revoked,
+    #[error("{reason}")]
+    Refused { reason: String },
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct WorkerLink(Arc<Shared>);
+
+struct Shared {
+    incarnation: Incarnation,
+    assignment: watch::Sender<Arc<Assignment>>,
+    changes: watch::Sender<u64>,
+    lease: watch::Sender<Option<Duration>>,
+    servers: watch::Sender<Vec<KnownPeer>>,
+    is_connected: watch::Sender<bool>,
+    has_alarm: AtomicBool,
+    requests: mpsc::Sender<(Box<Request>, Responder)>,
+    endpoints: Cache,
+}
+
+type Responder = oneshot::Sender<Box<Response>>;
+
+/// The part of a link that moves bytes; see [`Connection::run`].
+pub struct Connection {
+    shared: Arc<Shared>,
+    parts: WorkerParts,
+    requests: mpsc::Receiver<(Box<Request>, Responder)>,
+    /// From the last acknowledgement, like the next two fields.
+    timing: WorkerTiming,
+    workers: u32,
+    has_skew: bool,
+}
+
+impl WorkerLink {
+    /// A link with an empty assignment and no lease.
+    pub fn new(parts: WorkerParts) -> (Self, Connection) {
+        let (requests, requested) = mpsc::channel(1);
+        let shared = Arc::new(Shared {
+            incarnation: parts.incarnation,
+            assignment: watch::Sender::default(),
+            changes: watch::Sender::new(0),
+            lease: watch::Sender::new(None),
+            servers: watch::Sender::new(parts.servers.clone()),
+            is_connected: watch::Sender::new(false),
+            has_alarm: AtomicBool::new(false),
+            requests,
+            endpoints: Cache::default(),
+        });
+        let (link, timing) = (Self(Arc::clone(&shared)), parts.timing.workers());
+        (link, Connection { shared, parts, requests: requested, timing, workers: 0, has_skew: false })
+    }
+
+    /// The moment (on [`Clock::monotonic`]) until which this worker may run jobs; `None` before the first
+    /// acknowledged heartbeat.
+    pub fn lease(&self) -> watch::Receiver<Option<Duration>> {
+        self.0.lease.subscribe()
+    }
+
+    /// Follows the list of servers, which the worker needs for its next start.
+    pub fn servers(&self) -> watch::Receiver<Vec<KnownPeer>> {
+        self.0.servers.subscribe()
+    }
+
+    /// Follows whether a server acknowledges this worker and has sent its assignment.
+    pub fn is_connected(&self) -> watch::Receiver<bool> {
+        self.0.is_connected.subscribe()
+    }
+
+    /// Tells the leader whether this worker has a problem. The caller logs the reason.
+    pub fn set_alarm(&self, has_alarm: bool) {
+        self.0.has_alarm.store(has_alarm, Ordering::Relaxed);
+    }
+
+    /// The error says why there is no response. Another attempt may succeed.
+    async fn request(self, request: Request) -> Result<Response, String> {
+        let request = Box::new(request);
+        let responded = async {
+            let (responder, response) = oneshot::channel();
+            if self.0.requests.send((request, responder)).await.is_err() {
+                // The incarnation is over. Callers must not repeat their requests in a busy loop.
+                return std::future::pending().await;
+            }
+            response.await.map_err(|_dropped| "the connection to the server has ended")
+        };
+        match *timeout(REQUEST_MAX, responded).await.unwrap_or(Err("no server responds"))? {
+            Response::Failed(reason) => Err(reason),
+            response => Ok(response),
+        }
+    }
+}
+
+impl Link for WorkerLink {
+    fn incarnation(&self) -> Incarnation {
+        self.0.incarnation
+    }
+
+    fn assignment(&self) -> Arc<Assignment> {
+        Arc::clone(&self.0.assignment.borrow())
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes.subscribe()
+    }
+
+    fn report(&self, report: Report) -> BoxFuture<'static, Result<Reported, ReportError>> {
+        let link = self.clone();
+        async move {
+            match link.clone().request(Request::Report(report)).await.map_err(ReportError)? {
+                Response::Reported(reported, index) if link.assignment().index >= index => Ok(reported),
+                _ => Err(ReportError(UNEXPECTED.to_owned())),
+            }
+        }
+        .boxed()
+    }
+
+    fn secret(&self, name: SecretName) -> BoxFuture<'static, Result<Vec<u8>, SecretError>> {
+        let read = |response: Result<_, _>| match response.map_err(SecretError::NoKey)? {
+            Response::Secret(value) => value,
+            _ => Err(SecretError::NoKey(UNEXPECTED.to_owned())),
+        };
+        self.clone().request(Request::Secret(name)).map(read).boxed()
+    }
+}
+
+const UNEXPECTED: &str = "the response of the server does not fit the request";

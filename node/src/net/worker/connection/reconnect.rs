@@ -1,0 +1,93 @@
+//! Connects to one server after the other, with random pauses that keep thousands of workers apart.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use capstan_model::sometimes;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{CallHandler, Connection, Ended, session::Session};
+use crate::net::gateway::{
+    protocol::{Closure, TO_WORKER_BYTES_MAX},
+    wire::Wire,
+};
+
+/// The CPU time of a handshake. In a long outage all workers together dial no faster than one CPU can serve.
+const HANDSHAKE: Duration = Duration::from_millis(2);
+/// One in this many failed attempts is logged as a warning.
+const WARN_EVERY: u32 = 30;
+
+impl Connection {
+    /// Keeps the worker connected until the cluster refuses this incarnation. Dropping the future closes the
+    /// connection.
+    ///
+    /// Call it only once no job of an earlier incarnation runs: the first heartbeat gives those to other
+    /// nodes.
+    pub async fn run(mut self, handler: CallHandler) -> Ended {
+        let mut turn = self.parts.entropy.u64() as u32 as usize;
+        let (mut failures, mut duplicate_since) = (0, None);
+        loop {
+            let addresses = self.addresses();
+            turn += 1;
+            let Some(address) = addresses.get(turn % addresses.len().max(1)) else {
+                return Ended::Refused {
+                    reason: "this worker knows no server\nnext: join with a token".into(),
+                };
+            };
+            let closure = match self.dial(address, failures).await {
+                Ok(wire) => Session::new(&mut self, wire, &handler).run().await,
+                Err(reason) => Closure::Retry(reason),
+            };
+            if self.shared.is_connected.send_replace(false) {
+                (failures, duplicate_since) = (0, None);
+            }
+            let reason = closure.to_string();
+            match closure {
+                Closure::Lost => return Ended::Lost,
+                Closure::Revoked => return Ended::Revoked,
+                Closure::Refused(reason) => return Ended::Refused { reason },
+                Closure::Duplicate => {
+                    // By then the leader has missed a former incarnation that is dead.
+                    let patience = self.timing.connection_idle_max() * 3;
+                    if duplicate_since.get_or_insert_with(Instant::now).elapsed() > patience {
+                        sometimes!("the copy of a worker gives up");
+                        return Ended::Refused { reason };
+                    }
+                    tracing::info!("waiting until the former incarnation of this worker is disconnected");
+                }
+                Closure::Retry(_) if failures % WARN_EVERY == 0 => {
+                    tracing::warn!(address, reason, "no connection to a server: trying the next");
+                }
+                Closure::Retry(_) => tracing::debug!(address, reason, "no connection to a server"),
+            }
+            let rounds = if duplicate_since.is_some() { 0 } else { failures / addresses.len() as u32 };
+            sleep(self.pause(rounds)).await;
+            failures += 1;
+        }
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        let servers = self.shared.servers.borrow();
+        let all = servers.iter().map(|server| server.address.to_string()).chain(self.parts.seeds.clone());
+        all.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// A random pause, after all addresses have failed this many times.
+    fn pause(&self, rounds: u32) -> Duration {
+        let heartbeat = self.timing.heartbeat;
+        let longest = (HANDSHAKE * self.workers).min(heartbeat * 15).max(heartbeat);
+        let bound = (heartbeat * 4_u32.pow(rounds.min(2))).min(longest);
+        bound.mul_f64(f64::from(self.parts.entropy.u64() as u32) / f64::from(u32::MAX))
+    }
+
+    /// Later attempts wait longer: a server that thousands dial at once would waste its work on those that
+    /// give up.
+    async fn dial(&mut self, address: &str, failures: u32) -> Result<Wire, String> {
+        let time_max = self.timing.response_max() * failures.clamp(1, 3);
+        let dialled = timeout(time_max, self.parts.dialer.dial(address)).await;
+        let (stream, key) = dialled.map_err(|_| "the server does not respond")??;
+        if !self.shared.servers.borrow().iter().any(|server| server.key == Some(key)) {
+            return Err(format!("its key {key} is not that of a known server"));
+        }
+        Ok(Wire::new(stream, TO_WORKER_BYTES_MAX))
+    }
+}

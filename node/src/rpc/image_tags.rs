@@ -1,0 +1,130 @@
+//! The digests of image tags: resolved by this node if it runs images, or else with a call to one that does.
+
+use std::sync::Arc;
+
+use capstan_api::ports::{ImageTags, ResolveError};
+use capstan_model::{
+    ids::NodeId,
+    machine::{state::State, versions},
+    processes::lrp::cell::Cell,
+};
+use capstan_raft_store::{handle::ClusterHandle, peer::Transport};
+use capstan_types::cluster::{ImageDefaults, RESOLVE_TIME_MAX};
+use futures::future::{BoxFuture, FutureExt, ready};
+
+use crate::{
+    net::calls::{INSPECT_IMAGE, PeerCall, RESOLVE_IMAGE},
+    work::cell::Drivers,
+};
+
+/// The most workers that are asked for one tag, each after the other has failed.
+const WORKERS_ASKED_MAX: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ImageQuery {
+    Digest,
+    /// [`ImageDefaults`] in JSON.
+    Defaults,
+}
+
+impl ImageQuery {
+    pub(crate) fn rpc(self) -> &'static PeerCall<String, Result<String, ResolveError>> {
+        match self {
+            Self::Digest => &RESOLVE_IMAGE,
+            Self::Defaults => &INSPECT_IMAGE,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct TagResolver {
+    pub cluster: ClusterHandle,
+    /// `None` if the node is no cell.
+    pub drivers: Option<Arc<dyn Drivers>>,
+    pub transport: Arc<dyn Transport>,
+}
+
+/// Asks the registry, with the logins of this node. It has no `drivers` if it is no cell.
+pub(crate) fn of_this_node(
+    drivers: Option<&dyn Drivers>,
+    query: ImageQuery,
+    image: String,
+) -> BoxFuture<'static, Result<String, ResolveError>> {
+    match drivers {
+        Some(drivers) => drivers.resolve_image(query, image),
+        None => ready(Err(ResolveError::NoCell)).boxed(),
+    }
+}
+
+impl TagResolver {
+    /// The live cells with images: this node, other servers, then a few workers. Only releases that know the
+    /// call announce images.
+    fn cells(&self, query: ImageQuery) -> Vec<NodeId> {
+        let view = self.cluster.view();
+        let state = view.state();
+        let is_live = |node: &NodeId| image_cell(state, *node).is_some_and(|cell| !is_absent(state, cell));
+        let mut nodes: Vec<NodeId> = state.nodes.keys().copied().filter(is_live).collect();
+        nodes.sort_by_key(|node| *node != self.cluster.node_id());
+        let workers =
+            state.workers.iter().filter(|(_, it)| query == ImageQuery::Digest || it.newest >= versions::V5);
+        nodes.extend(workers.map(|(node, _)| node).filter(is_live).take(WORKERS_ASKED_MAX));
+        nodes
+    }
+
+    /// Whether a cell with images is silent, or its node is restarting.
+    fn awaits_cell(&self) -> bool {
+        let view = self.cluster.view();
+        let state = view.state();
+        let mut cells = state.records().filter_map(|record| image_cell(state, record.incarnation.node));
+        cells.any(|cell| is_absent(state, cell))
+    }
+
+    /// The first cell that responds decides.
+    async fn ask_cells(self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
+        let mut error = ResolveError::NoCell;
+        for node in self.cells(query) {
+            let reply = if node == self.cluster.node_id() {
+                Ok(of_this_node(self.drivers.as_deref(), query, image.clone()).await)
+            } else {
+                query.rpc().call(&*self.transport, node, &image, RESOLVE_TIME_MAX).await
+            };
+            match reply {
+                // It has restarted without images.
+                Ok(Err(ResolveError::NoCell)) => {}
+                // Another cell may have the image.
+                Ok(Err(down @ ResolveError::Unreachable(_))) if query == ImageQuery::Defaults => error = down,
+                Ok(resolved) => return resolved,
+                Err(reason) => {
+                    error = ResolveError::Unreachable(format!("node {node} does not respond: {reason}"));
+                }
+            }
+        }
+        // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
+        if matches!(error, ResolveError::NoCell) && self.awaits_cell() {
+            error = ResolveError::Unreachable("no cell that runs images is reachable".to_owned());
+        }
+        Err(error)
+    }
+}
+
+/// The cell of a node, if it runs images. A reserved worker is not trusted to choose the image of other cells.
+fn image_cell(state: &State, node: NodeId) -> Option<&Cell> {
+    let is_reserved = state.labels.get(node).is_some_and(|labels| labels.is_reserved);
+    state.lrps.cell_on(node).filter(|cell| cell.rootfs.runs_images() && !is_reserved)
+}
+
+fn is_absent(state: &State, cell: &Cell) -> bool {
+    cell.silent || state.lrps.is_away(cell.incarnation)
+}
+
+impl ImageTags for TagResolver {
+    fn resolve(&self, image: String) -> BoxFuture<'static, Result<String, ResolveError>> {
+        self.clone().ask_cells(ImageQuery::Digest, image).boxed()
+    }
+
+    fn inspect(&self, image: String) -> BoxFuture<'static, Result<ImageDefaults, ResolveError>> {
+        let unreadable = |error| ResolveError::Refused(format!("cannot read its configuration: {error}"));
+        let json = self.clone().ask_cells(ImageQuery::Defaults, image);
+        json.map(move |json| serde_json::from_str(&json?).map_err(unreadable)).boxed()
+    }
+}

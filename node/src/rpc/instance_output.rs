@@ -1,0 +1,286 @@
+//! The output of instances: read from the files of this node, or with a call to the node that has them.
+
+use std::{
+    io,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use capstan_api::ports::{
+    InstanceOutput, OutputError, OutputFrom, OutputLine, OutputPage, OutputPattern, OutputPlace,
+    OutputStream, ReadOutput,
+};
+use capstan_guardian::output::{self, Cursor, Query, Record, Stream};
+use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{Channel, Transport};
+use futures::future::{BoxFuture, FutureExt};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+
+use crate::{
+    net::calls::{READ_OUTPUT, SEARCH_OUTPUT},
+    work::instance::processes::{Folders, task_output_name},
+};
+
+/// The time limit of a call to another node.
+const CALL_MAX: Duration = Duration::from_secs(3);
+/// The size of a page, with up to one line more. Pages share a connection with the commands for the leader.
+const PAGE_BYTES: u64 = 128 * 1024;
+/// The longest time that a node searches for one page.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(4);
+/// The most searches that run on a node at once, so that they leave CPU time to its instances.
+const SEARCHES_MAX: usize = 2;
+
+static SEARCHES: Semaphore = Semaphore::const_new(SEARCHES_MAX);
+
+#[derive(Clone)]
+pub struct Outputs {
+    pub folders: Folders,
+    pub me: NodeId,
+    pub transport: Arc<dyn Transport>,
+}
+
+/// Reads from the files of this node.
+pub(crate) fn of_this_node(
+    folders: &Folders,
+    query: ReadOutput,
+) -> BoxFuture<'static, Result<OutputPage, String>> {
+    let folder = match query.task() {
+        Some(guid) => folders.outputs.join(task_output_name(guid.as_str())),
+        None => folders.output_of(query.key.guid.as_str(), query.key.index),
+    };
+    async move {
+        let deadline = Instant::now() + SEARCH_TIME_MAX;
+        let permit = if query.grep.is_some() { SEARCHES.acquire().await.ok() } else { None };
+        let read = spawn_blocking(move || {
+            let _permit = permit;
+            read(&folder, &query, deadline)
+        });
+        read.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())
+    }
+    .boxed()
+}
+
+impl InstanceOutput for Outputs {
+    fn read(&self, node: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
+        let is_search = query.grep.is_some();
+        let failed = move |reason| {
+            if is_search {
+                OutputError::Unsearchable { node, reason }
+            } else {
+                OutputError::Unreadable { node, reason }
+            }
+        };
+        if node == self.me {
+            return of_this_node(&self.folders, query).map(move |read| read.map_err(failed)).boxed();
+        }
+        let (request, time_max) = match query.grep.clone() {
+            None => (READ_OUTPUT.request(&query), CALL_MAX),
+            Some(pattern) => (SEARCH_OUTPUT.request(&(query, pattern)), CALL_MAX + SEARCH_TIME_MAX),
+        };
+        let call = self.transport.call(node, Channel::Forward, request, time_max);
+        async move {
+            let reply =
+                call.await.map_err(|error| OutputError::Unreachable { node, reason: error.to_string() })?;
+            let page = if is_search {
+                SEARCH_OUTPUT
+                    .read_reply(reply)
+                    .map_err(|reason| format!("grep needs release 0.3.0: {reason}"))
+            } else {
+                READ_OUTPUT.read_reply(reply)
+            };
+            page.flatten().map_err(failed)
+        }
+        .boxed()
+    }
+}
+
+/// Reads a page. A search that has not ended by the `deadline` fails.
+fn read(folder: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<OutputPage> {
+    let stream = query.stream.map(|stream| match stream {
+        OutputStream::Stdout => Stream::Stdout,
+        OutputStream::Stderr => Stream::Stderr,
+    });
+    let pattern = query.grep.as_deref().map(OutputPattern::new).transpose();
+    let pattern = pattern.map_err(|fault| io::Error::other(format!("the pattern {fault}")))?;
+    let matches = |record: &Record| match &pattern {
+        None => Ok(true),
+        Some(_) if Instant::now() >= deadline => Err(io::Error::other(format!(
+            "the search takes more than {} s; use a simpler pattern, or a later since",
+            SEARCH_TIME_MAX.as_secs()
+        ))),
+        Some(pattern) => Ok(pattern.is_match(&record.text)),
+    };
+    let from = match query.from {
+        OutputFrom::Lines { since, tail } => {
+            output::find_where(folder, &Query { since, stream, tail }, matches)?
+        }
+        OutputFrom::Place(OutputPlace { file, offset }) => Cursor { segment: file, offset },
+    };
+    let page = output::read_from(folder, from, PAGE_BYTES)?;
+    let mut lines = Vec::new();
+    for record in page.records {
+        if stream.is_none_or(|stream| stream == record.stream) && matches(&record)? {
+            lines.push(line(record));
+        }
+    }
+    Ok(OutputPage {
+        lines,
+        next: OutputPlace { file: page.next.segment, offset: page.next.offset },
+        is_last: page.is_last,
+        is_known: output::exists(folder)?,
+    })
+}
+
+fn line(record: Record) -> OutputLine {
+    let stream = match record.stream {
+        Stream::Stdout => OutputStream::Stdout,
+        Stream::Stderr => OutputStream::Stderr,
+    };
+    OutputLine { at: record.at, stream, source: record.source, text: record.text }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_guardian::output::{Bounds, Writer};
+    use capstan_model::{processes::lrp::actual::ActualKey, time::Timestamp};
+    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerReply, PeerRequest};
+
+    use super::*;
+
+    /// Connects node 2 to node 1 alone, which replies as release 0.2.0 does.
+    struct ToOne(Outputs);
+
+    impl Transport for ToOne {
+        fn call(
+            &self,
+            to: NodeId,
+            _: Channel,
+            request: PeerRequest,
+            _: Duration,
+        ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+            match (to, request) {
+                (NodeId(1), PeerRequest::Application(message)) => {
+                    let Some(query) = READ_OUTPUT.read_request(&message) else {
+                        return futures::future::ready(Ok(PeerReply::Failed("unknown".to_owned()))).boxed();
+                    };
+                    of_this_node(&self.0.folders, query).map(|page| Ok(READ_OUTPUT.reply(&page))).boxed()
+                }
+                (node, _) => {
+                    let reason = "no connection".to_owned();
+                    futures::future::ready(Err(PeerError::Unreachable { node, reason })).boxed()
+                }
+            }
+        }
+
+        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+            panic!("a reader of output asks {address} for members")
+        }
+    }
+
+    fn outputs(data: &Path, node: u64, transport: Arc<dyn Transport>) -> Outputs {
+        Outputs { folders: Folders::of(data), me: NodeId(node), transport }
+    }
+
+    fn write(outputs: &Outputs, key: &ActualKey, lines: u64) {
+        let folder = outputs.folders.output_of(key.guid.as_str(), key.index);
+        let mut writer = Writer::open(&folder, Bounds::default()).unwrap();
+        for number in 0..lines {
+            let stream = if number % 2 == 0 { Stream::Stdout } else { Stream::Stderr };
+            let text = format!("{number} {}", "x".repeat(1_000));
+            writer.append(&Record { at: Timestamp(number), stream, source: "APP".into(), text }).unwrap();
+        }
+    }
+
+    fn key() -> ActualKey {
+        ActualKey::new(&"p".parse().unwrap(), 3)
+    }
+
+    fn everything() -> ReadOutput {
+        let from = OutputFrom::Lines { since: None, tail: None };
+        ReadOutput { key: key(), from, stream: None, grep: None }
+    }
+
+    /// Node 1 with output, node 2 without, and the transport between them.
+    fn pair(folder: &Path) -> (Outputs, Outputs) {
+        struct Nowhere;
+        impl Transport for Nowhere {
+            fn call(
+                &self,
+                node: NodeId,
+                _: Channel,
+                _: PeerRequest,
+                _: Duration,
+            ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+                panic!("a node that has the output calls node {node}")
+            }
+
+            fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+                panic!("a reader of output asks {address} for members")
+            }
+        }
+        let first = outputs(&folder.join("1"), 1, Arc::new(Nowhere));
+        let second = outputs(&folder.join("2"), 2, Arc::new(ToOne(first.clone())));
+        (first, second)
+    }
+
+    #[tokio::test]
+    async fn another_nodes_output_is_read_page_by_page() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second) = pair(folder.path());
+        write(&first, &key(), 400);
+        for reader in [&first, &second] {
+            let (mut seen, mut query, mut pages) = (Vec::new(), everything(), 0);
+            loop {
+                let page = reader.read(NodeId(1), query.clone()).await.unwrap();
+                assert!(page.is_known);
+                assert!(page.lines.len() < 200, "a page is bounded");
+                seen.extend(page.lines.iter().map(|line| line.at.0));
+                (query.from, pages) = (OutputFrom::Place(page.next), pages + 1);
+                if page.is_last {
+                    break;
+                }
+            }
+            assert_eq!(seen, (0..400).collect::<Vec<_>>());
+            assert!(pages > 2);
+        }
+        let stderr = ReadOutput {
+            from: OutputFrom::Lines { since: None, tail: Some(2) },
+            stream: Some(OutputStream::Stderr),
+            ..everything()
+        };
+        let page = second.read(NodeId(1), stderr).await.unwrap();
+        assert_eq!(page.lines.iter().map(|line| line.at.0).collect::<Vec<_>>(), [397, 399]);
+    }
+
+    #[tokio::test]
+    async fn a_search_counts_matches_and_never_returns_other_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second) = pair(folder.path());
+        write(&first, &key(), 40);
+        let search = |pattern: &str| ReadOutput {
+            from: OutputFrom::Lines { since: None, tail: Some(2) },
+            grep: Some(pattern.to_owned()),
+            ..everything()
+        };
+        for (pattern, expected) in [("7 x", &[27, 37][..]), ("^1[0-2] ", &[11, 12]), ("y", &[])] {
+            let page = first.read(NodeId(1), search(pattern)).await.unwrap();
+            assert_eq!(page.lines.iter().map(|line| line.at.0).collect::<Vec<_>>(), expected, "{pattern}");
+        }
+        let of_old_node = second.read(NodeId(1), search("7 x")).await.unwrap_err();
+        let expected = "the output on node 1 cannot be searched: grep needs release 0.3.0: unknown";
+        assert_eq!(of_old_node.to_string(), expected);
+        let late = read(&first.folders.output_of("p", 3), &search("y"), Instant::now()).unwrap_err();
+        assert!(late.to_string().contains("use a simpler pattern"), "{late}");
+    }
+
+    #[tokio::test]
+    async fn a_node_without_output_answers_and_a_missing_node_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_, second) = pair(folder.path());
+        let page = second.read(NodeId(1), everything()).await.unwrap();
+        assert_eq!((page.lines.len(), page.is_known, page.is_last), (0, false, true));
+        let gone = second.read(NodeId(3), everything()).await;
+        assert!(matches!(gone, Err(OutputError::Unreachable { node: NodeId(3), .. })), "{gone:?}");
+    }
+}

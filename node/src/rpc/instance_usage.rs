@@ -1,0 +1,116 @@
+//! The memory and CPU time of instances, now and in the last hour: from this node, or with an RPC to the node
+//! that runs them.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_api::ports::{InstanceUsage, MeasuredInstance};
+use capstan_guardian::{
+    client::InstanceClient,
+    protocol::instance::{InstanceId, Usage},
+};
+use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{Channel, PeerReply, Transport};
+use capstan_types::cluster::UsageHistory;
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::time::timeout;
+
+use crate::{
+    net::calls::{MEASURE_INSTANCES, USAGE_HISTORY},
+    work::usage_history::UsageSampler,
+};
+
+/// The time limit of a call to another node, and of the guardian's answer.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The most instances in one answer.
+const INSTANCES_MAX: usize = 4_096;
+/// The largest history that this node parses. An hour has about 10 KiB, but a worker may send anything.
+const HISTORY_BYTES_MAX: usize = 64 * 1024;
+
+#[derive(Clone)]
+pub struct Usages {
+    pub guardian: InstanceClient,
+    pub sampler: UsageSampler,
+    pub me: NodeId,
+    pub transport: Arc<dyn Transport>,
+}
+
+/// Measures instances of this node.
+pub(crate) fn of_this_node(
+    guardian: InstanceClient,
+    mut instances: Vec<u128>,
+) -> BoxFuture<'static, Vec<MeasuredInstance>> {
+    instances.truncate(INSTANCES_MAX);
+    async move {
+        let asked = guardian.measure(instances.into_iter().map(InstanceId).collect());
+        // No instance runs without a guardian.
+        let Ok(Ok(usages)) = timeout(ANSWER_MAX, asked).await else { return Vec::new() };
+        usages.into_iter().map(measured).collect()
+    }
+    .boxed()
+}
+
+impl InstanceUsage for Usages {
+    fn measure(&self, node: NodeId, instances: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
+        if node == self.me {
+            return of_this_node(self.guardian.clone(), instances);
+        }
+        let request = MEASURE_INSTANCES.request(&instances);
+        let call = self.transport.call(node, Channel::Forward, request, ANSWER_MAX);
+        async move {
+            let reply = call.await.map_err(|error| error.to_string());
+            reply.and_then(|reply| MEASURE_INSTANCES.read_reply(reply)).unwrap_or_default()
+        }
+        .boxed()
+    }
+
+    fn history(
+        &self,
+        node: NodeId,
+        instance: Option<u128>,
+    ) -> BoxFuture<'static, Result<UsageHistory, String>> {
+        if node == self.me {
+            return ready(Ok(self.sampler.history(instance))).boxed();
+        }
+        let call = USAGE_HISTORY.call(&*self.transport, node, &instance, ANSWER_MAX);
+        call.map(|reply| parse_history(&reply?)).boxed()
+    }
+}
+
+pub(crate) fn history_reply(history: &UsageHistory) -> PeerReply {
+    USAGE_HISTORY.reply(&serde_json::to_vec(history).expect("wire types are plain data with string keys"))
+}
+
+fn parse_history(json: &[u8]) -> Result<UsageHistory, String> {
+    let parsed = (json.len() <= HISTORY_BYTES_MAX).then(|| serde_json::from_slice(json).ok());
+    parsed.flatten().ok_or_else(|| "its reply cannot be decoded".to_owned())
+}
+
+fn measured((InstanceId(instance_guid), usage): (InstanceId, Usage)) -> MeasuredInstance {
+    let Usage { memory_bytes, cpu_ms } = usage;
+    MeasuredInstance { instance_guid, memory_bytes, cpu_ms }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of this version read and write exactly these bytes.
+    #[test]
+    fn the_call_keeps_its_bytes() {
+        let request = MEASURE_INSTANCES.request(&vec![1, 300]);
+        assert_eq!(postcard::to_stdvec(&request).unwrap(), [14, 2, 1, 172, 2]);
+        let measured = MeasuredInstance { instance_guid: 1, memory_bytes: 300, cpu_ms: 5 };
+        let reply = MEASURE_INSTANCES.reply(&vec![measured]);
+        assert_eq!(postcard::to_stdvec(&reply).unwrap(), [12, 1, 1, 172, 2, 5]);
+        assert_eq!(postcard::to_stdvec(&USAGE_HISTORY.request(&Some(300))).unwrap(), [26, 1, 172, 2]);
+    }
+
+    #[test]
+    fn a_history_has_a_bounded_size() {
+        let sent = |slots: usize| {
+            let history = UsageHistory { samples: vec![None; slots], ..UsageHistory::default() };
+            parse_history(&USAGE_HISTORY.read_reply(history_reply(&history))?).map(|it| it.samples.len())
+        };
+        assert_eq!([sent(180), sent(20_000)], [Ok(180), Err("its reply cannot be decoded".to_owned())]);
+    }
+}

@@ -1,0 +1,178 @@
+//! The real-time status of running tries. Each node collects the statuses of its own tries, and gets those of
+//! other nodes with a call.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_api::ports::{LiveStatus, TryStatus};
+use capstan_model::{
+    ids::{NodeId, RequestId},
+    placement::assignment::Assignment,
+    requests::view::RunningTry,
+};
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    peer::{Channel, Transport},
+};
+use futures::{
+    future::{BoxFuture, FutureExt, join_all, ready},
+    stream::{self, Stream, StreamExt},
+};
+use tokio::time::sleep;
+
+use crate::{
+    net::calls::LIVE_STATUS,
+    work::{
+        executor::{Executor, ProcessKey, TryKey},
+        jobs::{JobTypes, Run, RunInput, container},
+    },
+};
+
+/// The time limit of a call to another node.
+const CALL_MAX: Duration = Duration::from_secs(1);
+/// The time for reading the statuses of this node. It is shorter than [`CALL_MAX`], so that a caller gets
+/// those that were read by then.
+const READ_MAX: Duration = Duration::from_millis(800);
+/// The most bytes of all statuses of one node.
+const STATUS_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The most tries of one node.
+const TRIES_MAX: usize = 4_096;
+/// The most status files that are read at the same time.
+const READS_AT_ONCE: usize = 32;
+
+#[derive(Clone)]
+pub struct Statuses {
+    pub cluster: ClusterHandle,
+    pub executor: Arc<dyn Executor>,
+    pub jobs: JobTypes,
+    pub transport: Arc<dyn Transport>,
+}
+
+/// The source of a status.
+enum Source {
+    Fixed(&'static str),
+    /// The status file of this process.
+    Process(ProcessKey),
+}
+
+impl Statuses {
+    /// The statuses of the tries that run on this node, of one request or of all.
+    pub(crate) fn of_this_node(&self, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
+        let view = self.cluster.view();
+        let (state, me) = (view.state(), self.cluster.incarnation());
+        let sources: Vec<(TryKey, Source)> = match request {
+            Some(request) => {
+                state.running_of(me, request).filter_map(|r| self.source(&r)).take(TRIES_MAX).collect()
+            }
+            None => state.running_under(me).filter_map(|r| self.source(&r)).take(TRIES_MAX).collect(),
+        };
+        read(sources, Arc::clone(&self.executor))
+    }
+
+    fn source(&self, running: &RunningTry<'_>) -> Option<(TryKey, Source)> {
+        let key = TryKey::from(&running.id);
+        let (terms, job_type) = (&running.live.terms, &*running.spec.job_type);
+        let has_secrets = terms.jobs.get(&running.place).is_some_and(|job| job.secrets.is_some());
+        // The bytes of these jobs do not describe their runs.
+        if terms.frame.is_some() || has_secrets || job_type == container::NAME {
+            return Some((
+                key,
+                if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) },
+            ));
+        }
+        let input = RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default() };
+        let source = match self.jobs.get(&running.spec.job_type)?.run(input) {
+            Run::Process(_) => Source::Process(key.into()),
+            Run::Timer { status, .. } => Source::Fixed(status),
+            Run::Done(_) => return None,
+        };
+        Some((key, source))
+    }
+
+    fn of_node(&self, node: NodeId, request: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
+        if node == self.cluster.node_id() {
+            return self.of_this_node(request);
+        }
+        let call = self.transport.call(node, Channel::Forward, LIVE_STATUS.request(&request), CALL_MAX);
+        async move {
+            let reply = call.await.map_err(|error| error.to_string());
+            reply.and_then(|reply| LIVE_STATUS.read_reply(reply)).unwrap_or_else(|reason| {
+                tracing::debug!(%node, reason, "cannot get the statuses of the tries on another node");
+                Vec::new()
+            })
+        }
+        .boxed()
+    }
+}
+
+/// The statuses of the tries on a worker, of one request or of all. All placed tries are processes.
+pub fn of_worker(
+    assignment: &Assignment,
+    executor: Arc<dyn Executor>,
+    request: Option<RequestId>,
+) -> BoxFuture<'static, Vec<TryStatus>> {
+    let keys = assignment.tries.values().map(|given| TryKey::from(&given.id));
+    let keys = keys.filter(|key| request.is_none_or(|request| request == key.request)).take(TRIES_MAX);
+    read(keys.map(|key| (key, Source::Process(key.into()))).collect(), executor)
+}
+
+fn read(sources: Vec<(TryKey, Source)>, executor: Arc<dyn Executor>) -> BoxFuture<'static, Vec<TryStatus>> {
+    let read = move |(key, source): (TryKey, Source)| {
+        let executor = Arc::clone(&executor);
+        async move {
+            let status = match source {
+                Source::Fixed(status) => status.to_owned(),
+                Source::Process(key) => executor.status(key).await?,
+            };
+            let TryKey { request, job, try_no, .. } = key;
+            (!status.is_empty()).then_some(TryStatus { request, job, try_no, status })
+        }
+    };
+    let statuses = stream::iter(sources).map(read).buffer_unordered(READS_AT_ONCE);
+    within_bounds(statuses.filter_map(ready)).boxed()
+}
+
+/// The statuses that come within [`READ_MAX`], up to [`STATUS_BYTES_MAX`].
+async fn within_bounds(statuses: impl Stream<Item = TryStatus>) -> Vec<TryStatus> {
+    let in_time = statuses.take_until(sleep(READ_MAX));
+    let bounded = in_time.scan(0, |bytes, status| {
+        *bytes += status.status.len();
+        ready((*bytes <= STATUS_BYTES_MAX).then_some(status))
+    });
+    bounded.collect().await
+}
+
+impl LiveStatus for Statuses {
+    fn statuses(
+        &self,
+        owners: Vec<NodeId>,
+        request: Option<RequestId>,
+    ) -> BoxFuture<'static, Vec<TryStatus>> {
+        let calls: Vec<_> = owners.into_iter().map(|node| self.of_node(node, request)).collect();
+        join_all(calls).map(|answers| answers.into_iter().flatten().collect()).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::ids::{JobId, TryNo};
+
+    use super::*;
+
+    fn status(bytes: usize) -> TryStatus {
+        let (request, job) = (RequestId([1; 12]), JobId(*b"job1"));
+        TryStatus { request, job, try_no: TryNo(1), status: "x".repeat(bytes) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn statuses_that_come_in_time_are_kept() {
+        let hanging = stream::iter([status(1), status(2)]).chain(stream::pending());
+        assert_eq!(within_bounds(hanging).await, [status(1), status(2)]);
+    }
+
+    #[tokio::test]
+    async fn all_statuses_together_are_bounded() {
+        let half = STATUS_BYTES_MAX / 2;
+        let many = stream::iter([status(half), status(half), status(1), status(1)]);
+        assert_eq!(within_bounds(many).await.len(), 2);
+    }
+}

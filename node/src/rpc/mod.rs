@@ -1,0 +1,10 @@
+//! What one node asks of another, beside Raft. Each module has both sides of an RPC, and [`dispatch`] finds the handler.
+
+pub mod dispatch;
+pub mod image_tags;
+pub mod instance_output;
+pub mod instance_usage;
+pub mod job_output;
+pub mod live_status;
+pub mod node_status;
+pub(crate) mod spans;

@@ -1,0 +1,126 @@
+//! The status of other nodes, for `GET /cluster/v1/nodes`: any node can ask all others.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_api::{
+    Api,
+    ports::{OtherNodes, StatusOrReason},
+};
+use capstan_model::ids::NodeId;
+use capstan_raft_store::peer::{Channel, PeerReply, Transport};
+use capstan_types::cluster::ImagePull;
+use futures::future::{BoxFuture, FutureExt, ready};
+use nix::unistd::gethostname;
+
+use crate::net::calls::{HOST_NAME, IMAGE_PULLS, NODE_STATUS};
+
+/// The time limit of a call.
+const CALL_MAX: Duration = Duration::from_secs(1);
+/// The limit of Linux. A worker may send anything.
+const HOST_NAME_CHARS_MAX: usize = 64;
+
+pub struct AskedNodes {
+    pub me: NodeId,
+    pub transport: Arc<dyn Transport>,
+}
+
+impl OtherNodes for AskedNodes {
+    fn status(&self, node: NodeId) -> BoxFuture<'static, StatusOrReason> {
+        let call = self.transport.call(node, Channel::Forward, NODE_STATUS.request(&()), CALL_MAX);
+        async move {
+            let reply = call.await.map_err(|error| error.to_string())?;
+            let status = NODE_STATUS.read_reply(reply)?;
+            serde_json::from_slice(&status).map_err(|error| format!("its status cannot be read: {error}"))
+        }
+        .boxed()
+    }
+
+    fn pulls_of_worker(&self, node: NodeId) -> BoxFuture<'static, Vec<ImagePull>> {
+        let call = IMAGE_PULLS.call(&*self.transport, node, &(), CALL_MAX);
+        call.map(|reply| reply.ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
+            .boxed()
+    }
+
+    fn host_name(&self, node: NodeId) -> BoxFuture<'static, Option<String>> {
+        if node == self.me {
+            return ready(Some(own_host_name())).boxed();
+        }
+        let call = HOST_NAME.call(&*self.transport, node, &(), CALL_MAX);
+        call.map(|reply| Some(reply.ok()?.chars().take(HOST_NAME_CHARS_MAX).collect())).boxed()
+    }
+}
+
+pub(crate) fn own_host_name() -> String {
+    gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The reply of a worker to [`IMAGE_PULLS`].
+pub(crate) fn pulls_of_worker(pulls: &[ImagePull]) -> PeerReply {
+    IMAGE_PULLS.reply(&serde_json::to_vec(pulls).expect("wire types are plain data with text keys"))
+}
+
+/// The answer of this node. `api` is `None` until the node serves callers.
+pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
+    match api {
+        Some(api) => {
+            let status = serde_json::to_vec(&api.status());
+            NODE_STATUS.reply(&status.expect("wire types are plain data with text keys"))
+        }
+        None => PeerReply::Failed("it is still starting".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_raft_store::peer::{KnownPeer, PeerError, PeerRequest};
+
+    use super::*;
+
+    const STATUS: &str = concat!(
+        r#"{"cluster_id":null,"node_id":1,"leader_id":null,"term":3,"state":"follower","last_log":9,"#,
+        r#""committed":8,"applied":8,"snapshot":0,"voters":[1],"learners":[],"nodes":[],"later":"member"}"#
+    );
+
+    /// Node 1 answers, node 2 is starting, node 3 sends another reply, and there is no node 4.
+    struct Three;
+
+    impl Transport for Three {
+        fn call(
+            &self,
+            to: NodeId,
+            _: Channel,
+            request: PeerRequest,
+            _: Duration,
+        ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+            assert_eq!(request, NODE_STATUS.request(&()));
+            let reply = match to {
+                NodeId(1) => Ok(NODE_STATUS.reply(&STATUS.as_bytes().to_vec())),
+                NodeId(2) => Ok(of_this_node(None)),
+                NodeId(3) => Ok(NODE_STATUS.reply(&b"{}".to_vec())),
+                node => Err(PeerError::Unreachable { node, reason: "connection refused".to_owned() }),
+            };
+            ready(reply).boxed()
+        }
+
+        fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+            panic!("a reader of statuses asks {address} for members")
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_has_a_status_or_a_reason() {
+        let nodes = AskedNodes { me: NodeId(9), transport: Arc::new(Three) };
+        assert_eq!(nodes.status(NodeId(1)).await.unwrap().applied, 8);
+        for (node, expected) in [(2, "still starting"), (3, "cannot be read"), (4, "connection refused")] {
+            let reason = nodes.status(NodeId(node)).await.unwrap_err();
+            assert!(reason.contains(expected), "{reason}");
+        }
+    }
+
+    /// Nodes of this version read and write exactly these bytes.
+    #[test]
+    fn the_call_keeps_its_bytes() {
+        assert_eq!(postcard::to_stdvec(&NODE_STATUS.request(&())).unwrap(), [12]);
+        assert_eq!(postcard::to_stdvec(&NODE_STATUS.reply(&b"{}".to_vec())).unwrap(), [10, 2, b'{', b'}']);
+    }
+}

@@ -1,0 +1,56 @@
+//! Carries the id of an HTTP request to the nodes that work on it, so that their logs name it too.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_api::HttpRequestId;
+use capstan_model::{ids::NodeId, machine::versions};
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    peer::{Channel, KnownPeer, Opaque, PeerError, PeerReply, PeerRequest, Transport},
+};
+use futures::future::BoxFuture;
+use tracing::{Span, error_span};
+
+use crate::net::calls::FOR_HTTP_REQUEST;
+
+/// The transport of HTTP handlers.
+pub(crate) struct WithRequestIds {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) cluster: ClusterHandle,
+}
+
+impl Transport for WithRequestIds {
+    fn call(
+        &self,
+        to: NodeId,
+        channel: Channel,
+        request: PeerRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
+        let id = HttpRequestId::current().filter(|_| self.cluster.view().state().allows(versions::BUDGETS));
+        let request = match (id, request) {
+            (Some(id), PeerRequest::Application(Opaque { number, content })) => {
+                FOR_HTTP_REQUEST.request(&(id.as_str().to_owned(), number, content))
+            }
+            (_, request) => request,
+        };
+        self.transport.call(to, channel, request, deadline)
+    }
+
+    fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, String>> {
+        self.transport.members_at(address)
+    }
+}
+
+/// The call inside a message, and the span of the HTTP request that it serves, if any. A worker does not know
+/// which node it is `from`.
+pub(crate) fn unwrap(from: Option<NodeId>, message: Opaque) -> (Opaque, Span) {
+    let Some((id, number, content)) = FOR_HTTP_REQUEST.read_request(&message) else {
+        return (message, Span::none());
+    };
+    let id = HttpRequestId::parse(id.as_bytes());
+    (
+        Opaque { number, content },
+        id.map_or_else(Span::none, |id| error_span!("http", id = %id.as_str(), node = from.map(display))),
+    )
+}

@@ -1,0 +1,118 @@
+//! Serves the HTTP API: on its address, and on loopback if that is another one. Starts the DNS server.
+//!
+//! A node that other machines can reach serves no caller before it knows the cluster's rules for callers. The
+//! state of a new member is empty, and does not have them yet.
+
+use std::{net::SocketAddr, time::Duration};
+
+use capstan_api::{Api, server};
+use capstan_raft_store::handle::{ClusterHandle, Consistency, View};
+use tokio::{net::TcpListener, sync::watch, time::sleep};
+use tracing::{debug, info};
+
+use super::{error::ServerError, startup::bootstrap::Founding, systemd::Systemd};
+use crate::net::dns::{DnsServer, Lists};
+
+/// The pause after a read that found no leader.
+const RETRY_WAIT: Duration = Duration::from_millis(500);
+/// The node divides its limit of connections by this, and gives one part to the listener on loopback.
+const SHARE_OF_LOOPBACK: usize = 8;
+
+/// The listeners of the API, and the DNS server.
+pub(super) struct Doors {
+    pub(super) main: TcpListener,
+    pub(super) loopback: Option<TcpListener>,
+    pub(super) dns: Option<DnsServer>,
+}
+
+/// The condition for serving callers.
+pub(super) enum Opening {
+    /// No condition.
+    AtOnce,
+    /// The founding of the cluster is complete, so callers must authenticate.
+    Founded(Box<Founding>),
+    /// The node knows the rules for callers.
+    Informed {
+        cluster: ClusterHandle,
+        /// The address of the API, if callers there must authenticate.
+        exposed: Option<SocketAddr>,
+    },
+}
+
+impl Opening {
+    /// Waits until the node may serve callers.
+    ///
+    /// # Errors
+    /// The node must not serve callers, or the founding has failed.
+    async fn wait(self) -> Result<(), ServerError> {
+        match self {
+            Self::AtOnce => Ok(()),
+            Self::Founded(founding) => founding.complete().await,
+            Self::Informed { cluster, exposed } => be_informed(&cluster, exposed).await,
+        }
+    }
+}
+
+async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Result<(), ServerError> {
+    let is_required = |view: &View| view.state().auth.policy().required;
+    let known = cluster.view();
+    let is_founded = known.state().cluster.is_some();
+    if is_required(&known) || exposed.is_none() && is_founded {
+        return Ok(());
+    }
+    drop(known);
+    info!("waiting for the cluster's rules for callers before serving the HTTP API");
+    loop {
+        // The state of this node may be older than the rules.
+        match (cluster.read(Consistency::Linearizable).await, exposed) {
+            (Ok(view), Some(address)) if !is_required(&view) => {
+                return Err(ServerError::Unguarded { address });
+            }
+            (Ok(_), _) => return Ok(()),
+            (Err(error), _) => debug!(%error, "the rules for callers are not known yet"),
+        }
+        sleep(RETRY_WAIT).await;
+    }
+}
+
+impl Doors {
+    /// Serves callers until `stop` turns true. The DNS server starts at once: it answers with a failure until
+    /// this node knows the state of the cluster.
+    ///
+    /// # Errors
+    /// The node must not serve callers. It has served none then.
+    pub(super) async fn serve(
+        self,
+        api: Api,
+        opening: Opening,
+        options: server::Options,
+        mut stop: watch::Receiver<bool>,
+        systemd: Systemd,
+    ) -> Result<(), ServerError> {
+        let Self { main, loopback, dns } = self;
+        // The lists must be there before the cluster loses its leader, with or without DNS.
+        let endpoints = api.endpoints();
+        if let Some(dns) = dns {
+            dns.serve(Lists::Own(endpoints)).map_err(ServerError::system("serve DNS"))?;
+        }
+        tokio::select! {
+            opened = opening.wait() => opened?,
+            _ = stop.wait_for(|stop| *stop) => return Ok(()),
+        }
+        info!("serving");
+        systemd.ready();
+        let Some(loopback) = loopback else {
+            server::serve(main, api, options, stop).await;
+            return Ok(());
+        };
+        let local = options.connections_max / SHARE_OF_LOOPBACK;
+        let for_main =
+            server::Options { connections_max: options.connections_max - local, ..options.clone() };
+        let for_loopback = server::Options { connections_max: local, ..options };
+        tokio::join!(
+            server::serve(main, api.clone(), for_main, stop.clone()),
+            server::serve(loopback, api, for_loopback, stop),
+        );
+        Ok(())
+    }
+}

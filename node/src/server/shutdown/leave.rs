@@ -1,0 +1,118 @@
+//! Hands over the work of a node before it stops.
+
+use std::time::Duration;
+
+use capstan_model::{
+    failpoint, ids::Incarnation, machine::state::State, placement::assignment::Report, sometimes,
+};
+use capstan_raft_store::handle::ClusterHandle;
+use futures::TryFutureExt;
+use tokio::{sync::watch, time::timeout};
+use tracing::{info, warn};
+
+use crate::net::link::{self, Link, ReportError, Reported};
+
+/// Time for an announcement that this node leaves or restarts. The last node to stop has no leader that could
+/// take it.
+const ANNOUNCEMENT: Duration = Duration::from_secs(2);
+/// Time for stopping jobs, handing over their requests, and starting instances elsewhere. It is longer than a
+/// job may take to stop after SIGTERM.
+const HANDOVER: Duration = Duration::from_secs(12);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Announces that this server leaves, and waits until it has no requests, nothing that could run elsewhere, and
+/// no leadership. After the time limit, other nodes take over the rest as from a lost node.
+pub async fn hand_everything_over(cluster: &ClusterHandle) {
+    as_server(cluster, false).await;
+}
+
+/// Does the same for a server that starts again at once, but leaves its instances and tasks with the guardian.
+/// The next incarnation of the node takes them over.
+pub async fn for_restart(cluster: &ClusterHandle) {
+    as_server(cluster, true).await;
+}
+
+async fn as_server(cluster: &ClusterHandle, restarts: bool) {
+    let me = cluster.incarnation();
+    let send = |report| link::propose(cluster, report, me, 0).map_ok(|(reported, _)| reported);
+    let has_work = || {
+        let view = cluster.view();
+        has_jobs(view.state(), me) || !restarts && has_movable_units(view.state(), me)
+    };
+    hand_over(restarts, send, while_busy(cluster.watch(), has_work), unacknowledged(cluster)).await;
+    cluster.hand_leadership_over().await;
+}
+
+/// The same for a worker. It does not know the other cells, so it waits for the replacement of every instance that
+/// is not pinned. `unacknowledged` is ready when its lease has ended.
+pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Future<Output = ()>) {
+    let has_work = || {
+        let given = link.assignment();
+        let has_units = !given.tasks.is_empty() || given.instances.values().any(|it| !it.is_pinned());
+        !given.tries.is_empty() || !restarts && has_units
+    };
+    hand_over(restarts, |report| link.report(report), while_busy(link.changes(), has_work), unacknowledged)
+        .await;
+}
+
+/// Announces that this node leaves, and waits until its work is `handed_over`.
+async fn hand_over<F: Future<Output = Result<Reported, ReportError>>>(
+    restarts: bool,
+    send: impl Fn(Report) -> F,
+    handed_over: impl Future<Output = ()>,
+    unacknowledged: impl Future<Output = ()>,
+) {
+    let late = |_| ReportError(format!("no leader took the report within {} s", ANNOUNCEMENT.as_secs()));
+    // This announcement comes first, because the cluster moves the instances of a leaving node.
+    if restarts {
+        match timeout(ANNOUNCEMENT, send(Report::Away)).await.map_err(late).flatten() {
+            Ok(Reported::Accepted) => {}
+            Ok(refused) => {
+                let rejection = refused.refusal();
+                info!(rejection, "the cluster replaces the instances of this node while it restarts");
+            }
+            // The next incarnation takes over the instances that the cluster has not replaced by then.
+            Err(error) => return info!(%error, "cannot announce that this node restarts"),
+        }
+        failpoint!("restart: away, not left");
+    }
+    if let Err(error) = timeout(ANNOUNCEMENT, send(Report::Leaving)).await.map_err(late).flatten() {
+        return info!(%error, "cannot announce that this node leaves");
+    }
+    tokio::select! {
+        result = timeout(HANDOVER, handed_over) => if result.is_err() {
+            sometimes!("a node stops before it has handed all work over");
+            warn!("no handover within {} s: other nodes take over the rest", HANDOVER.as_secs());
+        },
+        () = unacknowledged => {
+            sometimes!("no leader acknowledges a node that stops");
+            warn!("no leader acknowledges this node: other nodes take over its work");
+        }
+    }
+}
+
+/// Waits until no leader has acknowledged this node within its lease. Its jobs have ended by then.
+async fn unacknowledged(cluster: &ClusterHandle) {
+    let mut lease = cluster.lease();
+    while cluster.is_acknowledged() {
+        // The channel reports renewals of the lease, not its end.
+        let _ = timeout(LOOK_EVERY, lease.changed()).await;
+    }
+}
+
+/// Checks `has_work` after each change, until it is false.
+async fn while_busy(mut changes: watch::Receiver<u64>, has_work: impl Fn() -> bool) {
+    while has_work() && changes.changed().await.is_ok() {}
+}
+
+/// Whether this incarnation has tasks, or instances that another cell could run.
+fn has_movable_units(state: &State, me: Incarnation) -> bool {
+    let is_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
+    state.tasks.on_cell(me).next().is_some()
+        || state.lrps.on_cell(me).any(|record| !record.actual.is_pinned()) && is_other_cell()
+}
+
+/// Whether this incarnation owns requests, or runs placed tries.
+fn has_jobs(state: &State, me: Incarnation) -> bool {
+    state.requests.owned_by(me).next().is_some() || state.placed_under(me).next().is_some()
+}

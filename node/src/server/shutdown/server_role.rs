@@ -1,0 +1,82 @@
+//! The reasons for which only a server stops, and its own steps of stopping.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_raft_store::handle::ClusterHandle;
+use futures::future::{Fuse, FusedFuture};
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
+
+use super::stopping::Role;
+use crate::server::{
+    End,
+    error::ServerError,
+    health::Health,
+    open_node::{OpenNode, removal},
+    shutdown::{leave, lost},
+};
+
+/// Longer than the time for which the leader still sends its log to a removed node.
+const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
+
+pub(crate) struct Server {
+    pub(crate) node: OpenNode,
+    pub(crate) health: Arc<Health>,
+    /// Ends `http` once it has the value true.
+    pub(crate) stop_http: watch::Sender<bool>,
+    /// The task that serves callers.
+    pub(crate) http: Fuse<JoinHandle<Result<(), ServerError>>>,
+}
+
+impl Role for Server {
+    async fn ended(&mut self) -> Result<End, ServerError> {
+        let cluster = &self.node.cluster;
+        tokio::select! {
+            () = cluster.removed() => Ok(End::Removed),
+            reason = refused_as_removed(cluster) => Err(ServerError::Refused { reason }),
+            // Its removal ends this incarnation too.
+            () = lost::declared(cluster.clone()) => match removal(cluster) {
+                Some(_) => Ok(End::Removed),
+                None => Ok(End::Lost),
+            },
+            Ok(Err(error)) = &mut self.http => Err(error),
+        }
+    }
+
+    fn keeps_instances(&self) -> bool {
+        self.node.keeps_instances()
+    }
+
+    async fn hand_over(&self, restarts: bool) {
+        if restarts {
+            leave::for_restart(&self.node.cluster).await;
+        } else {
+            leave::hand_everything_over(&self.node.cluster).await;
+        }
+    }
+
+    fn drain(&self) {
+        self.health.drain();
+    }
+
+    fn close_api(&mut self) -> impl Future<Output = ()> {
+        self.stop_http.send_replace(true);
+        async {
+            if !self.http.is_terminated() {
+                // A panic of this task changes nothing here.
+                let _ = (&mut self.http).await;
+            }
+        }
+    }
+
+    async fn disconnect(&mut self) {
+        self.node.cluster.shutdown().await;
+    }
+}
+
+/// Waits until another member has refused this node as removed, and returns its reason. It returns late, so
+/// that the node can first find its removal in its own log, and end without an error.
+async fn refused_as_removed(cluster: &ClusterHandle) -> String {
+    let reason = cluster.refused_as_removed().await;
+    sleep(REMOVAL_PATIENCE).await;
+    reason
+}

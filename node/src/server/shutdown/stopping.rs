@@ -1,0 +1,204 @@
+//! Waits until a node has a reason to stop, and stops it.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
+use tokio::{
+    sync::broadcast::{self, error::RecvError},
+    time::timeout,
+};
+use tracing::{error, info, warn};
+
+use super::signals::Stop;
+use crate::{
+    config::EXIT_CONFIG,
+    net::link::Link,
+    server::{End, actor_thread::ActorThread, error::ServerError},
+    work::{
+        cell::CellTools,
+        executor::{ExecEvent, Executor, Standing, local::HostExecutor},
+    },
+};
+
+/// The limit for all steps of stopping. After it the process ends as in a crash.
+pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// The time for instances and tasks to stop before that: the defaults of `stop.after` and `stop.within`.
+const INSTANCES_PATIENCE: Duration = Duration::from_secs(35);
+/// The time for the reports of instances and tasks that have just ended, when a guardian keeps the others.
+const LAST_REPORTS: Duration = Duration::from_secs(1);
+
+/// Completes when the guardian has ended.
+pub(crate) type GuardianEnd = Fuse<BoxFuture<'static, ()>>;
+
+/// `events` are those of the executor.
+pub(crate) fn guardian_end(events: broadcast::Receiver<ExecEvent>) -> GuardianEnd {
+    guardian_gone(events).boxed().fuse()
+}
+
+async fn guardian_gone(mut events: broadcast::Receiver<ExecEvent>) {
+    loop {
+        match events.recv().await {
+            Ok(ExecEvent::Gone) | Err(RecvError::Closed) => return,
+            Ok(ExecEvent::Ended { .. }) | Err(RecvError::Lagged(_)) => {}
+        }
+    }
+}
+
+/// The steps of stopping in which servers and workers differ.
+pub(crate) trait Role {
+    /// Waits until the cluster, or a part that only this kind of node has, ends the node.
+    async fn ended(&mut self) -> Result<End, ServerError>;
+
+    /// Whether the next incarnation of this node takes over the instances and tasks of this one.
+    fn keeps_instances(&self) -> bool;
+
+    /// Lets other nodes take the work. If the node `restarts`, its instances and tasks stay.
+    async fn hand_over(&self, restarts: bool);
+
+    /// Reports that the node takes no new requests.
+    fn drain(&self) {}
+
+    /// Accepts no more callers. The result waits for those that are left.
+    fn close_api(&mut self) -> impl Future<Output = ()> {
+        async {}
+    }
+
+    /// Sends no more reports to the cluster.
+    async fn disconnect(&mut self);
+}
+
+/// A node that runs, with the parts that have to end in order.
+pub(crate) struct Running<R> {
+    pub(crate) role: R,
+    pub(crate) link: Arc<dyn Link>,
+    pub(crate) executor: Arc<HostExecutor>,
+    pub(crate) guardian_end: GuardianEnd,
+    pub(crate) actors: ActorThread,
+    /// `None` if the node is no cell.
+    pub(crate) cell: Option<CellTools>,
+}
+
+/// Stops the instances and tasks that are still here, also those that another cell has replaced just now.
+async fn stop_instances(cell: Option<&CellTools>, link: &dyn Link) {
+    let Some(cell) = cell else { return };
+    let patience = INSTANCES_PATIENCE.max(longest_pinned_stop(link));
+    if timeout(patience, cell.shutdown.stop_all()).await.is_err() {
+        warn!("instances or tasks did not stop within {} s: killing them", patience.as_secs());
+    }
+}
+
+/// No other cell replaces a pinned instance, and it may have data to write. So it gets all its time.
+fn longest_pinned_stop(link: &dyn Link) -> Duration {
+    let assignment = link.assignment();
+    let stops =
+        assignment.instances.values().filter(|given| given.is_pinned()).filter_map(|given| given.stop_ms);
+    Duration::from_millis(stops.map(|(after, within)| after.saturating_add(within)).max().unwrap_or_default())
+}
+
+impl<R: Role> Running<R> {
+    /// Runs until the node has a reason to stop, and stops it. Returns the reason.
+    pub(crate) async fn until_stopped(&mut self, stop: &mut Stop) -> Result<End, ServerError> {
+        let reason = tokio::select! {
+            request = stop.requested() => {
+                info!("stopping: {request}");
+                Ok(End::Stopped)
+            }
+            reason = self.role.ended() => reason,
+            () = &mut self.guardian_end => Err(ServerError::Guardian),
+            () = self.actors.ended() => Err(ServerError::Actors),
+        };
+        self.stop(&reason, stop).await;
+        reason
+    }
+
+    /// Hands the work over if other nodes can still take it, and ends everything. If the node starts again
+    /// soon, a guardian service keeps its instances and tasks.
+    async fn stop(&mut self, reason: &Result<End, ServerError>, stop: &mut Stop) {
+        match reason {
+            Ok(End::Stopped) => {}
+            Ok(End::Lost) => {
+                warn!("the cluster has declared this node lost and given its work to others: restarting");
+            }
+            Ok(End::Removed) => warn!("this node was removed from its cluster: stopping"),
+            Err(error) => error!("stopping: {error}"),
+        }
+        self.role.drain();
+        match reason {
+            Ok(End::Stopped) => self.hand_over(stop).await,
+            // Other nodes run its work by now.
+            Ok(End::Lost) if self.role.keeps_instances() => self.executor.let_go(),
+            // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
+            Ok(End::Removed) if !self.runs_jobs().await => {
+                stop_instances(self.cell.as_ref(), &*self.link).await;
+            }
+            Ok(End::Lost | End::Removed) => drop(self.executor.shut_down().await),
+            Err(_) => {}
+        }
+        let keeps = starts_again(reason, stop) && self.role.keeps_instances();
+        if timeout(STOP_PATIENCE, self.end_all(keeps)).await.is_err() {
+            warn!("stopping took more than {} s: ending at once", STOP_PATIENCE.as_secs());
+        }
+        info!("stopped");
+    }
+
+    async fn runs_jobs(&self) -> bool {
+        let tries = self.executor.register().await.unwrap_or_default();
+        tries.iter().any(|registered| matches!(registered.standing, Standing::Running))
+    }
+
+    /// Hands the work over and stops the instances, until that is done or another request to stop arrives.
+    async fn hand_over(&mut self, stop: &mut Stop) {
+        let restarts = stop.is_restart() && self.role.keeps_instances();
+        let handed_over = async {
+            self.role.hand_over(restarts).await;
+            if !restarts {
+                stop_instances(self.cell.as_ref(), &*self.link).await;
+            }
+        };
+        tokio::select! {
+            () = handed_over => {}
+            () = &mut self.guardian_end => {}
+            request = stop.requested() => info!("stopping without a handover: {request}"),
+        }
+    }
+
+    /// Ends all parts, in the reverse order of their start. `keeps`: the guardian keeps the instances.
+    async fn end_all(&mut self, keeps: bool) {
+        let Self { role, executor, guardian_end, actors, cell, link: _ } = self;
+        let last_callers = role.close_api();
+        if keeps {
+            // This comes before the wait for callers, because the cluster already counts the time until the
+            // next incarnation.
+            actors.stop().await;
+            if let Some(cell) = cell {
+                // A task whose end is not reported by then counts as failed.
+                let _ = timeout(LAST_REPORTS, cell.drivers.leave()).await;
+            }
+            executor.let_go();
+        }
+        last_callers.await;
+        actors.stop().await;
+        // This comes before the instances end. Otherwise this node would report them as crashed.
+        role.disconnect().await;
+        if !keeps {
+            if let Err(error) = executor.shut_down().await {
+                warn!("cannot read the exit status of the guardian: {error}");
+            }
+            if !executor.is_service() && !guardian_end.is_terminated() {
+                // The executor must finish its search for remaining processes.
+                guardian_end.await;
+            }
+        }
+    }
+}
+
+/// Whether a supervisor, or the node itself, starts another incarnation soon.
+fn starts_again(reason: &Result<End, ServerError>, stop: &Stop) -> bool {
+    match reason {
+        Ok(End::Stopped) => stop.is_restart(),
+        Ok(End::Lost) => true,
+        Ok(End::Removed) => false,
+        // Another start would fail in the same way.
+        Err(error) => error.exit_code() != EXIT_CONFIG,
+    }
+}

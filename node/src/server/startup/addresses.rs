@@ -1,0 +1,183 @@
+//! Resolves the names under which this node advertises itself, before it stores any of them.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs},
+};
+
+use nix::net::if_::if_nametoindex;
+
+use super::joining::ISSUER_PATIENCE;
+use crate::{
+    config::{Config, Start, advertised},
+    server::error::ServerError,
+};
+
+/// The address that `/etc/hosts` has for the machine's own name on Debian and Ubuntu.
+const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
+
+/// Replaces the name in `cell_address` by an IP address, and adds doubts about addresses that other machines
+/// cannot use.
+///
+/// # Errors
+/// The cell has no address, or a new node would advertise the name of a network interface.
+pub(crate) fn resolve(config: &mut Config) -> Result<(), ServerError> {
+    let look_up = |host: &str| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect());
+    resolve_with(config, look_up, || advertised::choose(None).ok()?.parse().ok())
+}
+
+/// `only_address` returns the address of this machine, unless it has several.
+fn resolve_with(
+    config: &mut Config,
+    look_up: impl Fn(&str) -> io::Result<Vec<IpAddr>>,
+    only_address: impl Fn() -> Option<IpAddr>,
+) -> Result<(), ServerError> {
+    let ip_of = |config: &Config, host: &str| {
+        let best = look_up(host).and_then(|found| {
+            found.into_iter().min_by_key(IpAddr::is_loopback).ok_or_else(|| io::ErrorKind::NotFound.into())
+        });
+        best.map_err(|source| match (origin(config, host), if_nametoindex(host)) {
+            (origin, Ok(_)) => ServerError::Interface { origin },
+            (origin, Err(_)) if reaches_cluster(&config.start) => ServerError::UnknownName { origin, source },
+            (origin, Err(_)) => ServerError::Unresolved { origin, source },
+        })
+    };
+    let listen = config.peer_listen.ip();
+    let cell = config.cell_address.clone().filter(|_| config.settings.cell.enabled);
+    if let Some(host) = config.host.clone() {
+        if host.parse() == Ok(OWN_NAME) && !listen.is_loopback() {
+            let origin = origin(config, &host);
+            config
+                .doubts
+                .push(format!("{origin} is a loopback address: use one that other machines can reach"));
+        }
+        if cell.as_ref() != Some(&host) {
+            match ip_of(config, &host) {
+                Ok(_) => {}
+                Err(error @ ServerError::Interface { .. })
+                    if !matches!(config.start, Start::Node(_) | Start::Worker(_)) =>
+                {
+                    return Err(error);
+                }
+                // Only the other machines need to know this name.
+                Err(error) => config.doubts.push(error.to_string()),
+            }
+        }
+    }
+    let Some(host) = cell else { return Ok(()) };
+    let mut ip = ip_of(config, &host)?;
+    let means_loopback = host.parse::<IpAddr>().is_ok() || host.rsplit('.').next() == Some("localhost");
+    if ip.is_loopback() && !means_loopback && !listen.is_loopback() {
+        // Other machines find another address under this name. An explicit `cell.address` may be meant to
+        // keep instances private, so it is never replaced.
+        let real = if listen.is_unspecified() { only_address() } else { Some(listen) };
+        match real.filter(|real| !real.is_loopback() && config.settings.cell.address.is_none()) {
+            Some(real) => ip = real,
+            None => config.doubts.push(format!(
+                "{} resolves to {ip} on this machine, so other machines cannot reach its instances: set \
+                 cell.address to an IP address, or correct /etc/hosts",
+                origin(config, &host)
+            )),
+        }
+    }
+    config.cell_address = Some(ip.to_string());
+    Ok(())
+}
+
+/// Whether a joining machine reaches its cluster. Then a late network does not explain an unknown name.
+fn reaches_cluster(start: &Start) -> bool {
+    let Start::Join(token) = start else { return false };
+    let mut addresses = token.addresses.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten();
+    addresses.any(|address| TcpStream::connect_timeout(&address, ISSUER_PATIENCE).is_ok())
+}
+
+/// The host, with the setting that it comes from.
+fn origin(config: &Config, host: &str) -> String {
+    let is_given = |setting: &Option<String>| setting.as_deref() == Some(host);
+    if is_given(&config.settings.cell.address) {
+        format!("cell.address = \"{host}\"")
+    } else if is_given(&config.settings.peer.address) {
+        format!("peer.address (--address) = \"{host}\"")
+    } else if config.me().is_some() {
+        format!("the host \"{host}\" of this [[voter]]")
+    } else {
+        format!("the --address \"{host}\" of an earlier start")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::config::{EXIT_CONFIG, ServerArgs};
+
+    #[derive(Parser)]
+    struct Cli {
+        #[command(flatten)]
+        server: ServerArgs,
+    }
+
+    /// Resolves the addresses of a new node with these flags, on a machine with this `only` address.
+    fn resolved(flags: &str, only: Option<&str>) -> Result<Config, ServerError> {
+        let start = if flags.contains("--join") { "" } else { " --found" };
+        let line = format!("capstan{start} --data /nowhere {flags}");
+        let mut config = Config::load(Cli::parse_from(line.split(' ')).server).unwrap();
+        let look_up = |host: &str| {
+            let found = match host {
+                "box1" => "127.0.1.1",
+                "both" => "127.0.1.1 10.0.0.7",
+                "localhost" => "127.0.0.1",
+                other => other,
+            };
+            found.split(' ').map(|ip| ip.parse().map_err(io::Error::other)).collect()
+        };
+        resolve_with(&mut config, look_up, || only?.parse().ok()).map(|()| config)
+    }
+
+    #[test]
+    fn instances_get_an_address_that_others_can_reach_or_the_node_warns() {
+        let one = Some("10.0.0.1");
+        for (flags, only, address, doubt) in [
+            ("--address box1", one, "10.0.0.1", ""),
+            ("--address box1 --peer-listen 10.0.0.2:1", None, "10.0.0.2", ""),
+            ("--address both", one, "10.0.0.7", ""),
+            ("--address box1", None, "127.0.1.1", "(--address) = \"box1\" resolves to 127.0.1.1"),
+            ("--address both --cell-address box1", one, "127.0.1.1", "cell.address = \"box1\" resolves to"),
+            ("--address 127.0.1.1", one, "127.0.1.1", "is a loopback address"),
+            ("--address typo --cell-address 10.0.0.3", one, "10.0.0.3", "cannot resolve peer.address"),
+            // Clusters on one machine.
+            ("--address localhost", one, "127.0.0.1", ""),
+            ("--address 127.0.0.1", one, "127.0.0.1", ""),
+            ("--address box1 --peer-listen 127.0.1.1:1", one, "127.0.1.1", ""),
+        ] {
+            let config = resolved(flags, only).unwrap();
+            assert_eq!(config.cell_address.as_deref(), Some(address), "{flags}");
+            let doubts = config.doubts.concat();
+            assert!(doubts.contains(doubt) && doubts.is_empty() == doubt.is_empty(), "{flags}: {doubts}");
+        }
+    }
+
+    #[test]
+    fn an_interface_is_a_mistake_and_an_unknown_name_may_arrive_later() {
+        for (flags, exit_code, text) in [
+            ("--address lo", EXIT_CONFIG, "(--address) = \"lo\" is a network interface"),
+            ("--address lo --cell-enabled false", EXIT_CONFIG, "is a network interface"),
+            ("--address both --cell-address lo", EXIT_CONFIG, "cell.address = \"lo\" is a network interface"),
+            ("--address typo", 1, "cannot resolve peer.address (--address) = \"typo\""),
+        ] {
+            let error = resolved(flags, None).unwrap_err();
+            assert!(error.exit_code() == exit_code && error.to_string().contains(text), "{flags}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_name_is_a_mistake_if_the_cluster_is_reachable() {
+        let cluster = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = cluster.local_addr().unwrap().port();
+        for (host, exit_code) in [("127.0.0.1", EXIT_CONFIG), ("127.0.0.2", 1)] {
+            let flags = format!("--address typo --join cap1-{}@{host}:{port}", "01".repeat(24));
+            assert_eq!(resolved(&flags, None).unwrap_err().exit_code(), exit_code, "{host}");
+        }
+    }
+}

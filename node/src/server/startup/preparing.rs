@@ -1,0 +1,181 @@
+//! Prepares a server, up to its open store. Until then, the node starts no work and answers no calls.
+
+use std::{io, sync::Arc};
+
+use capstan_guardian::Guardian;
+use capstan_model::machine::versions;
+use capstan_raft_store::{cluster::Started, peer::PeerService};
+use tokio::{
+    net::TcpListener,
+    signal::unix::{Signal, SignalKind, signal},
+    sync::watch,
+};
+
+use super::{
+    descriptors::Shares,
+    joining::{self, Member},
+    listeners::Listeners,
+    restoring,
+    storage::{self, data_directory, open_once_there_is_room, open_unless_stopped},
+};
+use crate::{
+    config::{
+        Config, Secret, Start,
+        telemetry::{Metrics, RecentLines},
+    },
+    net::{
+        peer::{PeerNet, PeerNetOptions},
+        tls::NodeKey,
+    },
+    server::{
+        Supervision,
+        error::ServerError,
+        http::Doors,
+        open_node::OpenNode,
+        shutdown::{signals::Stop, stopping::GuardianEnd},
+        specs::OwnSpecs,
+        work_parts::{self, Host},
+    },
+    work::{
+        cell::CellTools,
+        jobs::{JobTypes, lrp},
+    },
+};
+
+/// The parts of a node that start before its runtime.
+pub(crate) struct Preparation {
+    config: Config,
+    listeners: Listeners,
+    key: Arc<NodeKey>,
+    guardian: Guardian,
+    shown: Shown,
+}
+
+/// The parts of this process that the API shows.
+pub(super) struct Shown {
+    pub(crate) specs: OwnSpecs,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) log_lines: RecentLines,
+}
+
+/// A node that can begin to serve.
+pub(crate) struct Prepared {
+    pub(crate) node: OpenNode,
+    /// `None` if the node is no cell.
+    pub(crate) cell: Option<CellTools>,
+    pub(crate) guardian_end: GuardianEnd,
+    /// Passes addresses and credentials to `lrp/…` jobs.
+    pub(crate) surface: watch::Sender<lrp::Surface>,
+    pub(super) peer_listener: TcpListener,
+    /// Answers the messages of other nodes to the store.
+    pub(crate) store_service: Arc<dyn PeerService>,
+    pub(super) doors: Doors,
+    pub(super) shown: Shown,
+    pub(crate) hangup: Signal,
+}
+
+impl Preparation {
+    /// Does everything that must happen before the runtime starts. Call it while the process has one thread.
+    pub(crate) fn begin(config: Config, log_lines: RecentLines) -> Result<Self, ServerError> {
+        let specs = OwnSpecs::load(config.settings.specs.directory.clone())?;
+        work_parts::check_machine(&config)?;
+        let listeners = Listeners::bind(&config)?;
+        let (key, guardian) = work_parts::begin(&config)?;
+        let metrics = Metrics::start().map_err(io::Error::other);
+        let metrics = Arc::new(metrics.map_err(ServerError::system("collect metrics"))?);
+        Ok(Self { config, listeners, key, guardian, shown: Shown { specs, metrics, log_lines } })
+    }
+
+    /// Opens the store. Before that, a node without a cluster joins or restores one, if it should. `None` if
+    /// the node is stopped meanwhile.
+    pub(crate) async fn open(
+        self,
+        supervision: Supervision,
+        shares: Shares,
+        stop: &mut Stop,
+    ) -> Result<Option<Prepared>, ServerError> {
+        let Self { config, listeners, key, guardian, shown } = self;
+        let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
+        let (doors, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
+        let on_loopback = doors.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
+        let surface = watch::Sender::new(lrp::Surface::of(&config, on_loopback));
+        let mut job_types = JobTypes::built_in();
+        job_types.reach_lrps(surface.subscribe());
+        let (host, guardian_end) = Host::open(&config, guardian, job_types, doors.dns.as_ref()).await?;
+
+        let Some(member) = member(&config, shares, &key, stop).await? else {
+            host.end_kept(stop).await;
+            return Ok(None);
+        };
+        let net = PeerNet::new(PeerNetOptions {
+            key: Arc::clone(&key),
+            dial: config.dialled(),
+            secret: config.settings.peer.secret.clone().map(Secret::reveal),
+            address: config.peer_address(&member.host).into(),
+            newest: versions::NEWEST,
+            invitation: config.invitation.clone(),
+        });
+        let store = storage::Opening {
+            config: &config,
+            member: &member,
+            key: &key,
+            job_types: &host.job_types,
+            net: &net,
+        };
+        let opened = match supervision {
+            Supervision::None => open_unless_stopped(store, data_directory(&config, shares)?, stop).await?,
+            Supervision::Stdin => open_once_there_is_room(store, shares, stop).await?,
+        };
+        let Some(Started { handle: cluster, peers: store_service }) = opened else {
+            host.end_kept(stop).await;
+            return Ok(None);
+        };
+
+        let is_new = cluster.cluster_id().is_none();
+        let node = OpenNode { config, member, key, host, net, cluster, is_new };
+        let begin = async {
+            node.may_start()?;
+            node.raise_version_if_founding()?;
+            node.log_opened();
+            let (incarnation, keeps) = (node.cluster.incarnation(), node.keeps_instances());
+            node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps).await
+        };
+        let cell = begin.await;
+        if cell.is_err() {
+            // If Raft ended with the runtime, the node would report a failed disk instead of this error.
+            node.cluster.shutdown().await;
+        }
+        let cell = cell?;
+        Ok(Some(Prepared {
+            node,
+            cell,
+            guardian_end,
+            surface,
+            peer_listener,
+            store_service,
+            doors,
+            shown,
+            hangup,
+        }))
+    }
+}
+
+/// Returns this node as a member of its cluster. A node without a cluster first joins or restores one. `None`
+/// if the node is stopped meanwhile.
+async fn member(
+    config: &Config,
+    shares: Shares,
+    key: &NodeKey,
+    stop: &mut Stop,
+) -> Result<Option<Member>, ServerError> {
+    let member = async {
+        match &config.start {
+            Start::Join(token) => joining::join(config, token, key, &data_directory(config, shares)?).await,
+            Start::Restore(restoration) => {
+                restoring::begin(config, restoration, key, data_directory(config, shares)?).await
+            }
+            Start::Node(_) | Start::Worker(_) | Start::Found => Ok(Member::of(config)),
+        }
+    };
+    stop.unless_requested(member).await.transpose()
+}

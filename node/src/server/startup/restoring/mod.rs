@@ -1,0 +1,174 @@
+//! Founds a new cluster with the content of a backup, before the first start of its node.
+//!
+//! `files` chooses the backup, and reads the changes after it.
+
+mod files;
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Seek, Write},
+    iter,
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+    sync::Arc,
+};
+
+use capstan_backup::{Reader, verify};
+use capstan_client::input::search::quoted;
+use capstan_model::{secrets::Key, time::Timestamp};
+use capstan_raft_store::{
+    engine::{Disk, RocksDisk},
+    ports::Clock,
+    restore::{Later, Restore, RestoreError, Restored, restore},
+};
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+use self::files::Files;
+pub use self::files::FilesError;
+use super::joining::Member;
+use crate::{
+    config::{Config, Restoration},
+    net::{keyring::KeyFile, tls::NodeKey},
+    os::{clock::SystemClock, entropy::SystemEntropy},
+    server::{ADMIN_TOKEN_WANTED, error::ServerError},
+};
+
+/// Makes a new cluster on this disk. After a crash, another call begins anew.
+///
+/// # Errors
+/// The backup cannot be used, or the data directory cannot.
+pub(crate) async fn begin(
+    config: &Config,
+    restoration: &Restoration,
+    key: &NodeKey,
+    disk: RocksDisk,
+) -> Result<Member, ServerError> {
+    let host = config.host.clone().expect("checked: only a node that joins may have no host");
+    let first = Restore {
+        key: key.hash(),
+        address: config.peer_address(&host).into(),
+        is_held: true,
+        now: SystemClock.wall(),
+    };
+    let (restoration, data) = (restoration.clone(), config.data.clone());
+    let restored =
+        spawn_blocking(move || run(&restoration, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
+    let restored = restored.await.map_err(io::Error::other);
+    let (restored, keys) =
+        restored.map_err(|source| ServerError::System { attempt: "restore the backup", source })??;
+    // Standard output may be closed; the node starts all the same.
+    let _ = writeln!(io::stdout(), "{}", greeting(&restored, &config.data));
+    let lost = restored.secrets.count_without(&keys);
+    if lost > 0 {
+        let _ = writeln!(
+            io::stdout(),
+            "! the backup has no key for {lost} of the secrets: put them again before the release\n\
+             next: list them: capstan secret ls\n\
+             next: set each one: capstan secret put NAME\n\
+             next: retire the lost key: capstan secret rotate"
+        );
+    }
+    Ok(Member { node: restored.node, host })
+}
+
+/// Also returns the keys of secrets that the node has now.
+fn run(
+    restoration: &Restoration,
+    data: &Path,
+    first: Restore,
+    disk: &Arc<dyn Disk>,
+) -> Result<(Restored, Vec<Key>), ServerError> {
+    let Files { backup, logs } = Files::choose(&restoration.from, restoration.until)?;
+    info!(backup = %backup.display(), logs = logs.len(), "restoring");
+    let file = if restoration.is_stdin() {
+        spool(io::stdin(), data)
+    } else {
+        File::open(&backup).and_then(|file| if backup.is_file() { Ok(file) } else { spool(file, data) })
+    };
+    let unusable = |error| failed(&backup, RestoreError::Backup(error));
+    let mut file = file.map_err(|error| unusable(error.into()))?;
+    // The keys come first, because a node that crashes after the restore does not repeat it.
+    let keys = KeyFile::of(data).add(Reader::new(&file).map_err(unusable)?.keys());
+    let keys = keys.map_err(|source| ServerError::Data { path: data.to_owned(), source })?;
+    file.rewind().map_err(|error| unusable(error.into()))?;
+    let mut logs_ended = false;
+    let mut entries = files::entries(logs).chain(iter::from_fn(|| {
+        logs_ended = true;
+        None
+    }));
+    let later = Later { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
+    let restored = restore(disk, file, first, Some(later), &SystemEntropy);
+    let restored = restored.map_err(|error| failed(&backup, error))?;
+    drop(entries);
+    if let Some(until) = restoration.until.filter(|until| logs_ended && restored.time < *until) {
+        let (end, until) = (files::shown(restored.time), files::shown(until));
+        warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
+    }
+    Ok((restored, keys))
+}
+
+/// Finds the errors that [`begin`] would find in the files, and writes nothing. It leaves a pipe unread.
+pub(crate) fn check(restoration: &Restoration) -> Result<(), ServerError> {
+    let Files { backup, .. } = Files::choose(&restoration.from, restoration.until)?;
+    if restoration.is_stdin() || !backup.is_file() {
+        return Ok(());
+    }
+    let verified = File::open(&backup).map_err(Into::into).and_then(verify);
+    verified.map(drop).map_err(|error| failed(&backup, RestoreError::Backup(error)))
+}
+
+fn failed(backup: &Path, source: RestoreError) -> ServerError {
+    ServerError::Restore { backup: backup.to_owned(), source: Box::new(source) }
+}
+
+/// Copies a pipe into a file without a name, because a restore reads the backup twice.
+fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
+    let path = data.join("restore.part");
+    let mut file =
+        File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path)?;
+    io::copy(&mut pipe, &mut file)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+/// The text for the operator, who may have lost the admin token together with the old machines.
+fn greeting(restored: &Restored, data: &Path) -> String {
+    let Restored { cluster, node, time, .. } = restored;
+    format!(
+        "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
+         Nothing runs yet, because jobs that ended after that time would run again.\n\
+         next: if you have no admin token of the old cluster, run: touch {}\n\
+         next: start this node without --restore from now on\n\
+         next: look for requests that must not run again: capstan request ls --state pending,suspended\n\
+         next: let other machines join: capstan node invite\n\
+         next: let the cluster work: capstan cluster release",
+        files::shown(*time),
+        cluster.short(),
+        quoted(&data.join(ADMIN_TOKEN_WANTED).to_string_lossy()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::ids::{ClusterId, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn the_operator_learns_what_to_do_next() {
+        let restored = Restored {
+            cluster: ClusterId(0x4c53_2f13 << 96),
+            node: NodeId(4),
+            time: Timestamp(1_797_595_500_000_000_000),
+            secrets: Default::default(),
+        };
+        let text = greeting(&restored, Path::new("/d"));
+        let first = "restored the state of 2026-12-18T12:05:00Z as the new cluster 4c532f13, \
+                     with this machine as node 4\n";
+        assert!(text.starts_with(first), "{text}");
+        assert!(text.contains("run: touch /d/admin-token.wanted\nnext: start this node"), "{text}");
+        assert!(text.ends_with("next: let the cluster work: capstan cluster release"), "{text}");
+    }
+}

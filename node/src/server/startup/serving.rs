@@ -1,0 +1,342 @@
+//! Starts the work of a prepared server, and serves its peers and callers.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use capstan_api::{
+    Api,
+    server::{Options as HttpOptions, TlsConfigs},
+};
+use capstan_model::cluster::settings::PlainHttp;
+use capstan_raft_store::{
+    handle::ClusterHandle,
+    peer::{PeerService, Transport},
+};
+use futures::future::FutureExt;
+use tokio::{signal::unix::Signal, sync::watch, time::interval};
+
+use super::{
+    bootstrap::Founding,
+    descriptors::Shares,
+    preparing::{Prepared, Shown},
+    work,
+};
+use crate::{
+    actors::{self, Alarm, BackupFirst, Tools, callbacks::HttpCallbacks, leader::liveness, traces},
+    config::{Config, Start, telemetry::Metrics},
+    net::{
+        gateway::{Gateway, GatewayParts},
+        keyring::{KeyFile, Keyring},
+        link::ServerLink,
+        peer::workers::WorkerPort,
+        tls::{self, authority::RealAuthorities, http::OwnCertificate},
+    },
+    os::{clock::SystemClock, entropy::SystemEntropy},
+    rpc::{
+        dispatch::{CellCalls, PeersAnswered},
+        image_tags::TagResolver,
+        instance_output::Outputs,
+        instance_usage::Usages,
+        job_output::JobOutputs,
+        live_status::Statuses,
+        node_status::AskedNodes,
+        spans::WithRequestIds,
+    },
+    server::{
+        actor_thread::ActorThread,
+        admin_token,
+        backups::Backups,
+        error::ServerError,
+        health::Health,
+        http::Opening,
+        jobs_surface::JobsSurface,
+        machine::Machine,
+        metrics::Page,
+        open_node::OpenNode,
+        shutdown::{server_role::Server, stopping::Running},
+        specs,
+        systemd::{Systemd, Vital},
+    },
+    work::{cell::CellTools, exec::AllSessions, executor::lease},
+};
+
+/// The limit for HTTP calls in progress when the node stops.
+const HTTP_DRAIN: Duration = Duration::from_secs(3);
+const METRICS_UPKEEP_EVERY: Duration = Duration::from_secs(5);
+
+/// Finds answers about running processes, also those of other nodes.
+struct Answers {
+    statuses: Statuses,
+    job_outputs: JobOutputs,
+    cell: CellCalls,
+    keyring: Keyring,
+    /// Reaches servers and workers, for HTTP handlers.
+    transport: Arc<dyn Transport>,
+    /// Gets the API once this node serves callers.
+    api: Arc<OnceLock<Api>>,
+}
+
+impl Prepared {
+    /// Starts the node's work, and everything that runs beside it. Call it on the node's runtime.
+    pub(crate) fn serve(
+        self,
+        shares: Shares,
+        systemd: Systemd,
+        vital: &watch::Sender<Option<Vital>>,
+    ) -> Result<Running<Server>, ServerError> {
+        let Self { node, cell, guardian_end, surface, peer_listener, store_service, doors, shown, hangup } =
+            self;
+        let (config, cluster) = (&node.config, &node.cluster);
+        cluster.begin_reports();
+        tokio::spawn(lease::follow(cluster.lease(), Arc::clone(&node.host.executor) as _));
+        let keys = Box::new(KeyFile::of(&config.data));
+        let keyring =
+            Keyring::open(keys, cluster.clone(), Arc::new(node.net.clone()), Arc::new(SystemEntropy));
+        let keyring = keyring.map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+        tokio::spawn(keyring.clone().follow());
+        let gateway = start_gateway(&node, keyring.clone());
+        let answers = Answers::new(&node, cell.as_ref(), keyring.clone(), &gateway);
+        sample_usage(&answers.cell, cluster.clone());
+        let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
+        node.net.serve_with(peer_listener, answers.for_peers(store_service, gateway.clone()), Some(workers));
+        // This must begin before the first job starts.
+        let surface = JobsSurface::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), surface);
+        tokio::spawn(surface.follow());
+        let backups = Backups::new(&config.settings.backup);
+        let tools = tools(&node, cell.clone(), backups.clone(), keyring.clone(), &gateway);
+        let actors = ActorThread::start(async || actors::run(tools).await);
+        let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
+        let (data, pulse) = (config.data.clone(), actors.pulse());
+        vital.send_replace(Some(Vital { cluster: Some(cluster.clone()), actors: pulse, data }));
+
+        let certificate = own_certificate(config);
+        let work_is_admin = work::is_admin(config, &node.host.executor);
+        let machine = Arc::new(Machine::new(cluster.clone(), config.data.clone(), work_is_admin));
+        let health = Arc::new(Health::new(
+            &node,
+            shown.specs.clone(),
+            certificate.clone(),
+            backups.clone(),
+            Arc::clone(&machine),
+            gateway.clone(),
+        ));
+        let api = api(&node, answers, &shown, &health);
+        gateway.list_endpoints(api.endpoints());
+        let tls = Some(certificates(&node, certificate));
+        let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
+        let (stop_http, stopped) = watch::channel(false);
+        let http = tokio::spawn(doors.serve(api, opening(&node), options, stopped, systemd)).fuse();
+        let link =
+            Arc::new(ServerLink::new(cluster.clone(), Arc::new(keyring.clone()), Arc::new(SystemEntropy)));
+        start_helpers(&node, shown, machine, backups, keyring, hangup);
+        let executor = Arc::clone(&node.host.executor);
+        Ok(Running {
+            role: Server { node, health, stop_http, http },
+            link,
+            executor,
+            guardian_end,
+            actors,
+            cell,
+        })
+    }
+}
+
+fn start_gateway(node: &OpenNode, keyring: Keyring) -> Gateway {
+    Gateway::start(GatewayParts {
+        cluster: node.cluster.clone(),
+        transport: Arc::new(node.net.clone()),
+        secret_keys: Arc::new(keyring),
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        timing: node.config.timing.clone(),
+    })
+}
+
+/// Reads the instances from the state. The link is for the actors: it announces changes since their last read.
+fn sample_usage(calls: &CellCalls, cluster: ClusterHandle) {
+    let assigned = move || {
+        let view = cluster.view();
+        let records = view.state().lrps.on_cell(cluster.incarnation());
+        let instances =
+            records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
+        instances.map(|instance| instance.instance_guid).collect()
+    };
+    tokio::spawn(calls.sampler.clone().run(calls.guardian.clone(), assigned));
+}
+
+impl Answers {
+    fn new(node: &OpenNode, cell: Option<&CellTools>, keyring: Keyring, gateway: &Gateway) -> Self {
+        let OpenNode { config, host, net, cluster, .. } = node;
+        let transport = gateway.transport(Arc::new(net.clone()));
+        let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: cluster.clone() });
+        Self {
+            statuses: Statuses {
+                cluster: cluster.clone(),
+                executor: Arc::clone(&host.executor) as _,
+                jobs: host.job_types.clone(),
+                transport: Arc::clone(&transport),
+            },
+            job_outputs: JobOutputs {
+                cluster: cluster.clone(),
+                executor: Arc::clone(&host.executor) as _,
+                transport: Arc::clone(&transport),
+            },
+            cell: host.cell_calls(config, cell),
+            keyring,
+            transport,
+            api: Arc::default(),
+        }
+    }
+
+    fn for_peers(&self, store: Arc<dyn PeerService>, gateway: Gateway) -> Arc<dyn PeerService> {
+        Arc::new(PeersAnswered {
+            store,
+            statuses: self.statuses.clone(),
+            job_outputs: self.job_outputs.clone(),
+            keyring: self.keyring.clone(),
+            cell: self.cell.clone(),
+            gateway,
+            api: Arc::clone(&self.api),
+        })
+    }
+}
+
+/// The dependencies of the actors.
+fn tools(
+    node: &OpenNode,
+    cell: Option<CellTools>,
+    backups: Option<Backups>,
+    keyring: Keyring,
+    gateway: &Gateway,
+) -> Tools {
+    let config = &node.config;
+    Tools {
+        alarm: Alarm::default(),
+        cluster: node.cluster.clone(),
+        executor: Arc::clone(&node.host.executor) as _,
+        jobs: node.host.job_types.clone(),
+        specs: Arc::default(),
+        secret_keys: Arc::new(keyring),
+        clock: Arc::new(SystemClock),
+        cell,
+        callbacks: Arc::new(HttpCallbacks::default()),
+        entropy: Arc::new(SystemEntropy),
+        owner_lost_after: config.timing.owner_lost_after,
+        cell_silent_after: liveness::cell_silent_after(&config.timing),
+        authorities: Arc::new(RealAuthorities),
+        // Clients of a cluster with configured voters may know only plain HTTP.
+        plain_http: match config.start {
+            Start::Found => PlainHttp::Loopback,
+            Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => PlainHttp::Anywhere,
+        },
+        backup_first: backups.map(|backups| Arc::new(backups) as Arc<dyn BackupFirst>),
+        name: config.name(),
+        workers: gateway.roster(),
+        state_bytes_max: capstan_model::machine::budget::of_memory(
+            crate::work::cell::capacity::own_memory_bytes(),
+        ),
+    }
+}
+
+fn api(node: &OpenNode, answers: Answers, shown: &Shown, health: &Arc<Health>) -> Api {
+    let config = &node.config;
+    let metrics = Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health));
+    let CellCalls { folders, guardian, sampler, drivers, sessions } = answers.cell;
+    let (me, transport) = (node.member.node, || Arc::clone(&answers.transport));
+    let parts = capstan_api::Parts {
+        cluster: node.cluster.clone(),
+        workflows: Arc::new(shown.specs.clone()),
+        job_types: Arc::new(node.host.job_types.clone()),
+        live_status: Arc::new(answers.statuses),
+        output: Arc::new(Outputs { folders, me, transport: transport() }),
+        job_output: Arc::new(answers.job_outputs),
+        instance_usage: Arc::new(Usages { guardian, sampler, me, transport: transport() }),
+        exec: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
+        image_tags: Arc::new(TagResolver { cluster: node.cluster.clone(), drivers, transport: transport() }),
+        other_nodes: Arc::new(AskedNodes { me, transport: transport() }),
+        health: Arc::clone(health) as _,
+        metrics: Arc::new(metrics),
+        log_lines: Arc::new(shown.log_lines.clone()),
+        configuration: config.settings.without_secrets(),
+        authorities: Arc::new(RealAuthorities),
+        secret_keys: Arc::new(answers.keyring),
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        heartbeat_after: capstan_api::HEARTBEAT_AFTER,
+    };
+    let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
+    // Nothing else sets it.
+    let _ = answers.api.set(api.clone());
+    api
+}
+
+/// The condition under which the node serves callers.
+fn opening(node: &OpenNode) -> Opening {
+    let OpenNode { config, member, cluster, .. } = node;
+    match &config.start {
+        Start::Found => Opening::Founded(Box::new(Founding {
+            data: config.data.clone(),
+            peer_address: config.peer_address(&member.host),
+            http_address: config.http_address(&member.host),
+            cluster: cluster.clone(),
+            entropy: Arc::new(SystemEntropy),
+        })),
+        Start::Node(_) if config.me().is_some() => Opening::AtOnce,
+        Start::Node(_) | Start::Worker(_) | Start::Join(_) | Start::Restore(_) => Opening::Informed {
+            cluster: cluster.clone(),
+            exposed: config.http_needs_auth.then_some(config.http_listen),
+        },
+    }
+}
+
+/// The certificate for callers that the configuration names.
+fn own_certificate(config: &Config) -> Option<OwnCertificate> {
+    let http = &config.settings.http;
+    let files = http.certificate.clone().zip(http.key.clone());
+    files.map(|(certificate, key)| OwnCertificate::new(certificate, key))
+}
+
+/// The newest certificate for callers: that of the configuration, or else one that this node signs.
+fn certificates(node: &OpenNode, own: Option<OwnCertificate>) -> TlsConfigs {
+    let (configs, newest) = watch::channel(None);
+    let names = node.config.settings.http.names.clone();
+    match own {
+        Some(own) => tokio::spawn(own.follow(configs)),
+        None => tokio::spawn(tls::http::follow(node.cluster.clone(), Arc::clone(&node.key), names, configs)),
+    };
+    newest
+}
+
+/// Starts the tasks that run as long as the node does. Nothing waits for them.
+fn start_helpers(
+    node: &OpenNode,
+    shown: Shown,
+    machine: Arc<Machine>,
+    backups: Option<Backups>,
+    keyring: Keyring,
+    hangup: Signal,
+) {
+    let OpenNode { config, cluster, .. } = node;
+    tokio::spawn(keep_up(shown.metrics));
+    tokio::spawn(machine.watch());
+    if let Some(collector) = config.settings.telemetry.otlp.clone() {
+        tokio::spawn(traces::export(cluster.clone(), collector));
+    }
+    if let Some(backups) = backups {
+        tokio::spawn(backups.follow(cluster.clone(), Arc::new(keyring)));
+    }
+    tokio::spawn(shown.specs.seed(cluster.clone()));
+    tokio::spawn(specs::answer_hangups(hangup));
+    let entropy = Arc::new(SystemEntropy);
+    tokio::spawn(admin_token::make_if_wanted(config.data.clone(), cluster.clone(), entropy));
+}
+
+async fn keep_up(metrics: Arc<Metrics>) {
+    let mut tick = interval(METRICS_UPKEEP_EVERY);
+    loop {
+        tick.tick().await;
+        metrics.upkeep();
+    }
+}

@@ -1,0 +1,114 @@
+//! Opens the data directory and starts Raft on it.
+
+use std::{process, sync::Arc};
+
+use capstan_model::machine::versions;
+use capstan_raft_store::{
+    cluster::{self, Options, Parts, StartError, Started},
+    engine::RocksDisk,
+    peer::{KnownPeer, NodeFacts},
+    ports::FatalSink,
+};
+use tracing::{error, warn};
+
+use super::{descriptors::Shares, joining::Member, space::Room};
+use crate::{
+    config::Config,
+    net::{peer::PeerNet, tls::NodeKey},
+    os::{clock::SystemClock, entropy::SystemEntropy},
+    server::{
+        error::{EXIT_STORAGE, ServerError},
+        shutdown::signals::Stop,
+    },
+    work::jobs::JobTypes,
+};
+
+/// The parts of a node that its store needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Opening<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) member: &'a Member,
+    pub(crate) key: &'a NodeKey,
+    pub(crate) job_types: &'a JobTypes,
+    pub(crate) net: &'a PeerNet,
+}
+
+/// As [`open`], but waits for disk space first. `None` if the node is stopped meanwhile.
+pub(super) async fn open_once_there_is_room(
+    opening: Opening<'_>,
+    shares: Shares,
+    stop: &mut Stop,
+) -> Result<Option<Started>, ServerError> {
+    let mut wanted = Room::RESERVE;
+    loop {
+        let disk = data_directory(opening.config, shares)?;
+        if stop.unless_requested(wanted.wait_for(&disk)).await.is_none() {
+            return Ok(None);
+        }
+        match open_unless_stopped(opening, disk, stop).await {
+            Err(ServerError::Store { source, .. }) if source.is_disk_full() => {
+                warn!(error = %source, "the disk has too little space for opening the store");
+                wanted = wanted.doubled();
+            }
+            opened => return opened,
+        }
+    }
+}
+
+/// As [`open`]. `None` if the node is stopped meanwhile: it may wait for a member that replaces damaged data.
+pub(super) async fn open_unless_stopped(
+    opening: Opening<'_>,
+    disk: RocksDisk,
+    stop: &mut Stop,
+) -> Result<Option<Started>, ServerError> {
+    stop.unless_requested(open(opening, disk)).await.transpose()
+}
+
+pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDisk, ServerError> {
+    let opened = RocksDisk::open(&config.data);
+    opened
+        .map(|disk| disk.with_tables_max(shares.tables))
+        .map_err(|source| ServerError::Data { path: config.data.clone(), source })
+}
+
+/// Opens the store and starts Raft. The node does not listen to its peers yet.
+async fn open(opening: Opening<'_>, disk: RocksDisk) -> Result<Started, ServerError> {
+    let Opening { config, member, key, job_types, net } = opening;
+    let configured = |(node, address): (_, String)| KnownPeer { node, key: None, address: address.into() };
+    let options = Options {
+        node: member.node,
+        voters: config.founders(),
+        facts: NodeFacts {
+            peer_address: config.peer_address(&member.host).into(),
+            http_address: config.http_address(&member.host).into(),
+            slots: config.slots,
+            job_types: job_types.names().map(Into::into).collect(),
+        },
+        timing: config.timing.clone(),
+        key: key.hash(),
+        newest: versions::NEWEST,
+        peers: config.peers().into_iter().map(configured).collect(),
+        seeds: config.seeds.clone(),
+    };
+    let parts = Parts {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        disk: Arc::new(disk),
+        transport: Arc::new(net.clone()),
+        fatal: Arc::new(ExitOnFatal),
+    };
+    cluster::start(options, parts).await.map_err(|error| match error {
+        StartError::Removed { reason } => ServerError::Refused { reason },
+        source => ServerError::Store { path: config.data.clone(), source },
+    })
+}
+
+/// Ends the process at once, since a node with failed storage must not answer any call.
+struct ExitOnFatal;
+
+impl FatalSink for ExitOnFatal {
+    fn fatal(&self, reason: &str) {
+        error!("stopping at once: {reason}");
+        process::exit(i32::from(EXIT_STORAGE));
+    }
+}

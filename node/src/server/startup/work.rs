@@ -1,0 +1,48 @@
+//! Decides whether the work of this node runs as another user (ADR 35).
+//!
+//! A new data directory isolates its work if the guardian can, and notes that. From then on the node does not
+//! start without isolation. An older or restored directory continues as it is, because its jobs may have
+//! files that belong to the user of the node. `capstan isolate` writes the note there.
+
+use capstan_guardian::protocol::NotIsolated;
+use nix::unistd::geteuid;
+use tracing::{info, warn};
+
+use crate::{
+    commands::isolate::default_user,
+    config::{Config, Start, directory},
+    server::error::ServerError,
+    work::executor::local::HostExecutor,
+};
+
+/// Call it before the node joins or opens its store, which makes the directory a used one.
+pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<(), ServerError> {
+    let in_data = |source| ServerError::Data { path: config.data.clone(), source };
+    let settings = &config.settings.work;
+    let noted = directory::work_user(&config.data).map_err(in_data)?;
+    let user = settings.user.as_ref().or(noted.as_ref());
+    let is_required = settings.isolate.unwrap_or(user.is_some() || settings.directory.is_some());
+    let is_new =
+        !matches!(config.start, Start::Restore(_)) && !directory::has_owner(&config.data).map_err(in_data)?;
+    if is_required || is_new && settings.isolate.is_none() {
+        let user = user.cloned().unwrap_or_else(default_user);
+        match executor.isolate(user.clone(), settings.directory.clone()).await? {
+            Ok(work) => {
+                info!(user, directory = %work.display(), "work runs as another user");
+                return directory::note_work_user(&config.data, &user).map_err(in_data);
+            }
+            Err(NotIsolated::NoCapabilities) if !is_required => {}
+            Err(reason) => return Err(ServerError::Work(reason)),
+        }
+    }
+    if settings.isolate.is_none() {
+        warn!("work runs as the user of this node, and can read its keys: see capstan isolate --help");
+    }
+    Ok(())
+}
+
+/// Whether jobs, tasks or instances can read the keys of this node.
+pub(super) fn is_admin(config: &Config, executor: &HostExecutor) -> bool {
+    let cell = &config.settings.cell;
+    executor.work_directory().is_none() || cell.enabled && cell.allow_root && geteuid().is_root()
+}

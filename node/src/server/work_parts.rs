@@ -1,0 +1,168 @@
+//! The parts that run work, on servers and workers alike: the guardian, the job types, the images and the cell.
+
+use std::{io, sync::Arc};
+
+use capstan_guardian::Guardian;
+use capstan_model::ids::Incarnation;
+use tokio::{task::spawn_blocking, time::timeout};
+use tracing::{info, warn};
+
+use super::{
+    cell,
+    error::ServerError,
+    shutdown::{
+        signals::Stop,
+        stopping::{GuardianEnd, STOP_PATIENCE, guardian_end},
+    },
+    startup::{data, work},
+};
+use crate::{
+    config::{
+        Config, Start,
+        directory::{self, FOUND_WANTED, JOIN_WANTED},
+    },
+    net::{dns::DnsServer, tls::NodeKey},
+    rpc::dispatch::CellCalls,
+    work::{
+        cell::CellTools,
+        exec::Sessions,
+        executor::{Executor, local::HostExecutor},
+        images::Images,
+        instance::{network::namespace::Namespace, processes::Folders},
+        jobs::{JobTypes, plugin},
+        usage_history::UsageSampler,
+    },
+};
+
+pub(super) struct Host {
+    pub(super) job_types: JobTypes,
+    pub(super) executor: Arc<HostExecutor>,
+    /// `None` without `cell.images`.
+    pub(super) images: Option<Arc<Images>>,
+}
+
+/// Checks that this machine can run a node, and creates the data directory.
+pub(super) fn check_machine(config: &Config) -> Result<(), ServerError> {
+    if config.settings.cell.enabled && config.settings.cell.netns {
+        Namespace::make().map_err(ServerError::Networks)?;
+    }
+    data::prepare(&config.data)
+}
+
+/// Loads the key, and reaches the guardian service or starts a guardian. Call it while the process has one
+/// thread.
+pub(super) fn begin(config: &Config) -> Result<(Arc<NodeKey>, Guardian), ServerError> {
+    let in_data = |source| ServerError::Data { path: config.data.clone(), source };
+    let key = Arc::new(NodeKey::load_or_create(&config.data).map_err(in_data)?);
+    note_start(config).map_err(in_data)?;
+    let guardian = match Guardian::reach(&config.data)? {
+        Some(service) => service,
+        None => {
+            info!("no guardian service listens in the data directory: all processes end with this node");
+            Guardian::launch(&config.data).map_err(ServerError::system("start the guardian"))?
+        }
+    };
+    Ok((key, guardian))
+}
+
+/// Notes in the data directory how the node starts, if its next start depends on that.
+fn note_start(config: &Config) -> io::Result<()> {
+    let data = &config.data;
+    match config.start {
+        Start::Found => directory::begin_founding(data)?,
+        Start::Node(_) | Start::Worker(_) => {
+            for file in [FOUND_WANTED, JOIN_WANTED].into_iter().filter(|file| data.join(file).exists()) {
+                info!(file, "the data directory belongs to a node already: removing this file");
+                directory::remove(data, file)?;
+            }
+        }
+        Start::Join(_) | Start::Restore(_) => {}
+    }
+    match &config.host {
+        Some(host) if config.me().is_none() => directory::keep_host(data, host),
+        _ => Ok(()),
+    }
+}
+
+impl Host {
+    /// Connects to the guardian, isolates the work, and adds the plugins and images to `job_types`.
+    pub(super) async fn open(
+        config: &Config,
+        guardian: Guardian,
+        mut job_types: JobTypes,
+        dns: Option<&DnsServer>,
+    ) -> Result<(Self, GuardianEnd), ServerError> {
+        let executor = HostExecutor::connect(guardian).map_err(ServerError::system("reach the guardian"))?;
+        let executor = Arc::new(executor.traced(config.settings.telemetry.otlp.is_some()));
+        // This must receive every event, because the guardian may die while the node starts.
+        let guardian_end = guardian_end(executor.events());
+        work::isolate(config, &executor).await?;
+        let images = cell::images(config, &executor, dns)?;
+        if let Some(directory) = &config.settings.jobs.directory {
+            plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;
+        }
+        if let Some(images) = &images {
+            executor.clean_up_with(images);
+            job_types.run_images(Arc::clone(images) as _);
+        }
+        Ok((Self { job_types, executor, images }, guardian_end))
+    }
+
+    /// Whether the guardian can keep instances and tasks for the next incarnation.
+    pub(super) fn can_keep(&self, config: &Config) -> bool {
+        self.executor.is_service() && config.settings.cell.enabled
+    }
+
+    /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
+    /// the tools of the cell, if the node is one. With `keeps`, the cell gets the instances that a guardian
+    /// service has kept. Other machines reach this one at `host`.
+    pub(super) async fn begin_incarnation(
+        &self,
+        config: &Config,
+        incarnation: Incarnation,
+        host: &str,
+        keeps: bool,
+    ) -> Result<Option<CellTools>, ServerError> {
+        if !self.executor.is_service() {
+            end_earlier_processes(config).await?;
+        }
+        self.executor.begin_with(incarnation, keeps).await?;
+        if !config.settings.cell.enabled {
+            return Ok(None);
+        }
+        let kept = if keeps { self.executor.instances().kept().await? } else { Vec::new() };
+        cell::make_cell(config, self, config.cell_address.as_deref().unwrap_or(host), kept).await.map(Some)
+    }
+
+    /// Serves the calls of other nodes about the instances and tasks of `cell`.
+    pub(super) fn cell_calls(&self, config: &Config, cell: Option<&CellTools>) -> CellCalls {
+        let (folders, drivers) = (Folders::of(&config.data), cell.map(|cell| Arc::clone(&cell.drivers)));
+        let of_work =
+            self.executor.work_directory().map_or(folders.clone(), |work| folders.with_work_in(work));
+        let sessions = Sessions::new(drivers.clone(), of_work.downloads);
+        let (guardian, sampler) = (self.executor.instances(), UsageSampler::default());
+        CellCalls { folders, guardian, sampler, drivers, sessions }
+    }
+
+    /// Ends the instances that a guardian service has kept, for a node that is stopped before it could take
+    /// them over. They stay if it starts again at once.
+    pub(super) async fn end_kept(&self, stop: &Stop) {
+        if self.executor.is_service() && !stop.is_restart() {
+            // After the time limit, the guardian waits for the next node, and then ends them itself.
+            let _ = timeout(STOP_PATIENCE, self.executor.shut_down()).await;
+        }
+    }
+}
+
+async fn end_earlier_processes(config: &Config) -> Result<(), ServerError> {
+    let data = config.data.clone();
+    let cleared = spawn_blocking(move || capstan_guardian::clean_up(&data))
+        .await
+        .map_err(io::Error::other)
+        .flatten()
+        .map_err(ServerError::EarlierProcesses)?;
+    if cleared.killed > 0 || cleared.waited {
+        warn!(killed = cleared.killed, waited = cleared.waited, "ended processes of an earlier incarnation");
+    }
+    Ok(())
+}

@@ -1,0 +1,272 @@
+//! Runs a worker: a node without a store, peers or API. It listens only for DNS queries.
+//!
+//! It begins and ends its work as a server does. In place of Raft it has one connection to a gateway.
+
+pub(super) mod join;
+
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use capstan_guardian::Guardian;
+use capstan_model::{ids::Incarnation, machine::versions};
+use capstan_raft_store::{
+    engine::Space,
+    peer::{NodeFacts, Opaque, PeerReply},
+    ports::Entropy,
+};
+use futures::future::{BoxFuture, Fuse, FutureExt, ready};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, info, warn};
+
+use super::{
+    End,
+    actor_thread::ActorThread,
+    error::ServerError,
+    shutdown::{
+        signals::Stop,
+        stopping::{Role, Running},
+    },
+    startup::listeners::bind_dns,
+    systemd::{Systemd, Vital},
+    work_parts::{self, Host},
+};
+use crate::{
+    actors::{self, Alarm, host::HostTools},
+    config::{Config, Start, directory, worker_identity::WorkerIdentity},
+    net::{
+        calls::{IMAGE_PULLS, LIVE_STATUS, READ_JOB_OUTPUT},
+        dns::{DnsServer, Lists},
+        link::Link,
+        peer::workers::TlsDialer,
+        tls::NodeKey,
+        worker::connection::{Connection, Ended, WorkerLink, WorkerParts},
+    },
+    os::{clock::SystemClock, entropy::SystemEntropy},
+    rpc::{dispatch::CellCalls, job_output, live_status, node_status, spans},
+    server::shutdown::leave,
+    work::{
+        executor::{
+            DISK_POLL_EVERY, Executor, lease,
+            local::{HostExecutor, space_at},
+        },
+        images::Images,
+        jobs::JobTypes,
+    },
+};
+
+/// A worker that stops gives up its handover after this time without a server. It outlasts an election.
+const RECONNECT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The parts of a worker that start before its runtime.
+pub(super) struct WorkerStart {
+    config: Config,
+    dns: Option<DnsServer>,
+    key: Arc<NodeKey>,
+    guardian: Guardian,
+    /// Keeps other processes out of the data directory.
+    lock: File,
+}
+
+impl WorkerStart {
+    /// Call it while the process has one thread.
+    pub(super) fn begin(config: Config) -> Result<Self, ServerError> {
+        if let Start::Worker(node) = config.start
+            && directory::is_removed(&config.data)
+        {
+            return Err(ServerError::WorkerRemoved { node, data: config.data });
+        }
+        work_parts::check_machine(&config)?;
+        let lock =
+            lock(&config.data).map_err(|source| ServerError::Data { path: config.data.clone(), source })?;
+        let dns = bind_dns(&config)?;
+        let (key, guardian) = work_parts::begin(&config)?;
+        Ok(Self { config, dns, key, guardian, lock })
+    }
+
+    /// Joins if needed, runs until the worker has a reason to stop, and stops it. Returns the reason.
+    pub(super) async fn run(
+        self,
+        systemd: &Systemd,
+        vital: &watch::Sender<Option<Vital>>,
+        stop: &mut Stop,
+    ) -> Result<End, ServerError> {
+        let Self { config, dns, key, guardian, lock: _lock } = self;
+        // SIGHUP ends no server, so it must not end a worker.
+        let _hangups = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
+        let (host, guardian_end) = Host::open(&config, guardian, JobTypes::built_in(), dns.as_ref()).await?;
+        let dialer = TlsDialer::new(&key);
+        let Some(identified) = stop.unless_requested(join::identify(&config, &dialer)).await else {
+            host.end_kept(stop).await;
+            return Ok(End::Stopped);
+        };
+        let (identity, address) = identified?;
+        let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
+        let keeps_instances = host.can_keep(&config);
+        let cell = host.begin_incarnation(&config, link.incarnation(), &address, keeps_instances).await?;
+        if let Some(dns) = dns {
+            dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;
+        }
+        let calls = WorkerCalls {
+            link: link.clone(),
+            executor: Arc::clone(&host.executor),
+            images: host.images.clone(),
+            cell: host.cell_calls(&config, cell.as_ref()),
+        };
+        let assigned = {
+            let link = link.clone();
+            move || link.assignment().instances.keys().copied().collect()
+        };
+        tokio::spawn(calls.cell.sampler.clone().run(host.executor.instances(), assigned));
+        let Host { executor, job_types, .. } = host;
+        tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
+        tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
+        tokio::spawn(watch_disk(config.data.clone(), Arc::clone(&executor), link.clone()));
+        let tools = HostTools {
+            link: Arc::new(link.clone()),
+            executor: Arc::clone(&executor) as _,
+            jobs: job_types,
+            clock: Arc::new(SystemClock),
+            cell: cell.clone(),
+            alarm: Alarm::default(),
+        };
+        let actors = ActorThread::start(async || actors::host::run(tools).await);
+        let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
+        vital.send_replace(Some(Vital { cluster: None, actors: actors.pulse(), data: config.data }));
+        let connection = tokio::spawn(connection.run(Arc::new(move |message| calls.serve(message))));
+        info!(incarnation = %link.incarnation(), "running as a worker");
+        systemd.ready();
+
+        let connection = AbortOnDropHandle::new(connection).fuse();
+        let role = Worker { link: link.clone(), connection, keeps_instances };
+        Running { role, link: Arc::new(link), executor, guardian_end, actors, cell }.until_stopped(stop).await
+    }
+}
+
+fn lock(data: &Path) -> io::Result<File> {
+    let directory = File::open(data)?;
+    directory.try_lock().map_err(|error| match io::Error::from(error) {
+        error if error.kind() == io::ErrorKind::WouldBlock => {
+            io::Error::other("another process runs this worker")
+        }
+        error => error,
+    })?;
+    Ok(directory)
+}
+
+fn link_of(
+    config: &Config,
+    host: &Host,
+    identity: &WorkerIdentity,
+    address: &str,
+    dialer: TlsDialer,
+) -> (WorkerLink, Connection) {
+    WorkerLink::new(WorkerParts {
+        dialer: Arc::new(dialer),
+        incarnation: Incarnation { node: identity.node, boot: identity.boot, nonce: SystemEntropy.u64() },
+        disk: identity.disk,
+        facts: NodeFacts {
+            // A worker has no port for peers. Its host is only for people who look for the machine.
+            peer_address: address.into(),
+            http_address: "".into(),
+            slots: config.slots,
+            job_types: host.job_types.names().map(Into::into).collect(),
+        },
+        newest: versions::NEWEST,
+        servers: identity.servers.clone(),
+        seeds: [&*identity.seeds, &*config.settings.peer.members].concat(),
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        timing: config.timing.clone(),
+    })
+}
+
+/// Raises the alarm of this worker while one of its disks is nearly full.
+async fn watch_disk(data: PathBuf, executor: Arc<HostExecutor>, link: WorkerLink) {
+    let mut was_low = false;
+    loop {
+        let is_data_low = space_at(data.clone()).await.is_none_or(Space::is_low);
+        let is_low = is_data_low || executor.lacks_space().await;
+        if is_low && !was_low {
+            let directory = executor.work_directory().filter(|_| !is_data_low).unwrap_or(&data);
+            warn!(directory = %directory.display(), "the disk is nearly full, or cannot be read");
+        }
+        link.set_alarm(is_low);
+        was_low = is_low;
+        sleep(DISK_POLL_EVERY).await;
+    }
+}
+
+/// Serves the calls that servers send through the gateway.
+struct WorkerCalls {
+    link: WorkerLink,
+    executor: Arc<HostExecutor>,
+    images: Option<Arc<Images>>,
+    cell: CellCalls,
+}
+
+impl WorkerCalls {
+    fn serve(&self, message: Opaque) -> BoxFuture<'static, PeerReply> {
+        let (message, span) = spans::unwrap(None, message);
+        let reply = if let Some(request) = LIVE_STATUS.read_request(&message) {
+            let statuses =
+                live_status::of_worker(&self.link.assignment(), Arc::clone(&self.executor) as _, request);
+            statuses.map(|statuses| LIVE_STATUS.reply(&statuses)).boxed()
+        } else if let Some(selection) = READ_JOB_OUTPUT.read_request(&message) {
+            let read = job_output::of_worker(&self.link.assignment(), &*self.executor, &selection);
+            read.map(|read| READ_JOB_OUTPUT.reply(&read)).boxed()
+        } else if IMAGE_PULLS.read_request(&message).is_some() {
+            let pulls: Vec<_> = self.images.iter().flat_map(|images| images.pulls.all()).collect();
+            ready(node_status::pulls_of_worker(&pulls)).boxed()
+        } else {
+            self.cell.serve(&message)
+        };
+        reply.instrument(span).boxed()
+    }
+}
+
+struct Worker {
+    link: WorkerLink,
+    connection: Fuse<AbortOnDropHandle<Ended>>,
+    keeps_instances: bool,
+}
+
+impl Role for Worker {
+    async fn ended(&mut self) -> Result<End, ServerError> {
+        match (&mut self.connection).await {
+            Ok(Ended::Lost) => Ok(End::Lost),
+            Ok(Ended::Revoked) => Ok(End::Removed),
+            Ok(Ended::Refused { reason }) => Err(ServerError::WorkerRefused { reason }),
+            Err(_panic) => Err(ServerError::Actors),
+        }
+    }
+
+    fn keeps_instances(&self) -> bool {
+        self.keeps_instances
+    }
+
+    async fn hand_over(&self, restarts: bool) {
+        let mut is_connected = self.link.is_connected();
+        let unreachable = async {
+            while is_connected.wait_for(|it| !it).await.is_ok()
+                && timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it))
+                    .await
+                    .is_ok_and(|it| it.is_ok())
+            {}
+        };
+        leave::as_worker(&self.link, restarts, unreachable).await;
+    }
+
+    async fn disconnect(&mut self) {
+        self.connection = Fuse::terminated();
+    }
+}

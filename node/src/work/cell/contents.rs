@@ -1,0 +1,62 @@
+//! Translates the stored definition of an LRP or a task into the [`Contents`] of a driver.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_container::request::{FileContent, Port};
+use capstan_model::processes::lrp::{
+    action::Action,
+    publish::Publish,
+    sandbox::{File, Sandbox},
+};
+use capstan_types::Image;
+
+use crate::work::instance::{
+    actions::user_of,
+    processes::{ContainerContents, Contents},
+};
+
+/// The parts that the definitions of LRPs and tasks share.
+pub(super) struct Work<'a> {
+    pub(super) guid: &'a str,
+    pub(super) rootfs: &'a str,
+    pub(super) action: &'a Action,
+    pub(super) sandbox: &'a Sandbox,
+    pub(super) publish: &'a [Publish],
+}
+
+impl Work<'_> {
+    /// Has no door yet. `address` is that of the cell. The error is a message for the owner.
+    pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, String> {
+        let Self { guid, rootfs, action, sandbox, publish } = *self;
+        let image = Image::from_rootfs(rootfs).transpose();
+        let image = image.map_err(|fault| format!("rootfs {rootfs} is not a valid image: {fault}"))?;
+        let anywhere = if address.is_loopback() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+        let port = |publish: &Publish| Port {
+            listen: SocketAddr::new(publish.address.unwrap_or(anywhere), publish.host_port),
+            inside: publish.port,
+            udp: publish.is_udp,
+        };
+        let container = image.map(|image| ContainerContents {
+            image,
+            options: sandbox.container.as_deref().cloned().unwrap_or_default(),
+            extras: sandbox.to_extras(),
+            is_idle: !action.is_image_command(),
+            network: sandbox.network.clone(),
+            door: None,
+            publish: publish.iter().map(port).collect(),
+        });
+        let file = |File { path, content, mode }: &File| FileContent {
+            path: path.to_string(),
+            base64: STANDARD.encode(content),
+            mode: *mode,
+        };
+        Ok(Contents {
+            name: guid.to_owned(),
+            user: user_of(action),
+            container,
+            mounts: sandbox.volumes.clone(),
+            files: sandbox.files.iter().map(file).collect(),
+        })
+    }
+}

@@ -1,0 +1,395 @@
+//! Instances and tasks as processes of this machine.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs},
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use capstan_api::ports::ResolveError;
+use capstan_container::AddressRange;
+use capstan_guardian::{
+    client::InstanceClient,
+    protocol::instance::{InstanceId, KeptInstance, Resources},
+};
+use capstan_model::processes::{
+    lrp::{
+        action::EnvVar,
+        actual::{self, ActualKey, Door, InstanceKey, NetInfo},
+        cell::RootfsProviders,
+        definition::Definition,
+        isolation::{Isolation, Limit, Unlimited},
+        publish::Publish,
+    },
+    task::Task,
+};
+use capstan_raft_store::ports::Entropy;
+use capstan_types::IMAGE_SCHEME;
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::runtime::Handle;
+
+use super::{CellTools, Driven, Drivers, capacity, contents::Work};
+use crate::{
+    config::CellSettings,
+    net::link::Link,
+    os::entropy::SystemEntropy,
+    rpc::image_tags::ImageQuery,
+    work::{
+        exec::ExecProcess,
+        images::Images,
+        instance::{
+            driver::{Driver, Running},
+            environment::{Environment, Identity},
+            monitor::check_permits,
+            network::{self, Networks},
+            ports::{HostPorts, PortLease, PortMapping},
+            processes::{
+                DoorLease, Folders, HostCell, HostDriver, Instance, Kept, Volumes, output_name,
+                task_output_name,
+            },
+        },
+    },
+};
+
+/// A starting node removes older output.
+const OUTPUT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+struct HostDrivers {
+    cell: Arc<HostCell>,
+    ports: HostPorts,
+    address: IpAddr,
+    networks: Networks,
+    /// `cell.devices`.
+    devices: Vec<PathBuf>,
+    limits_cpu: bool,
+    /// The instances and tasks that the guardian has kept and that no driver continues yet, by guid.
+    kept: Mutex<BTreeMap<u128, Allocation>>,
+    /// The drivers by guid, for `capstan exec`.
+    drivers: Mutex<BTreeMap<u128, Weak<HostDriver>>>,
+}
+
+/// The parts of this machine that an instance or a task has for itself.
+struct Allocation {
+    ports: PortLease,
+    door: Option<DoorLease>,
+    /// Whether its host processes have their own network.
+    own_network: bool,
+    /// The number of its last process, if the guardian has kept it.
+    last_number: Option<u32>,
+}
+
+/// The machine of a cell.
+#[derive(Debug)]
+pub struct CellMachine {
+    /// The host at which callers reach instances.
+    pub address: String,
+    /// The absolute data directory of the node.
+    pub data: PathBuf,
+    /// Its work directory, if work is isolated.
+    pub work: Option<PathBuf>,
+    pub guardian: InstanceClient,
+    /// The limits that the guardian cannot enforce.
+    pub unlimited: Vec<Unlimited>,
+    pub volumes: Volumes,
+    pub images: Option<Arc<Images>>,
+}
+
+/// Makes a cell of this machine. `kept` has the instances and tasks of earlier incarnations that the guardian
+/// has kept. Removes the files of all others.
+///
+/// Call it on a thread of the runtime that may block.
+///
+/// # Errors
+/// The files cannot be removed, the machine does not show its size, or the guardian is gone.
+pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance>) -> io::Result<CellTools> {
+    let CellMachine { address, data, work, guardian: host, unlimited, volumes, images } = machine;
+    let in_data = Folders::of(&data);
+    let folders = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
+    let address = resolve(&address)?;
+    let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
+    let schemes = images.iter().map(|_| IMAGE_SCHEME.into()).collect();
+    let cell = HostCell::new(host.clone(), folders.clone(), config.allow_root, networks, volumes, images);
+    let kept = continuable(&host, &folders, kept)?;
+    let remove = |folder: &Path| Handle::current().block_on(cell.remove(folder.to_owned()));
+    folders.clean_up(OUTPUT_AGE_MAX, &kept, remove)?;
+    if work.is_some() {
+        // They are left from the time before the work was isolated.
+        host.remove(&in_data.instances)?;
+        host.remove(&in_data.downloads)?;
+    }
+    let capacity = capacity::detect(config, work.as_ref().unwrap_or(&data))?;
+    // Instances may listen on any address of the machine.
+    let listened_on: IpAddr = match address {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let ports = HostPorts::new(listened_on, config.ports.clone());
+    if let Err(error) = ports.resume(&data.join("next-port")) {
+        tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
+    }
+    let place = |kept: Kept| {
+        let Kept { id, ports: mappings, own_network, door, last_number, .. } = kept;
+        let door = door.map(|(host, ticket)| DoorLease {
+            port: ports.retake(vec![PortMapping { container: 0, host }]),
+            ticket,
+        });
+        (
+            id.0,
+            Allocation { ports: ports.retake(mappings), door, own_network, last_number: Some(last_number) },
+        )
+    };
+    let kept = Mutex::new(kept.into_iter().map(place).collect());
+    let (devices, limits_cpu) = (config.devices.clone(), unlimited.iter().all(|it| it.limit != Limit::Cpu));
+    let drivers = HostDrivers {
+        cell: Arc::new(cell),
+        ports,
+        address,
+        networks,
+        devices,
+        limits_cpu,
+        kept,
+        drivers: Mutex::default(),
+    };
+    let preloaded = config.rootfs.iter().map(|name| name.as_str().into()).collect();
+    Ok(CellTools {
+        zone: config.zone.as_str().into(),
+        capacity,
+        rootfs: RootfsProviders { preloaded, schemes },
+        isolation: Isolation { own_network: config.netns, unlimited },
+        drivers: Arc::new(drivers),
+        checks: check_permits(),
+        shutdown: Default::default(),
+    })
+}
+
+/// The kept instances and tasks that drivers can continue. Ends the others, such as those that began in
+/// another directory before the work was isolated.
+fn continuable(host: &InstanceClient, folders: &Folders, kept: Vec<KeptInstance>) -> io::Result<Vec<Kept>> {
+    let mut continuable = Vec::new();
+    let is_here = |kept: &Kept| kept.last_number == 0 || folders.instance(kept.id).exists();
+    for kept in kept {
+        if let Some(kept) = Kept::read(&kept).filter(is_here) {
+            continuable.push(kept);
+        } else {
+            tracing::warn!(instance = %kept.id, "ending an instance that this node cannot continue");
+            Handle::current().block_on(host.end(kept.id)).map_err(io::Error::other)?;
+        }
+    }
+    Ok(continuable)
+}
+
+impl Drivers for HostDrivers {
+    fn kept(&self) -> Vec<u128> {
+        self.kept.lock().expect("no holder panics").keys().copied().collect()
+    }
+
+    fn end_kept(&self, guid: u128, within: Duration) -> BoxFuture<'static, ()> {
+        let Some(place) = self.take_kept(guid) else { return ready(()).boxed() };
+        let (cell, id) = (Arc::clone(&self.cell), InstanceId(guid));
+        async move {
+            tracing::info!(instance = %id, "ending an instance that the cluster has stopped or replaced");
+            cell.stop(id, within).await;
+            // Other instances may get its ports only after its end.
+            drop(place);
+        }
+        .boxed()
+    }
+
+    fn instance(
+        &self,
+        key: &ActualKey,
+        instance: InstanceKey,
+        definition: &Definition,
+    ) -> Result<Driven, String> {
+        let id = InstanceId(instance.instance_guid);
+        let Definition { rootfs, action, sandbox, publish, .. } = definition;
+        let place = self.place(id, &definition.ports, sandbox.network.is_some())?;
+        let door = place.door.as_ref().map(|door| Door { port: door.host_port(), ticket: door.ticket });
+        let parts = Parts {
+            work: Work { guid: key.guid.as_str(), rootfs, action, sandbox, publish },
+            output: output_name(key.guid.as_str(), key.index),
+            identity: Some(Identity { guid: id.to_string(), index: key.index }),
+            env: definition.env.clone(),
+            resources: resources(definition.memory_mb, definition.cpu_weight),
+            place,
+        };
+        let instance = self.describe(id, parts)?;
+        let shown =
+            |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
+        let ports = instance.environment.ports.iter().map(shown).collect();
+        let net = NetInfo { address: self.address.to_string().into(), ports, door, is_idle: false };
+        Ok(Driven { driver: self.driver(instance), net: Arc::new(net) })
+    }
+
+    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String> {
+        let (id, definition) = (InstanceId(task.instance_guid()), &task.definition);
+        let (rootfs, action, sandbox) = (&definition.rootfs, &definition.action, &definition.sandbox);
+        let parts = Parts {
+            work: Work { guid: task.guid.as_str(), rootfs, action, sandbox, publish: &[] },
+            output: task_output_name(task.guid.as_str()),
+            identity: None,
+            env: definition.env.clone(),
+            resources: resources(definition.memory_mb, definition.cpu_weight),
+            place: self.place(id, &[], false)?,
+        };
+        Ok(self.driver(self.describe(id, parts)?))
+    }
+
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.exists(&name).await }.boxed()
+    }
+
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.create(&name).await }.boxed()
+    }
+
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>> {
+        let (cell, name) = (Arc::clone(&self.cell), name.to_owned());
+        async move { cell.volumes.delete(&name, cell.images.as_deref()).await }.boxed()
+    }
+
+    fn resolve_image(
+        &self,
+        query: ImageQuery,
+        image: String,
+    ) -> BoxFuture<'static, Result<String, ResolveError>> {
+        let images = self.cell.images.clone();
+        async move { images.ok_or(ResolveError::NoCell)?.resolve(query, image).await }.boxed()
+    }
+
+    fn address_pool(&self) -> Range<u32> {
+        self.range().of_instances()
+    }
+
+    fn follow_networks(&self, link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+        let Some(images) = self.cell.images.clone() else { return ready(()).boxed() };
+        async move { images.networks.follow(link).await }.boxed()
+    }
+
+    fn exec(&self, guid: u128, process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
+        let driver = self.drivers.lock().expect("no holder panics").get(&guid).and_then(Weak::upgrade);
+        async move { driver.ok_or("the instance does not run on this cell")?.exec(process).await }.boxed()
+    }
+
+    fn leave(&self) -> BoxFuture<'static, ()> {
+        let cell = Arc::clone(&self.cell);
+        async move { cell.leave().await }.boxed()
+    }
+}
+
+/// `host` is a name or an address.
+fn resolve(host: &str) -> io::Result<IpAddr> {
+    let wrapped =
+        |error: io::Error| io::Error::new(error.kind(), format!("cell.address = \"{host}\": {error}"));
+    let mut found = (host, 0).to_socket_addrs().map_err(wrapped)?;
+    let unknown = || wrapped(io::ErrorKind::NotFound.into());
+    found.next().map(|address| address.ip()).ok_or_else(unknown)
+}
+
+/// The parts that differ between instances and tasks.
+struct Parts<'a> {
+    work: Work<'a>,
+    output: PathBuf,
+    identity: Option<Identity>,
+    env: Vec<EnvVar>,
+    resources: Resources,
+    place: Allocation,
+}
+
+impl HostDrivers {
+    fn range(&self) -> AddressRange {
+        self.cell.images.as_ref().map(|images| images.range).unwrap_or_default()
+    }
+
+    fn take_kept(&self, guid: u128) -> Option<Allocation> {
+        self.kept.lock().expect("no holder panics").remove(&guid)
+    }
+
+    /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
+    fn place(&self, id: InstanceId, ports: &[u16], has_door: bool) -> Result<Allocation, String> {
+        if let Some(place) = self.take_kept(id.0) {
+            return Ok(place);
+        }
+        let lease = |ports| self.ports.lease(ports).map_err(|error| error.to_string());
+        let door = has_door.then(|| lease(&[0])).transpose()?;
+        let door = door.map(|port| DoorLease { port, ticket: SystemEntropy.u128().to_le_bytes() });
+        Ok(Allocation {
+            ports: lease(ports)?,
+            door,
+            own_network: self.networks != Networks::Machine,
+            last_number: None,
+        })
+    }
+
+    fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, String> {
+        let Parts { work, output, identity, env, mut resources, place } = parts;
+        let Allocation { ports, door, own_network, last_number } = place;
+        let mut contents = work.contents(self.address)?;
+        let mut environment =
+            Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
+        match &mut contents.container {
+            Some(container) => {
+                let is_refused =
+                    |device: &&String| last_number.is_none() && !self.devices.contains(&device.into());
+                if let Some(device) = container.extras.devices.values().find(is_refused) {
+                    return Err(format!(
+                        "the device {device} is not allowed on this cell: add it to cell.devices"
+                    ));
+                }
+                // Otherwise the launcher warns.
+                if self.limits_cpu {
+                    resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
+                }
+                (container.door, environment.inside) = (door, Some(self.range().common()));
+            }
+            None if !own_network => bind_fixed_ports(&mut environment, work.publish),
+            None if work.publish.is_empty() => environment.inside = Some(network::ADDRESS),
+            None => return Err("on a cell with cell.netns, publish needs an image".to_owned()),
+        }
+        Ok(Instance { id, output, environment, resources, contents, ports, last_number })
+    }
+
+    fn driver(&self, instance: Instance) -> Arc<dyn Driver> {
+        let (guid, driver) = (instance.id.0, Arc::new(HostDriver::new(Arc::clone(&self.cell), instance)));
+        let mut drivers = self.drivers.lock().expect("no holder panics");
+        drivers.retain(|_, driver| driver.strong_count() > 0);
+        drivers.insert(guid, Arc::downgrade(&driver));
+        driver
+    }
+}
+
+/// A host process binds its fixed ports itself. So they are also the host ports of equal `ports`.
+fn bind_fixed_ports(environment: &mut Environment, publish: &[Publish]) {
+    for mapping in &mut environment.ports {
+        if publish.iter().any(|fixed| fixed.port == mapping.container && !fixed.is_udp) {
+            mapping.host = mapping.container;
+        }
+    }
+    if let Some(first) = publish.first().filter(|_| environment.ports.is_empty()) {
+        environment.env.insert(0, EnvVar { name: "PORT".into(), value: first.port.to_string().into() });
+    }
+}
+
+fn resources(memory_mb: u32, cpu_weight: u32) -> Resources {
+    Resources { memory_bytes: u64::from(memory_mb) * 1024 * 1024, cpu_weight, cpu_millis: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_an_ip_address_or_a_host_name() {
+        assert_eq!(resolve("10.0.0.7").unwrap(), Ipv4Addr::new(10, 0, 0, 7));
+        assert_eq!(resolve("::1").unwrap(), Ipv6Addr::LOCALHOST);
+        assert!(resolve("localhost").unwrap().is_loopback());
+        let error = resolve("no such host").unwrap_err().to_string();
+        assert!(error.starts_with("cell.address = \"no such host\": "), "{error}");
+    }
+}

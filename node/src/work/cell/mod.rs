@@ -1,0 +1,133 @@
+//! The node as a host of instances and tasks.
+//!
+//! * `plan` lists the steps for the actor of the cell.
+//! * `report` reports the events to the cluster, and `counted` has the metrics.
+//! * `volumes` decides when the directories of volumes are created and deleted.
+//! * [`Shutdown`] stops all instances and tasks before the node ends.
+//! * [`host`] makes instances and tasks processes of this machine; `contents` translates their definitions.
+//! * [`capacity`] reads the size of the machine; `group_limit` reads the memory limits of control groups.
+
+pub mod capacity;
+mod contents;
+pub(crate) mod counted;
+mod group_limit;
+pub mod local;
+pub(crate) mod plan;
+pub(crate) mod report;
+mod shutdown;
+pub(crate) mod volumes;
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use capstan_api::ports::ResolveError;
+use capstan_model::processes::{
+    lrp::{
+        actual::{ActualKey, InstanceKey, NetInfo},
+        cell::{Capacity, RootfsProviders},
+        definition::Definition,
+        isolation::Isolation,
+    },
+    task::Task,
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::sync::Semaphore;
+
+pub use self::shutdown::Shutdown;
+use crate::{
+    net::link::Link,
+    rpc::image_tags::ImageQuery,
+    work::{
+        exec::ExecProcess,
+        instance::driver::{Driver, Running},
+    },
+};
+
+/// The dependencies of a node's cell actor. Cheap to clone.
+#[derive(Clone)]
+pub struct CellTools {
+    pub zone: Arc<str>,
+    /// The whole capacity, used or not.
+    pub capacity: Capacity,
+    pub rootfs: RootfsProviders,
+    pub isolation: Isolation,
+    pub drivers: Arc<dyn Drivers>,
+    /// For health checks; see [`crate::work::instance::monitor::check_permits`].
+    pub checks: Arc<Semaphore>,
+    pub shutdown: Shutdown,
+}
+
+/// Makes the drivers of instances and tasks. The guardian knows each instance and task by a guid, and may
+/// have kept it since an earlier incarnation of the node.
+pub trait Drivers: Send + Sync {
+    /// The guids of the instances and tasks that the guardian has kept, and that no driver continues yet.
+    fn kept(&self) -> Vec<u128>;
+
+    /// Ends a kept instance or task that the cluster has stopped or replaced. [`Drivers::kept`] leaves it
+    /// out at once, and the future is ready when nothing of it is left. Its processes have the time `within`
+    /// from SIGTERM to SIGKILL. Has no effect on others.
+    fn end_kept(&self, guid: u128, within: Duration) -> BoxFuture<'static, ()>;
+
+    /// Starts nothing yet. If the guardian has kept the instance, the driver continues it.
+    ///
+    /// # Errors
+    /// The cell lacks something that the instance needs. The text is for the owner of the LRP.
+    fn instance(
+        &self,
+        key: &ActualKey,
+        instance: InstanceKey,
+        definition: &Definition,
+    ) -> Result<Driven, String>;
+
+    /// The same for a task. Its guid is [`Task::instance_guid`].
+    ///
+    /// # Errors
+    /// As for an instance.
+    fn task(&self, task: &Task) -> Result<Arc<dyn Driver>, String>;
+
+    /// Whether a volume has a directory. As in the next two, the error is a message.
+    fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, String>>;
+
+    /// Creates the directory of a volume durably. An existing one stays as it is.
+    fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// Deletes the directory of a volume, if it has one.
+    fn delete_volume(&self, name: &str) -> BoxFuture<'static, Result<(), String>>;
+
+    /// The present digest of an image's tag, or its configuration.
+    fn resolve_image(
+        &self,
+        _query: ImageQuery,
+        _image: String,
+    ) -> BoxFuture<'static, Result<String, ResolveError>> {
+        ready(Err(ResolveError::NoCell)).boxed()
+    }
+
+    /// Starts one more process in an instance or a task, with its user, environment, secrets and limits. The
+    /// process ends with the node.
+    fn exec(&self, _guid: u128, _process: ExecProcess) -> BoxFuture<'static, Result<Running, String>> {
+        ready(Err("this cell runs no commands".to_owned())).boxed()
+    }
+
+    /// The addresses that instances may get in their networks.
+    fn address_pool(&self) -> Range<u32> {
+        0..0
+    }
+
+    /// Keeps the files in which containers find the members of their networks, as long as the future is polled.
+    fn follow_networks(&self, _link: Arc<dyn Link>) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+
+    /// Leaves all instances and tasks to the next incarnation of the node. Those that end from now on stay
+    /// with the guardian, and the next incarnation reports their ends. Ready when the ends so far are
+    /// reported: a driver exists until then.
+    fn leave(&self) -> BoxFuture<'static, ()> {
+        ready(()).boxed()
+    }
+}
+
+pub struct Driven {
+    pub driver: Arc<dyn Driver>,
+    /// The address and the ports for callers of the instance.
+    pub net: Arc<NetInfo>,
+}

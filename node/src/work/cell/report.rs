@@ -1,0 +1,139 @@
+//! Reports the events of this cell. Each report is repeated until it is committed, or refused as stale.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use capstan_model::{
+    failpoint, mutant,
+    placement::assignment::{Address, Report},
+    processes::{
+        lrp::{
+            actual::{ActualKey, InstanceKey, NetInfo},
+            addresses::Attach,
+            guid::Guid,
+        },
+        task::Outcome,
+    },
+    sometimes,
+    time::Timestamp,
+};
+use tokio::{sync::mpsc, time::sleep};
+
+use super::counted::Counted;
+use crate::{net::link::Link, work::instance::observation::Observation};
+
+/// The wait before a report that found no leader is sent again.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+
+/// Dropping the future of a report gives it up.
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    pub(crate) link: Arc<dyn Link>,
+    pub(crate) counted: Counted,
+}
+
+#[derive(Clone)]
+pub(crate) struct Subject {
+    pub(crate) key: ActualKey,
+    pub(crate) instance: InstanceKey,
+    pub(crate) net: Arc<NetInfo>,
+}
+
+impl Reporter {
+    /// Reports the observations of an instance in their order, until the last.
+    pub(crate) async fn follow(
+        &self,
+        subject: &Subject,
+        mut observations: mpsc::UnboundedReceiver<Observation>,
+    ) {
+        while let Some(seen) = observations.recv().await {
+            self.counted.observe(&seen);
+            if seen != Observation::Running {
+                failpoint!("instance: ended, not reported");
+            }
+            self.commit(subject.report(seen), || true).await;
+        }
+    }
+
+    /// Gets the address of an instance that needs one. The error is a message for its owner.
+    pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), String> {
+        let (key, instance_guid) = (subject.key.clone(), subject.instance.instance_guid);
+        let Some(door) = subject.net.door else { return Ok(()) };
+        let is_missing = || {
+            self.link
+                .assignment()
+                .instances
+                .get(&instance_guid)
+                .is_some_and(|it| it.address == Address::Missing)
+        };
+        let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), door, pool });
+        self.commit(Report::Attach { key, instance_guid, attach }, is_missing).await;
+        if is_missing() { Err("no address is free: enlarge cell.container_range".to_owned()) } else { Ok(()) }
+    }
+
+    /// Reports that an instance could not be started at all.
+    pub(crate) async fn failed(&self, key: ActualKey, instance: InstanceKey, reason: &str) {
+        self.counted.crashes.increment(1);
+        let crashed = Report::Crashed { key, instance_guid: instance.instance_guid, reason: reason.into() };
+        self.commit(crashed, || true).await;
+    }
+
+    /// Reports an instance as idle that must not start, because its index has had its only run.
+    pub(crate) async fn idle(&self, subject: &Subject) {
+        self.commit(subject.report(Observation::Idle), || true).await;
+    }
+
+    pub(crate) async fn disown(&self, key: ActualKey, instance: InstanceKey) {
+        self.commit(Report::Stopped { key, instance_guid: instance.instance_guid }, || true).await;
+    }
+
+    /// Reports the end of a task while it is assigned. In a cluster of an older version, apply would take a later
+    /// report for that of the next task with the same guid.
+    pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: Outcome) {
+        if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done }.increment(1);
+        let runs =
+            || self.link.assignment().tasks.get(guid).is_some_and(|task| task.created_at == created_at);
+        self.commit(Report::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
+    }
+
+    pub(super) async fn commit(&self, report: Report, is_current: impl Fn() -> bool) {
+        while is_current() {
+            match self.link.report(report.clone()).await {
+                Ok(reported) => {
+                    if let Some(rejection) = reported.refusal() {
+                        sometimes!("a report of a cell is refused");
+                        tracing::debug!(%rejection, "a report of this cell was refused");
+                    }
+                    return;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a report of this cell is not committed yet");
+                    sometimes!("a report of a cell finds no leader");
+                    if mutant!("cell-reports-once") {
+                        return;
+                    }
+                    sleep(TRY_AGAIN).await;
+                }
+            }
+        }
+    }
+}
+
+impl Subject {
+    fn report(&self, seen: Observation) -> Report {
+        let (key, instance_guid) = (self.key.clone(), self.instance.instance_guid);
+        match seen {
+            Observation::Running => Report::Running { key, instance_guid, net: Arc::clone(&self.net) },
+            Observation::Idle => {
+                let net =
+                    NetInfo { address: Arc::clone(&self.net.address), is_idle: true, ..NetInfo::default() };
+                Report::Running { key, instance_guid, net: Arc::new(net) }
+            }
+            Observation::Crashed { reason } => {
+                Report::Crashed { key, instance_guid, reason: reason.unwrap_or_default().into() }
+            }
+            // After `Stopped`, the auction would place the index again at once, perhaps here, without end.
+            Observation::Refused { reason } => Report::Crashed { key, instance_guid, reason: reason.into() },
+            Observation::Stopped => Report::Stopped { key, instance_guid },
+        }
+    }
+}

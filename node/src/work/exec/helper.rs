@@ -1,0 +1,154 @@
+//! `capstan __exec PROGRAM ARGS…`: runs the command of a session, and leaves none of its processes behind.
+//!
+//! The helper makes the pipes or the terminal, so that they belong to the user of the command.
+
+use std::{
+    env,
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, Read, Write},
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    process::{Command, ExitCode},
+    thread,
+    time::Duration,
+};
+
+use capstan_container::{EXIT_FAILED, PROGRAM};
+use capstan_guardian::protocol::End;
+use capstan_types::cluster::{EXEC_BYTES_MAX, TerminalSize};
+use nix::{
+    fcntl::{FcntlArg, fcntl},
+    sys::signal::{SIGHUP, SIGKILL, killpg},
+    unistd::{self, User, geteuid},
+};
+use rustix::{
+    process::{self, Pid, Signal, WaitOptions},
+    pty::{self, OpenptFlags},
+    termios::{self, OptionalActions},
+};
+
+use super::{
+    link::{Invitation, VARIABLE},
+    streams::window,
+};
+use crate::work::launch::{
+    Masks,
+    program::{Program, exit_code},
+};
+
+/// The first argument of the binary for this process.
+pub const ARGUMENT: &str = "__exec";
+
+/// The time from SIGHUP to SIGKILL when a session ends before its command.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// The ends of the streams for the node, and the standard streams of the command.
+type Ends = (Vec<OwnedFd>, [OwnedFd; 3]);
+
+pub fn main(command: &[OsString]) -> ExitCode {
+    let code = run(command).unwrap_or_else(|error| {
+        // Nobody may be reading.
+        let _ = writeln!(io::stderr(), "cannot start the command: {error}");
+        EXIT_FAILED
+    });
+    code.into()
+}
+
+fn run(command: &[OsString]) -> io::Result<u8> {
+    let invitation: Invitation = serde_json::from_str(&env::var(VARIABLE).map_err(io::Error::other)?)?;
+    let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let enters_container = program == PROGRAM;
+    if let Some(user) = invitation.user.as_deref().filter(|user| !enters_container && !runs_as(user)) {
+        return Err(io::Error::other(format!(
+            "this cell runs all host processes as one user, not as {user}"
+        )));
+    }
+    let (for_node, [stdin, stdout, stderr]) = match invitation.terminal {
+        Some(size) => terminal(size, enters_container)?,
+        None => pipes()?,
+    };
+    let mut node = invitation.follow(&for_node)?;
+    drop(for_node);
+    let mut command = Command::new(program);
+    command.args(args).env_remove(VARIABLE).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
+    let end = match Program::start(command, Masks::new([].into_iter())) {
+        Ok(mut leader) => {
+            drop(stderr);
+            let (watched, group) = (node.try_clone()?, leader.pid);
+            thread::Builder::new().spawn(move || hang_up_after(watched, group))?;
+            leader.wait()?
+        }
+        Err(failure) => {
+            let error = io::Error::from_raw_os_error(failure.errno);
+            writeln!(File::from(stderr), "cannot run {}: {error}", program.display())?;
+            End::NotStarted(failure)
+        }
+    };
+    let code = exit_code(end);
+    kill_children();
+    // The session may have ended.
+    let _ = node.write_all(&[code]);
+    Ok(code)
+}
+
+/// A node that is not root ignores the users that manifests name.
+fn runs_as(user: &str) -> bool {
+    let named = || User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
+    user.parse().ok().or_else(named) == Some(geteuid().as_raw())
+}
+
+fn pipes() -> io::Result<Ends> {
+    let pipe = || -> io::Result<(OwnedFd, OwnedFd)> {
+        let (reader, writer) = io::pipe()?;
+        // One call can then move all that it may. The user may be over the kernel's limit for pipes.
+        let _ = fcntl(&reader, FcntlArg::F_SETPIPE_SZ(EXEC_BYTES_MAX as i32));
+        Ok((reader.into(), writer.into()))
+    };
+    let (stdin, stdout, stderr) = (pipe()?, pipe()?, pipe()?);
+    Ok((vec![stdin.1, stdout.0, stderr.0], [stdin.0, stdout.1, stderr.1]))
+}
+
+/// A container has a terminal of its own. This one must then be `raw` before the first input arrives.
+fn terminal(size: TerminalSize, raw: bool) -> io::Result<Ends> {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let master = pty::openpt(flags)?;
+    pty::unlockpt(&master)?;
+    termios::tcsetwinsize(&master, window(size))?;
+    let slave = pty::ioctl_tiocgptpeer(&master, flags)?;
+    let mut modes = termios::tcgetattr(&slave)?;
+    modes.input_modes |= termios::InputModes::IUTF8;
+    if raw {
+        modes.make_raw();
+    }
+    termios::tcsetattr(&slave, OptionalActions::Now, &modes)?;
+    Ok((vec![master], [slave.try_clone()?, slave.try_clone()?, slave]))
+}
+
+/// Ends the command when the node closes the socket.
+fn hang_up_after(mut node: UnixStream, group: unistd::Pid) {
+    // The node sends nothing more, so every result means the end.
+    let _ = node.read_exact(&mut [0]);
+    for signal in [SIGHUP, SIGKILL] {
+        // The group may have ended.
+        let _ = killpg(group, signal);
+        thread::sleep(GRACE);
+    }
+}
+
+/// Kills all descendants: the children of each killed child come to this subreaper. Processes that it may not
+/// kill, such as those of `sudo`, end with the instance.
+fn kill_children() {
+    loop {
+        let list = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+        let children = list.split_ascii_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?));
+        let killed = children.filter(|child| process::kill_process(*child, Signal::KILL).is_ok());
+        let killed: Vec<Pid> = killed.collect();
+        if killed.is_empty() {
+            return;
+        }
+        for child in killed {
+            // After an error, the next round finds the child again.
+            let _ = process::waitpid(Some(child), WaitOptions::empty());
+        }
+    }
+}

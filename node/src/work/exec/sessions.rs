@@ -1,0 +1,205 @@
+//! The sessions of one cell.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use capstan_api::ports::{ExecError, SessionKey};
+use capstan_model::auth::Author;
+use capstan_types::cluster::{
+    EXEC_IDLE_MAX, EXEC_WAIT_MAX, ExecAccepted, ExecEnd, ExecInput, ExecOutput, ExecStart,
+};
+use futures::future::{BoxFuture, FutureExt, Shared};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{link, streams::Streams};
+use crate::work::cell::Drivers;
+
+/// The most sessions on a cell. Each has four descriptors, and buffers at most five times
+/// [`capstan_types::cluster::EXEC_BYTES_MAX`].
+const SESSIONS_MAX: u32 = 64;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Sessions {
+    /// `None` if the node is no cell.
+    drivers: Option<Arc<dyn Drivers>>,
+    /// For the sockets of helpers. Work must be able to enter it.
+    directory: PathBuf,
+    open: Arc<Mutex<BTreeMap<u128, Arc<Session>>>>,
+}
+
+/// Dropping it ends the command.
+struct Session {
+    owner: Author,
+    /// Starts the command when it is first awaited. The error is for the caller.
+    streams: Shared<BoxFuture<'static, Result<Arc<Streams>, String>>>,
+    called: Notify,
+    closed: CancellationToken,
+}
+
+impl Sessions {
+    pub fn new(drivers: Option<Arc<dyn Drivers>>, directory: PathBuf) -> Self {
+        Self { drivers, directory, open: Arc::default() }
+    }
+
+    /// Returns the number of a new session.
+    ///
+    /// # Errors
+    /// The node is no cell, or has too many sessions.
+    pub fn create(&self, owner: Author, instance: u128, start: ExecStart) -> Result<u128, ExecError> {
+        let drivers = self.drivers.clone().ok_or_else(|| ExecError::NotRunning("this LRP".to_owned()))?;
+        let mut open = self.open();
+        if open.len() >= SESSIONS_MAX as usize {
+            return Err(ExecError::TooMany { count_max: SESSIONS_MAX });
+        }
+        let streams = link::start(drivers, self.directory.clone(), instance, start);
+        let streams = streams.map(|started| started.map(Arc::new)).boxed().shared();
+        let session = Session { owner, streams, called: Notify::new(), closed: CancellationToken::new() };
+        let (number, session) = (rand::random(), Arc::new(session));
+        open.insert(number, Arc::clone(&session));
+        tokio::spawn(self.clone().close_when_idle(number, session));
+        Ok(number)
+    }
+
+    /// # Errors
+    /// The session is unknown, or the input would leave a gap.
+    pub async fn write(self, key: SessionKey, input: ExecInput) -> Result<ExecAccepted, ExecError> {
+        let (session, deadline) = (self.find(&key)?, Instant::now() + EXEC_WAIT_MAX);
+        let refused = ExecAccepted { offset: 0, closed: true };
+        if input.close {
+            self.close(key.number);
+            return Ok(ExecAccepted { offset: input.offset, ..refused });
+        }
+        let written = async {
+            match timeout_at(deadline, session.streams.clone()).await {
+                Ok(Ok(streams)) => streams.write(&input, deadline).await,
+                Ok(Err(_)) => Ok(refused),
+                Err(_) => Ok(ExecAccepted { closed: false, ..refused }),
+            }
+        };
+        session.closed.run_until_cancelled(written).await.unwrap_or(Err(ExecError::NoSession))
+    }
+
+    /// # Errors
+    /// The session is unknown, or no longer has the output at this offset.
+    pub async fn read(self, key: SessionKey, offset: u64) -> Result<ExecOutput, ExecError> {
+        let session = self.find(&key)?;
+        let nothing = ExecOutput { offset, ..ExecOutput::default() };
+        let read = timeout(EXEC_WAIT_MAX, async {
+            match session.streams.clone().await {
+                Ok(streams) => streams.read(offset).await,
+                Err(reason) => Ok(ExecOutput { end: Some(ExecEnd::Failure(reason)), ..nothing.clone() }),
+            }
+        });
+        let read = session.closed.run_until_cancelled(read).await.ok_or(ExecError::NoSession)?;
+        read.unwrap_or(Ok(nothing))
+    }
+
+    fn find(&self, key: &SessionKey) -> Result<Arc<Session>, ExecError> {
+        let session = self.open().get(&key.number).filter(|session| session.owner == key.caller).cloned();
+        session.inspect(|session| session.called.notify_one()).ok_or(ExecError::NoSession)
+    }
+
+    async fn close_when_idle(self, number: u128, session: Arc<Session>) {
+        let idle = async { while timeout(EXEC_IDLE_MAX, session.called.notified()).await.is_ok() {} };
+        session.closed.run_until_cancelled(idle).await;
+        self.close(number);
+    }
+
+    /// Also ends the calls that wait, so that nothing holds the session.
+    fn close(&self, number: u128) {
+        if let Some(session) = self.open().remove(&number) {
+            session.closed.cancel();
+        }
+    }
+
+    fn open(&self) -> MutexGuard<'_, BTreeMap<u128, Arc<Session>>> {
+        self.open.lock().expect("no holder panics")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use capstan_model::{
+        auth::Credential,
+        processes::{
+            lrp::{
+                actual::{ActualKey, InstanceKey},
+                definition::Definition,
+            },
+            task::Task,
+        },
+    };
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::work::{cell::Driven, instance::driver::Driver};
+
+    /// A cell without instances.
+    struct Empty;
+
+    impl Drivers for Empty {
+        fn kept(&self) -> Vec<u128> {
+            Vec::new()
+        }
+
+        fn end_kept(&self, _: u128, _: Duration) -> BoxFuture<'static, ()> {
+            unreachable!("it has kept nothing")
+        }
+
+        fn instance(&self, _: &ActualKey, _: InstanceKey, _: &Definition) -> Result<Driven, String> {
+            unreachable!("sessions start no instance")
+        }
+
+        fn task(&self, _: &Task) -> Result<Arc<dyn Driver>, String> {
+            unreachable!("sessions start no task")
+        }
+
+        fn has_volume(&self, _: &str) -> BoxFuture<'static, Result<bool, String>> {
+            unreachable!("sessions use no volume")
+        }
+
+        fn create_volume(&self, _: &str) -> BoxFuture<'static, Result<(), String>> {
+            unreachable!("sessions use no volume")
+        }
+
+        fn delete_volume(&self, _: &str) -> BoxFuture<'static, Result<(), String>> {
+            unreachable!("sessions use no volume")
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sessions_are_bounded_belong_to_their_owners_and_end_when_idle() {
+        let directory = tempfile::tempdir().unwrap();
+        let sessions = Sessions::new(Some(Arc::new(Empty)), directory.path().to_owned());
+        let ann = Author { name: "ann".into(), credential: Credential::Receptor, acl: None };
+        let create = || sessions.create(ann.clone(), 1, ExecStart::default());
+        let key = |number| SessionKey { number, caller: ann.clone() };
+        let numbers: Vec<u128> = (0..SESSIONS_MAX).map(|_| create().unwrap()).collect();
+        assert_eq!(create(), Err(ExecError::TooMany { count_max: SESSIONS_MAX }));
+
+        let close = ExecInput { close: true, ..ExecInput::default() };
+        let stranger = SessionKey { number: numbers[0], caller: Author::anonymous() };
+        assert_eq!(sessions.clone().read(stranger.clone(), 0).await, Err(ExecError::NoSession));
+        assert_eq!(sessions.clone().write(stranger, close.clone()).await, Err(ExecError::NoSession));
+        sessions.clone().write(key(numbers[0]), close).await.unwrap();
+        create().expect("a closed session frees its place");
+
+        for _ in 0..2 {
+            sleep(EXEC_IDLE_MAX * 2 / 3).await;
+            let end = sessions.clone().read(key(numbers[1]), 0).await.unwrap().end;
+            assert!(matches!(end, Some(ExecEnd::Failure(_))), "{end:?}");
+        }
+        assert_eq!(sessions.open().keys().collect::<Vec<_>>(), [&numbers[1]]);
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0, "no socket is left");
+    }
+}

@@ -1,0 +1,118 @@
+//! Runs the processes of jobs for the actors.
+//!
+//! The actors use the trait [`Executor`]. [`local::HostExecutor`] implements it with the node's guardian, and
+//! the simulator with a model of processes. [`Executor::register`] lists all started tries, for actors that
+//! were restarted or have lost an event.
+
+pub mod lease;
+pub mod local;
+pub mod outcome;
+pub mod result_file;
+
+use std::{sync::Arc, time::Duration};
+
+pub use capstan_guardian::{
+    BootTime, ProcessKey, TryKey,
+    client::{GuardianGone, StartRefused},
+    protocol::{Limits, OutputPiece, OutputPlace, StartSpec},
+};
+use capstan_model::ids::{Incarnation, RequestId};
+use futures::future::BoxFuture;
+use tokio::sync::broadcast;
+
+pub use self::outcome::Outcome;
+
+/// The time between two calls of [`Executor::lacks_space`].
+pub(crate) const DISK_POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts, stops and remembers processes. Every call is safe to repeat.
+pub trait Executor: Send + Sync {
+    /// Begins an incarnation. When this returns, every process of an earlier one is dead, and the register is
+    /// empty. Nothing can start before.
+    fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>>;
+
+    /// Whether this node exports traces, so that jobs get the variable `TRACEPARENT`.
+    fn is_traced(&self) -> bool {
+        false
+    }
+
+    /// Whether a separate work directory is on a disk that is nearly full.
+    fn lacks_space(&self) -> BoxFuture<'static, bool> {
+        Box::pin(async { false })
+    }
+
+    /// Starts a process, unless its key was registered before in this incarnation. If the program is missing
+    /// or not executable, the outcome has the reason.
+    fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<Started, StartRefused>>;
+
+    /// Asks a process to stop: SIGTERM now, SIGKILL after `grace`. Its end comes as an event. An unknown or
+    /// ended key changes nothing.
+    fn stop(&self, key: ProcessKey, grace: Duration);
+
+    /// Acknowledges an end. Call it when the outcome is committed, or refused as stale. The executor drops
+    /// the outcome and keeps only the key. Has no effect while the process runs.
+    fn forget(&self, key: ProcessKey);
+
+    /// Every registered try, in order of the keys.
+    fn register(&self) -> BoxFuture<'static, Result<Vec<Registered>, GuardianGone>>;
+
+    /// The last line in the status file of a running process, cut to [`result_file::STATUS_CHARS_MAX`]
+    /// characters; `None` if there is none.
+    fn status(&self, key: ProcessKey) -> BoxFuture<'static, Option<String>>;
+
+    /// The output of a process after a place, in the order in which it was read. Empty before its start, and
+    /// after [`Executor::forget`].
+    fn output(&self, key: ProcessKey, after: OutputPlace) -> BoxFuture<'static, Vec<OutputPiece>>;
+
+    /// Runs a process and waits for its outcome. It gets SIGKILL at the deadline. It is not in the register
+    /// and needs no [`Executor::forget`]. The executor replaces the key in `spec`.
+    fn call(
+        &self,
+        spec: StartSpec,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>>;
+
+    /// The directory that the steps of a request share. The first call makes it. It ends with the incarnation.
+    fn workspace(&self, request: RequestId) -> BoxFuture<'static, Result<String, String>>;
+
+    /// Removes the workspaces of other requests than these.
+    fn keep_workspaces(&self, is_kept: &dyn Fn(RequestId) -> bool);
+
+    /// Allows jobs to run until this moment. When the lease ends, all of them get SIGKILL. Before the first
+    /// call, jobs need no lease. An earlier moment than the known one has no effect.
+    fn renew_lease(&self, until: BootTime);
+
+    /// The events from now on. A receiver that falls behind gets an error, and has to read the register.
+    fn events(&self) -> broadcast::Receiver<ExecEvent>;
+}
+
+#[derive(Debug, Clone)]
+pub enum ExecEvent {
+    /// A try has ended and nothing of it is left.
+    Ended { key: ProcessKey, outcome: Arc<Outcome> },
+    /// The guardian is gone, and every process with it. The node exits with 70.
+    Gone,
+}
+
+/// The answer to a start.
+#[derive(Debug, Clone)]
+pub enum Started {
+    Now,
+    /// The key was registered before.
+    Before(Standing),
+}
+
+/// An entry of the register.
+#[derive(Debug, Clone)]
+pub struct Registered {
+    pub key: ProcessKey,
+    pub standing: Standing,
+}
+
+/// The state of a registered process.
+#[derive(Debug, Clone)]
+pub enum Standing {
+    Running,
+    /// The outcome is not acknowledged yet.
+    Ended(Arc<Outcome>),
+}

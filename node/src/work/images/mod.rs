@@ -1,0 +1,177 @@
+//! The settings and files that all containers of a node share, with `cell.images`.
+//!
+//! The node never touches an image or a container itself. It asks the guardian to run the processes of
+//! `capstan_container` as the work user.
+//!
+//! * `networks` keeps the files in which containers look up each other's names.
+//! * `pulls` lists the running pulls, for the status of the node.
+
+mod networks;
+pub(crate) mod pulls;
+
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use capstan_api::ports::ResolveError;
+use capstan_container::{
+    AddressRange, PROGRAM,
+    image::EXIT_TEMPORARY,
+    request::{ImageRequest, Invocation, Launch, Membership, Store},
+};
+use capstan_raft_store::ports::Entropy;
+use capstan_types::Container;
+use tokio::sync::Semaphore;
+
+use self::{networks::NetworkFiles, pulls::Pulls};
+use crate::{
+    config::CellSettings,
+    os::{
+        entropy::SystemEntropy,
+        work_user::{ProgramFailed, WorkUser},
+    },
+    rpc::image_tags::ImageQuery,
+};
+
+/// The time limit of resolving a tag. The process gives up earlier.
+const RESOLVE_MAX: Duration = Duration::from_secs(25);
+/// The time limit of the trial at the start.
+const TRIAL_MAX: Duration = Duration::from_secs(60);
+/// The time limit of removing a directory.
+pub(crate) const REMOVAL_MAX: Duration = Duration::from_secs(60 * 60);
+
+#[derive(Debug)]
+pub struct Images {
+    pub(crate) store: Store,
+    pub(crate) user: WorkUser,
+    pub(crate) networks: NetworkFiles,
+    pub(crate) pulls: Pulls,
+    /// The turn of [`Self::discard`]. It comes after the trial, because a starting node ends each process of its
+    /// guardian that it does not know.
+    discarding: Semaphore,
+    cluster_dns: Option<(SocketAddr, String)>,
+    link_local: bool,
+    pub(crate) range: AddressRange,
+}
+
+impl Images {
+    /// `directory` is the work directory, or one in the data directory if work is not isolated.
+    /// `cluster_dns` is the node's DNS server and its zone.
+    ///
+    /// # Errors
+    /// The directory of the networks cannot be created.
+    pub fn new(
+        settings: &CellSettings,
+        range: AddressRange,
+        directory: &Path,
+        user: WorkUser,
+        cluster_dns: Option<(SocketAddr, String)>,
+    ) -> io::Result<Self> {
+        let store = Store {
+            dir: directory.join("images"),
+            bytes_max: settings.images_max.as_u64(),
+            insecure_registries: settings.insecure_registries.clone(),
+            auth_file: settings.auth_file.clone(),
+        };
+        let networks = NetworkFiles::open(&directory.join("networks"))?;
+        Ok(Self {
+            store,
+            user,
+            networks,
+            pulls: Pulls::default(),
+            discarding: Semaphore::new(0),
+            cluster_dns,
+            link_local: settings.link_local,
+            range,
+        })
+    }
+
+    /// A container with the settings of this node, which runs the image's command and has nothing else.
+    pub fn launch(&self, image: String, dir: PathBuf, name: String) -> Launch {
+        Launch {
+            store: self.store.clone(),
+            image,
+            dir,
+            name,
+            container: Container::default(),
+            idle: false,
+            env: Vec::new(),
+            inherit: Vec::new(),
+            mounts: Vec::new(),
+            files: Vec::new(),
+            ports: Vec::new(),
+            network: None,
+            cluster_dns: self.cluster_dns.clone(),
+            link_local: self.link_local,
+            range: self.range,
+            extras: Default::default(),
+        }
+    }
+
+    /// Lets a container call the members of a network. They cannot call it.
+    pub fn membership(&self, network: &str) -> Membership {
+        let address = Some(self.range.of_guest(SystemEntropy.u128()));
+        Membership {
+            file: self.networks.file(network),
+            names: Vec::new(),
+            door: None,
+            address,
+            further: Vec::new(),
+        }
+    }
+
+    /// Checks that this machine can run containers, and creates the store. The error has the remedy.
+    pub(crate) async fn try_out(&self) -> Result<(), ProgramFailed> {
+        self.run(capstan_container::trial(self.store.dir.join("trial")), TRIAL_MAX).await?;
+        self.discarding.add_permits(1);
+        Ok(())
+    }
+
+    /// The present digest of a tag, or the configuration of an image.
+    pub(crate) async fn resolve(&self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
+        // The caller's message names the image.
+        let store = self.store.clone();
+        let (prefix, request) = match query {
+            ImageQuery::Digest => {
+                (format!("cannot resolve {image}: "), ImageRequest::Resolve { store, image })
+            }
+            ImageQuery::Defaults => {
+                (format!("cannot inspect {image}: "), ImageRequest::Inspect { store, image })
+            }
+        };
+        let reason = |message: &str| last_line(message).trim_start_matches(&prefix).to_owned();
+        match self.run(request.invocation(), RESOLVE_MAX).await {
+            Ok(output) => Ok(last_line(&output).to_owned()),
+            Err(ProgramFailed { status: Some(status), message }) if status != i32::from(EXIT_TEMPORARY) => {
+                Err(ResolveError::Refused(reason(&message)))
+            }
+            Err(failed) => Err(ResolveError::Unreachable(reason(&failed.message))),
+        }
+    }
+
+    /// Removes a directory with files that containers own. It may be missing.
+    pub(crate) async fn remove(&self, dir: PathBuf) -> Result<(), ProgramFailed> {
+        self.run(ImageRequest::Remove { dir }.invocation(), REMOVAL_MAX).await.map(drop)
+    }
+
+    /// As [`Self::remove`], for the background: one directory at a time.
+    pub(crate) async fn discard(self: Arc<Self>, dir: PathBuf) {
+        let _turn = self.discarding.acquire().await;
+        if let Err(error) = self.remove(dir).await {
+            tracing::warn!(%error, "cannot remove the files of a container");
+        }
+    }
+
+    async fn run(&self, invocation: Invocation, limit: Duration) -> Result<String, ProgramFailed> {
+        self.user.run(PROGRAM, invocation, &self.store.dir, limit).await
+    }
+}
+
+/// `capstan __image` writes its result or its error last.
+pub(crate) fn last_line(output: &str) -> &str {
+    output.lines().next_back().unwrap_or_default()
+}

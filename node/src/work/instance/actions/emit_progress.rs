@@ -1,0 +1,28 @@
+//! `emit_progress`: writes messages about the start and the end of its action to the output.
+
+use capstan_model::processes::lrp::action::EmitProgress;
+
+use super::{Ended, Scope, VALIDATED, perform as perform_action};
+use crate::work::instance::driver::{Driver, Stream};
+
+/// The source of its messages is not passed to the action, as in Diego.
+pub(super) async fn perform(driver: &dyn Driver, progress: &EmitProgress, scope: Scope) -> Ended {
+    let own = scope.sourced(&progress.log_source);
+    let say = |name, stream, text: &str| {
+        if !text.is_empty() {
+            own.say(driver, stream, &format!("{text}\n"), name);
+        }
+    };
+    say("start", Stream::Stdout, &progress.start_message);
+    let action = progress.action.as_deref().expect(VALIDATED);
+    let ended = perform_action(driver, action, scope.inside(0)).await;
+    let prefix = &*progress.failure_message_prefix;
+    match &ended {
+        Ok(()) => say("end", Stream::Stdout, &progress.success_message),
+        Err(failure) => match failure.quote() {
+            Some(quote) if !prefix.is_empty() => say("end", Stream::Stderr, &format!("{prefix}: {quote}")),
+            _ => say("end", Stream::Stderr, prefix),
+        },
+    }
+    ended
+}

@@ -1,0 +1,88 @@
+//! `run`: a process, until it exits.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use capstan_model::{mutant, processes::lrp::action::Run};
+use capstan_types::words::EXIT_LINE;
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+use super::{Ended, Failure, Scope};
+use crate::work::instance::driver::{Driver, Process, ProcessEnd, ProcessNo, Running, Signal, Stream};
+
+/// The time from SIGTERM to SIGKILL, unless the LRP has another one.
+pub const GRACE: Duration = Duration::from_secs(10);
+/// The time to wait for the end after SIGKILL. Only a broken disk or kernel delays it.
+pub const DEATH_WAIT: Duration = Duration::from_secs(60);
+
+pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Ended {
+    let scope = scope.sourced(&run.log_source);
+    if scope.is_cancelled() {
+        return Err(Failure::cancelled());
+    }
+    let Running { process, executed, mut end } =
+        driver.start(process(run, &scope)).await.map_err(Failure::plain)?;
+    let (end, cancelled) = tokio::select! {
+        biased;
+        never = announce(executed, &scope) => match never {},
+        end = &mut end => (end, false),
+        never = scope.runs() => match never {},
+        () = scope.cancelled() => match stop(driver, process, scope.grace(), &mut end).await {
+            Some(end) => (end, true),
+            None => return Err(Failure::plain("process did not exit")),
+        },
+    };
+    match end {
+        ProcessEnd::Failed(reason) => Err(Failure::plain(reason)),
+        ProcessEnd::Exited { status, out_of_memory, held } => {
+            scope.hold(&held);
+            let suffix = if out_of_memory && status != 0 { " (out of memory)" } else { "" };
+            // After an update, this line follows the first lines of the new version.
+            let stopped = scope.version().filter(|_| cancelled);
+            let stopped = stopped.map(|version| format!(" (version {version}, stopped by Capstan)"));
+            let line = format!("{EXIT_LINE}{status}{suffix}{}\n", stopped.unwrap_or_default());
+            scope.say(driver, Stream::Stdout, &line, "exit");
+            match status {
+                _ if cancelled => Err(Failure::cancelled()),
+                0 => Ok(()),
+                status => Err(Failure::quotable(format!("Exited with status {status}{suffix}"))),
+            }
+        }
+    }
+}
+
+/// Notes in the scope when the program was executed. Never completes.
+async fn announce(executed: BoxFuture<'static, bool>, scope: &Scope) -> Infallible {
+    if executed.await {
+        scope.executed();
+    }
+    std::future::pending().await
+}
+
+fn process(run: &Run, scope: &Scope) -> Process {
+    Process {
+        path: Arc::clone(&run.path),
+        args: run.args.clone(),
+        dir: Arc::clone(&run.dir),
+        env: run.env.clone(),
+        user: Arc::clone(&run.user),
+        open_files: run.resource_limits.nofile,
+        keep: scope.keep(),
+        step: if mutant!("leaf-started-again") { None } else { scope.step() },
+    }
+}
+
+/// Sends SIGTERM, then SIGKILL after `grace`; `None` if the process survives both.
+async fn stop(
+    driver: &dyn Driver,
+    process: ProcessNo,
+    grace: Duration,
+    end: &mut BoxFuture<'static, ProcessEnd>,
+) -> Option<ProcessEnd> {
+    driver.signal(process, Signal::Terminate);
+    if let Ok(end) = timeout(grace, &mut *end).await {
+        return Some(end);
+    }
+    driver.signal(process, Signal::Kill);
+    timeout(DEATH_WAIT, end).await.ok()
+}

@@ -1,0 +1,240 @@
+//! The context of a step.
+
+use std::{
+    convert::Infallible,
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::sync::SetOnce;
+use tokio_util::sync::CancellationToken;
+
+use super::run::GRACE;
+use crate::work::instance::{
+    driver::{Driver, Keep, StepId, Stream},
+    readiness::Readiness,
+};
+
+/// The most bytes of output that are held back.
+const HELD_BYTES_MAX: usize = 64 * 1024;
+
+/// A step takes this from the steps around it, and passes it to those inside.
+#[derive(Debug, Clone)]
+pub struct Scope {
+    source: Arc<str>,
+    /// `None` if no other incarnation of the node continues the step.
+    step: Option<StepId>,
+    held: Option<Held>,
+    cancel: CancellationToken,
+    /// The time from SIGTERM to SIGKILL.
+    grace: Duration,
+    /// Empty unless a restarted node continues the instance. Then it has one replay for the whole instance,
+    /// and one for each scope around this one that can be cancelled alone.
+    replays: Vec<Replay>,
+    readiness: Option<Arc<Readiness>>,
+    /// The version of the LRP, for the line about a stop; `None` if it has no versions.
+    version: Option<u32>,
+}
+
+/// Set when the steps that a restarted node begins again have got all earlier results.
+type Replay = Arc<SetOnce<()>>;
+
+/// Output that is held back. It may never be shown.
+#[derive(Debug, Clone, Default)]
+pub struct Held(Arc<Mutex<Vec<u8>>>);
+
+impl Scope {
+    /// For steps that write to the output of the instance, under the name of `source`.
+    pub fn new(source: Arc<str>, cancel: CancellationToken) -> Self {
+        Self {
+            source,
+            step: None,
+            held: None,
+            cancel,
+            grace: GRACE,
+            replays: vec![],
+            readiness: None,
+            version: None,
+        }
+    }
+
+    /// The same for a step at this place in the tree of actions.
+    #[must_use]
+    pub fn at(&self, step: StepId) -> Self {
+        Self { step: Some(step), ..self.clone() }
+    }
+
+    /// The same for a step inside this one. Each step inside has its own number.
+    #[must_use]
+    pub fn inside(&self, number: u32) -> Self {
+        Self { step: self.step.map(|step| step.child(number)), ..self.clone() }
+    }
+
+    /// The same with another time from SIGTERM to SIGKILL.
+    #[must_use]
+    pub fn with_grace(self, grace: Duration) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// The same for an instance of this version of its LRP.
+    #[must_use]
+    pub fn with_version(self, version: Option<u32>) -> Self {
+        Self { version, ..self }
+    }
+
+    /// The same for an instance that a restarted node continues.
+    ///
+    /// Its steps begin again, and get the results of all processes that have ended. A stop or a time limit
+    /// must not cancel them meanwhile: a step may have succeeded in time. So it waits for
+    /// [`Scope::replay_ended`].
+    #[must_use]
+    pub fn replaying(self) -> Self {
+        Self { replays: vec![Replay::default()], ..self }
+    }
+
+    /// The same for a health check: its output goes to `held`, and no other incarnation of the node continues
+    /// it.
+    #[must_use]
+    pub fn holding(self, held: Held) -> Self {
+        Self { held: Some(held), step: None, replays: vec![], version: None, ..self }
+    }
+
+    /// The same for the steps of the action itself. Their first program counts for the readiness of the
+    /// instance.
+    #[must_use]
+    pub fn announcing(self, readiness: Arc<Readiness>) -> Self {
+        Self { readiness: Some(readiness), ..self }
+    }
+
+    /// The same with another source; with the same one if `source` is empty.
+    #[must_use]
+    pub fn sourced(&self, source: &Arc<str>) -> Self {
+        let mut scope = self.clone();
+        if !source.is_empty() {
+            scope.source = Arc::clone(source);
+        }
+        scope
+    }
+
+    /// The same, but it can also be cancelled alone.
+    #[must_use]
+    pub fn child(&self) -> Self {
+        let mut child = Self { cancel: self.cancel.child_token(), ..self.clone() };
+        if !child.replays.is_empty() {
+            child.replays.push(Replay::default());
+        }
+        child
+    }
+
+    /// Cancels all steps of this scope.
+    pub fn cancel(&self) {
+        self.cancel.cancel();
+    }
+
+    pub fn is_cancelled(&self) -> bool {
+        self.cancel.is_cancelled()
+    }
+
+    pub async fn cancelled(&self) {
+        self.cancel.cancelled().await;
+    }
+
+    /// The place in the tree of actions. `None` if no other incarnation of the node continues the step.
+    pub fn step(&self) -> Option<StepId> {
+        self.step
+    }
+
+    pub(super) fn version(&self) -> Option<u32> {
+        self.version
+    }
+
+    /// The time from SIGTERM to SIGKILL.
+    pub(super) fn grace(&self) -> Duration {
+        self.grace
+    }
+
+    /// The time since the step began, under any incarnation of the node.
+    pub async fn since(&self, driver: &dyn Driver) -> Duration {
+        match self.step {
+            Some(step) => driver.since(step).await,
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Whether the steps of this scope may still get results from an earlier incarnation of the node.
+    pub fn is_replaying(&self) -> bool {
+        self.replays.last().is_some_and(|replay| !replay.initialized())
+    }
+
+    /// Waits until the steps of this scope have got all results of earlier incarnations of the node.
+    pub async fn replay_ended(&self) {
+        if let Some(replay) = self.replays.last() {
+            replay.wait().await;
+        }
+    }
+
+    /// Notes that there are no more results of earlier incarnations of the node.
+    pub fn end_replay(&self) {
+        for replay in &self.replays {
+            // Another step may have set it.
+            let _ = replay.set(());
+        }
+    }
+
+    /// Notes that a process of the step runs now. Never completes.
+    pub async fn runs(&self) -> Infallible {
+        self.end_replay();
+        pending().await
+    }
+
+    /// Notes that a program of these steps was executed.
+    pub(super) fn executed(&self) {
+        if let Some(readiness) = &self.readiness {
+            readiness.executed();
+        }
+    }
+
+    /// The destination for the output of processes.
+    pub fn keep(&self) -> Keep {
+        match self.held {
+            None => Keep::Output(Arc::clone(&self.source)),
+            Some(_) => Keep::Held,
+        }
+    }
+
+    /// Adds the held output of a process.
+    pub fn hold(&self, bytes: &[u8]) {
+        if let Some(held) = &self.held {
+            held.add(bytes);
+        }
+    }
+
+    /// Adds lines of the cell itself to the output, each with its end. Each text of a step needs a `name` of
+    /// its own, so that a step that begins again does not repeat it.
+    pub fn say(&self, driver: &dyn Driver, stream: Stream, text: &str, name: &str) {
+        match &self.held {
+            None => driver.say(&self.source, stream, text, self.step.map(|step| step.named(name))),
+            Some(held) => held.add(text.as_bytes()),
+        }
+    }
+
+    /// The same for lines that a step may add any number of times.
+    pub fn say_again(&self, driver: &dyn Driver, stream: Stream, text: &str) {
+        Self { step: None, ..self.clone() }.say(driver, stream, text, "");
+    }
+}
+
+impl Held {
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.0.lock().expect("no holder panics")).into_owned()
+    }
+
+    /// Drops the oldest bytes beyond [`HELD_BYTES_MAX`].
+    fn add(&self, bytes: &[u8]) {
+        let mut held = self.0.lock().expect("no holder panics");
+        held.extend_from_slice(bytes);
+        let excess = held.len().saturating_sub(HELD_BYTES_MAX);
+        held.drain(..excess);
+    }
+}

@@ -1,0 +1,37 @@
+//! `timeout`: cancels its action when the time is over.
+
+use std::time::Duration;
+
+use capstan_model::processes::lrp::action::Timeout;
+
+use super::{Ended, Failure, Scope, VALIDATED, perform as perform_action};
+use crate::work::instance::{driver::Driver, go_duration};
+
+pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope) -> Ended {
+    let scope = scope.sourced(&timeout.log_source).child();
+    let action = timeout.action.as_deref().expect(VALIDATED);
+    let mut inner = perform_action(driver, action, scope.inside(0));
+    let wait = Duration::from_nanos(u64::try_from(timeout.timeout_ns).expect(VALIDATED));
+    tokio::select! {
+        biased;
+        ended = &mut inner => ended,
+        () = is_over(driver, &scope, wait) => {
+            scope.cancel();
+            let mut text = format!("exceeded {} timeout", go_duration::format(timeout.timeout_ns));
+            if let Err(failure) = inner.await
+                && let Some(quote) = failure.quote()
+            {
+                text = format!("{text}; {quote}");
+            }
+            Err(Failure::quotable(text))
+        }
+    }
+}
+
+/// Ready when the time is over. It counts from the first start of the step, so a restart of the node does not
+/// extend it.
+async fn is_over(driver: &dyn Driver, scope: &Scope, wait: Duration) {
+    let passed = scope.since(driver).await;
+    tokio::time::sleep(wait.saturating_sub(passed)).await;
+    scope.replay_ended().await;
+}

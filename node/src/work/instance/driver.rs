@@ -1,0 +1,201 @@
+//! The machine of an instance, as its steps use it.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+pub use capstan_guardian::{output::Stream, protocol::instance::StepId};
+use capstan_model::processes::lrp::{
+    action::{Download, EnvVar, Upload},
+    version::Health,
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+
+use super::actions::Scope;
+pub use super::secrets::Secrets;
+
+/// Runs the processes of one instance, moves its files and keeps its output.
+///
+/// The instance may outlive the node. The next incarnation of the node then begins the same steps again, and
+/// the driver continues each process that has a [`StepId`]. So a caller that drops a future stops nothing,
+/// unless the scope of the step is cancelled.
+pub trait Driver: Send + Sync {
+    /// Creates the instance: its folder, its limits, its network. All its processes get these secrets.
+    fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>>;
+
+    /// Provides the image, the volumes and the files, as steps inside `scope`. A pull may take any time.
+    /// Returns the image's health check, if the instance runs the image's command. The error is a message
+    /// for the owner of the instance.
+    fn prepare<'a>(&'a self, _scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        ready(Ok(None)).boxed()
+    }
+
+    /// Ends everything of the instance, and returns when nothing is left.
+    fn close(&self) -> BoxFuture<'_, ()>;
+
+    /// Starts a process, or continues the one of this step. If that has ended, [`Running::end`] is ready at
+    /// once. The error is a text for the owner of the instance.
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>>;
+
+    /// The same for a process that only prints the beginning of a file of the instance.
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+        self.start(reader.process())
+    }
+
+    /// Signals a process and its group. Nothing happens if the process has ended.
+    fn signal(&self, process: ProcessNo, signal: Signal);
+
+    /// Fetches an archive to the cell, as the step of `scope`.
+    fn fetch<'a>(
+        &'a self,
+        download: &'a Download,
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<Fetched, String>>;
+
+    /// Unpacks a fetched archive into the instance, as the step of `scope`.
+    fn unpack<'a>(
+        &'a self,
+        fetched: Fetched,
+        download: &'a Download,
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Sends a file of the instance, as the step of `scope`. Returns its length in bytes.
+    fn upload<'a>(&'a self, upload: &'a Upload, scope: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>>;
+
+    /// Checks the health of the instance once, through its host port. The error is a text for its owner.
+    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), String>>;
+
+    /// The time since the first call of this function for the step, under any incarnation of the node.
+    fn since(&self, step: StepId) -> BoxFuture<'_, Duration>;
+
+    /// Adds lines of the cell itself to the output of the instance. `text` may have several, each with its
+    /// end. With a `step`, adds nothing if that step has added lines before.
+    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>);
+}
+
+/// Why an instance cannot start.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OpenError {
+    /// This cell starts nothing at present. Another one can, or this one later.
+    #[error("{0}")]
+    Refused(String),
+    /// Another attempt may fail too.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A process to start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Process {
+    /// A path, or a name to look up in `PATH`; empty for the command of the image.
+    pub path: Arc<str>,
+    pub args: Vec<Arc<str>>,
+    /// The working directory; empty is the folder of the instance.
+    pub dir: Arc<str>,
+    /// Variables beside those of the instance.
+    pub env: Vec<EnvVar>,
+    pub user: Arc<str>,
+    /// The limit of open files; `None` is that of the cell.
+    pub open_files: Option<u64>,
+    pub keep: Keep,
+    /// The step that it belongs to. `None` for a health check, which ends with the node.
+    pub step: Option<StepId>,
+}
+
+/// Reads a file with the rights of a user of the instance, into [`ProcessEnd::Exited`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileReader {
+    pub file: Arc<str>,
+    pub bytes_max: usize,
+    pub user: Arc<str>,
+    pub step: StepId,
+}
+
+impl Process {
+    /// A program whose output is held, and that ends with the node.
+    pub fn held(path: Arc<str>, args: Vec<Arc<str>>, user: Arc<str>) -> Self {
+        Self { path, args, dir: "".into(), env: vec![], user, open_files: None, keep: Keep::Held, step: None }
+    }
+}
+
+impl FileReader {
+    /// The reader as a host process.
+    pub fn process(self) -> Process {
+        let args = vec!["-c".into(), self.bytes_max.to_string().into(), "--".into(), self.file];
+        Process { step: Some(self.step), ..Process::held("head".into(), args, self.user) }
+    }
+}
+
+/// The destination of the output of a process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Keep {
+    /// To the output of the instance, under the name of this source.
+    Output(Arc<str>),
+    /// To [`ProcessEnd::Exited`].
+    Held,
+}
+
+/// The number of a process in its instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProcessNo(pub u32);
+
+/// A started process.
+pub struct Running {
+    pub process: ProcessNo,
+    /// Whether its program was executed. Ready with `end` at the latest.
+    pub executed: BoxFuture<'static, bool>,
+    /// Ready when the process itself has ended.
+    pub end: BoxFuture<'static, ProcessEnd>,
+}
+
+impl fmt::Debug for Running {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Running").field("process", &self.process).finish_non_exhaustive()
+    }
+}
+
+/// The end of a process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProcessEnd {
+    Exited {
+        /// The exit code, or 128 plus the number of the signal that ended it.
+        status: i32,
+        /// Whether the kernel has killed processes because the instance was out of memory.
+        out_of_memory: bool,
+        /// The last bytes of its output, if [`Keep::Held`].
+        held: Vec<u8>,
+    },
+    /// It never ran, or its end is unknown. The text is for the owner of the instance.
+    Failed(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Signal {
+    /// SIGTERM.
+    Terminate,
+    /// SIGKILL.
+    Kill,
+}
+
+/// A fetched archive on the cell.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fetched {
+    pub archive: std::path::PathBuf,
+    pub bytes: u64,
+}
+
+/// The step of an upload that failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UploadError {
+    /// The folder for a copy cannot be made.
+    TempDir,
+    /// The file cannot be read.
+    Establish,
+    /// The path is not a file.
+    NoFile,
+    /// The copy cannot be made.
+    TempFile,
+    /// The copy cannot be finished.
+    Copy,
+    /// The call failed. The text may contain secrets from the URL, so it never goes to the output.
+    Call(String),
+}

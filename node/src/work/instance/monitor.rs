@@ -1,0 +1,208 @@
+//! Checks the health of an instance periodically.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::processes::lrp::{action::Action, version::Health};
+use capstan_types::words::UNHEALTHY_LINE;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    actions::{Ended, Failure, Scope, perform, run::DEATH_WAIT, scope::Held},
+    driver::{Driver, Process, ProcessEnd, Running, Signal, Stream},
+    go_duration,
+};
+
+/// The time from a result to the next check, until the instance is healthy.
+pub const UNHEALTHY_INTERVAL: Duration = Duration::from_millis(500);
+/// The same for a healthy instance, if the check is an action.
+pub const ACTION_INTERVAL: Duration = Duration::from_secs(30);
+/// The same for a healthy instance, if the check is a call.
+pub const CALL_INTERVAL: Duration = Duration::from_secs(10);
+/// The time limit of a call.
+pub const CALL_MAX: Duration = Duration::from_secs(1);
+/// A healthy instance counts as crashed after this many failed calls in a row.
+pub const FAILED_CALLS_MAX: u32 = 3;
+/// A new instance may fail this many checks before its output shows the reason. Most need a moment to listen.
+const QUIET_FAILURES_MAX: u32 = 3;
+/// The most checks at once on a cell.
+pub const CHECKS_MAX: usize = 64;
+
+/// The health check of one instance.
+#[derive(Debug)]
+pub struct Monitor<'a> {
+    pub check: Check<'a>,
+    /// Whether the instance was healthy when its node restarted. Nothing has checked it since, so the first
+    /// check comes at once.
+    pub was_healthy: bool,
+    /// The time for the first success; zero is no limit.
+    pub start_timeout_secs: u32,
+    /// All instances of the cell share these [`CHECKS_MAX`] permits.
+    pub checks: &'a Semaphore,
+}
+
+/// The instance is healthy when this succeeds.
+#[derive(Debug, Clone, Copy)]
+pub enum Check<'a> {
+    /// An action in the instance, as in Diego.
+    Action(&'a Action),
+    /// A check that the cell itself makes. A command runs as `user`.
+    Call { health: &'a Health, user: &'a Arc<str> },
+}
+
+impl Monitor<'_> {
+    /// Checks until the instance is unhealthy, has not become healthy in time, or `scope` is cancelled. So
+    /// this never succeeds. Calls `healthy` after the first successful check. The output of a check goes to
+    /// the output of the instance if that check ends the instance, or has a new reason to hold up its start.
+    pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> Ended {
+        let start_by = self.start_by(driver, &scope).await;
+        let mut healthy = (!self.was_healthy).then_some(healthy);
+        let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
+        let (mut failures, mut shown) = (0_u32, None);
+        scope.say(driver, Stream::Stdout, "Starting health monitoring of container\n", "start");
+        loop {
+            tokio::select! {
+                biased;
+                () = scope.cancelled() => return Err(Failure::cancelled()),
+                () = sleep(wait) => {}
+            }
+            let begun = Instant::now();
+            let held = Held::default();
+            match (self.check(driver, scope.clone().holding(held.clone())).await, healthy.take()) {
+                _ if scope.is_cancelled() => return Err(Failure::cancelled()),
+                (Ok(()), None) => failures = 0,
+                (Ok(()), Some(announce)) => {
+                    failures = 0;
+                    announce();
+                    scope.say(driver, Stream::Stdout, "Container became healthy\n", "healthy");
+                }
+                (Err(failure), None) => {
+                    failures += 1;
+                    if failures >= self.check.failures_max() {
+                        show(driver, &scope, &held);
+                        scope.say(driver, Stream::Stdout, "Container became unhealthy\n", "unhealthy");
+                        return Err(failure);
+                    }
+                }
+                (Err(failure), Some(_)) if start_by.is_some_and(|by| begun >= by) => {
+                    show(driver, &scope, &held);
+                    let waited = go_duration::format(i64::from(self.start_timeout_secs) * 1_000_000_000);
+                    let text = format!("Timed out after {waited}: health check never passed.\n");
+                    scope.say(driver, Stream::Stderr, &text, "late");
+                    return Err(failure);
+                }
+                (Err(failure), still) => {
+                    healthy = still;
+                    failures = failures.saturating_add(1);
+                    if failures > QUIET_FAILURES_MAX && shown.as_ref() != Some(&failure) {
+                        let output = held.text();
+                        let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
+                        scope.say_again(driver, Stream::Stderr, &format!("{UNHEALTHY_LINE}{reason}\n"));
+                        shown = Some(failure);
+                    }
+                }
+            }
+            wait = if healthy.is_some() { UNHEALTHY_INTERVAL } else { self.check.interval() };
+        }
+    }
+
+    /// The time by which a check must have succeeded. It counts from the first start of the monitor, so a
+    /// restart of the node does not extend it.
+    async fn start_by(&self, driver: &dyn Driver, scope: &Scope) -> Option<Instant> {
+        if self.start_timeout_secs == 0 {
+            return None;
+        }
+        let passed = scope.since(driver).await;
+        let wait = Duration::from_secs(self.start_timeout_secs.into());
+        Some(Instant::now() + wait.saturating_sub(passed))
+    }
+
+    async fn check(&self, driver: &dyn Driver, scope: Scope) -> Ended {
+        let _permit = tokio::select! {
+            biased;
+            () = scope.cancelled() => return Err(Failure::cancelled()),
+            permit = self.checks.acquire() => permit.expect("the semaphore is never closed"),
+        };
+        match self.check {
+            Check::Action(action) => perform(driver, action, scope).await,
+            Check::Call { health: Health::Command { command, timeout_ms, .. }, user } => {
+                let process = Process::held(Arc::clone(&command[0]), command[1..].to_vec(), Arc::clone(user));
+                run(driver, process, Duration::from_millis(*timeout_ms), &scope).await
+            }
+            Check::Call { health, .. } => call(driver, health, &scope).await,
+        }
+    }
+}
+
+impl Check<'_> {
+    /// The time from a result to the next check of a healthy instance.
+    fn interval(self) -> Duration {
+        match self {
+            Self::Action(_) => ACTION_INTERVAL,
+            Self::Call { health: Health::Command { every_ms, .. }, .. } => Duration::from_millis(*every_ms),
+            Self::Call { .. } => CALL_INTERVAL,
+        }
+    }
+
+    /// The failures in a row after which a healthy instance counts as crashed.
+    fn failures_max(self) -> u32 {
+        match self {
+            Self::Action(_) => 1,
+            Self::Call { health: Health::Command { retries, .. }, .. } => *retries,
+            Self::Call { .. } => FAILED_CALLS_MAX,
+        }
+    }
+}
+
+async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> Ended {
+    let answered = tokio::select! {
+        biased;
+        () = scope.cancelled() => return Err(Failure::cancelled()),
+        answered = timeout(CALL_MAX, driver.check(health)) => answered,
+    };
+    let late = |_| Err(format!("no answer within {} s", CALL_MAX.as_secs()));
+    answered.unwrap_or_else(late).or_else(|reason| unhealthy(scope, &reason))
+}
+
+/// Runs a health command. After its time limit, it is killed with its process group.
+async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Scope) -> Ended {
+    let path = Arc::clone(&process.path);
+    let Running { process, mut end, .. } = driver.start(process).await.map_err(Failure::plain)?;
+    let ended = tokio::select! {
+        biased;
+        ended = timeout(limit, &mut end) => ended.ok(),
+        () = scope.cancelled() => None,
+    };
+    let failure = match ended {
+        Some(ProcessEnd::Exited { status: 0, .. }) => return Ok(()),
+        Some(ProcessEnd::Exited { status, held, .. }) => {
+            scope.hold(&held);
+            format!("{path} exited with status {status}")
+        }
+        Some(ProcessEnd::Failed(reason)) => reason,
+        None => {
+            driver.signal(process, Signal::Kill);
+            // The next check must not run beside this one.
+            let _ = timeout(DEATH_WAIT, end).await;
+            format!("{path} timed out after {}", humantime::format_duration(limit))
+        }
+    };
+    unhealthy(scope, &failure)
+}
+
+fn unhealthy(scope: &Scope, reason: &str) -> Ended {
+    let text = format!("unhealthy: {reason}");
+    scope.hold(text.as_bytes());
+    Err(Failure::quotable(text))
+}
+
+fn show(driver: &dyn Driver, scope: &Scope, held: &Held) {
+    scope.say(driver, Stream::Stderr, &format!("{}\n", held.text()), "check");
+}
+
+/// The permits for the instances of one cell.
+pub fn check_permits() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(CHECKS_MAX))
+}

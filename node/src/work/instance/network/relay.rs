@@ -1,0 +1,165 @@
+//! `capstan __relay`: connects host ports to the ports in an instance's network.
+//!
+//! Each instance with ports has a relay. It ends with the instance, and works even while the node hangs.
+//! First it listens in the network of the machine. Then it moves into that of the instance, where it makes
+//! all its connections. It writes a byte to a pipe when it is ready.
+//!
+//! It connects from the address of its caller (`IP_TRANSPARENT`), because many servers trust 127.0.0.1.
+
+use std::{
+    convert::Infallible,
+    env,
+    fs::OpenOptions,
+    io::{self, Write},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+};
+
+use capstan_container::relay::{accept_all, allow_connections, impersonate, pass};
+use capstan_guardian::network;
+use futures::future::select_all;
+use nix::sys::{
+    prctl,
+    signal::{SigSet, Signal},
+};
+use tokio::{net, sync::Semaphore};
+
+use super::{ADDRESS, GATEWAY};
+use crate::work::instance::ports::PortMapping;
+
+/// The first argument of this program for a relay.
+pub const ARGUMENT: &str = "__relay";
+
+/// The task of a relay.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Order {
+    /// The path of the instance's network.
+    pub(crate) network: PathBuf,
+    /// The address to listen on, in the network of the machine.
+    pub(crate) listen: IpAddr,
+    /// The path of the pipe for the byte.
+    pub(crate) ready: PathBuf,
+    pub(crate) ports: Vec<PortMapping>,
+}
+
+impl Order {
+    /// The arguments after [`ARGUMENT`].
+    pub(crate) fn to_args(&self) -> Vec<String> {
+        let path = |path: &Path| path.to_string_lossy().into_owned();
+        let place = [path(&self.network), self.listen.to_string(), path(&self.ready)];
+        let ports = self.ports.iter().map(|port| format!("{}:{}", port.host, port.container));
+        place.into_iter().chain(ports).collect()
+    }
+
+    fn from_args(mut args: impl Iterator<Item = String>) -> Option<Self> {
+        let (network, listen, ready) = (args.next()?.into(), args.next()?.parse().ok()?, args.next()?.into());
+        let port = |arg: String| {
+            let (host, container) = arg.split_once(':')?;
+            Some(PortMapping { host: host.parse().ok()?, container: container.parse().ok()? })
+        };
+        let ports: Vec<_> = args.map(port).collect::<Option<_>>()?;
+        (!ports.is_empty()).then_some(Self { network, listen, ready, ports })
+    }
+}
+
+/// Runs `capstan __relay`. Returns only if it fails, and writes the reason to standard output.
+pub fn main() -> ExitCode {
+    let failed = match Order::from_args(env::args().skip(2)) {
+        Some(order) => match relay(&order) {
+            Ok(never) => match never {},
+            Err((attempt, error)) => format!("{attempt}: {error}"),
+        },
+        None => format!("capstan {ARGUMENT} is for capstan's own use"),
+    };
+    println!("{failed}");
+    ExitCode::FAILURE
+}
+
+/// The attempt, and its error.
+type Failed = (String, io::Error);
+
+fn relay(order: &Order) -> Result<Infallible, Failed> {
+    let failed = |attempt: &'static str| move |error| (attempt.to_owned(), error);
+    // Without this, lists of processes show "exe", because it was executed through /proc/self/exe.
+    let _ = prctl::set_name(c"capstan-relay");
+    // This signal restarts a node. `pkill -USR1 capstan` sends it to relays too.
+    let _ = SigSet::from(Signal::SIGUSR1).thread_block();
+    let connections = allow_connections().map_err(failed("allowing descriptors"))?;
+    let listeners = listen(order)?;
+    // One thread, so that the whole process moves to the instance's network below.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(failed("starting"))?;
+    network::enter(&order.network).map_err(failed("entering the network of the instance"))?;
+    report_ready(&order.ready).map_err(failed("reporting that it listens"))?;
+    runtime.block_on(serve(listeners, connections)).map_err(failed("listening"))
+}
+
+/// A host port, and the possible addresses of the port inside, the likeliest first.
+type Relayed = (TcpListener, Arc<[SocketAddr]>);
+
+/// Listens on all host ports.
+fn listen(order: &Order) -> Result<Vec<Relayed>, Failed> {
+    let one = |port: &PortMapping| {
+        let address = SocketAddr::new(order.listen, port.host);
+        let listening = TcpListener::bind(address).and_then(|listener| {
+            listener.set_nonblocking(true)?;
+            let inside = [Ipv4Addr::LOCALHOST, ADDRESS].map(|host| SocketAddr::from((host, port.container)));
+            Ok((listener, Arc::from(inside)))
+        });
+        listening.map_err(|error| (format!("listening on {address}"), error))
+    };
+    order.ports.iter().map(one).collect()
+}
+
+fn report_ready(pipe: &Path) -> io::Result<()> {
+    OpenOptions::new().write(true).open(pipe)?.write_all(b"!")
+}
+
+/// Serves all listeners. There is at least one.
+async fn serve(listeners: Vec<Relayed>, connections: usize) -> io::Result<Infallible> {
+    let permits = Arc::new(Semaphore::new(connections));
+    let accepting = listeners.into_iter().map(|(listener, inside)| {
+        let listener = net::TcpListener::from_std(listener)?;
+        let relay = move |outside, caller| {
+            let inside = Arc::clone(&inside);
+            async move { pass(outside, connect(&inside, caller).await).await }
+        };
+        Ok(Box::pin(accept_all(listener, Arc::clone(&permits), relay)))
+    });
+    let (never, ..) = select_all(accepting.collect::<io::Result<Vec<_>>>()?).await;
+    Ok(never)
+}
+
+/// Connects to the first address at which a process listens.
+async fn connect(inside: &[SocketAddr], caller: IpAddr) -> Option<net::TcpStream> {
+    for address in inside {
+        let socket = net::TcpSocket::new_v4().ok()?;
+        impersonate(&socket, (caller, 0).into(), ADDRESS, GATEWAY).ok()?;
+        if let Ok(stream) = socket.connect(*address).await {
+            return Some(stream);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_survive_as_arguments() {
+        let order = Order {
+            network: "/proc/7/fd/9".into(),
+            listen: Ipv4Addr::UNSPECIFIED.into(),
+            ready: "/proc/7/fd/10".into(),
+            ports: vec![PortMapping { container: 8080, host: 61_001 }],
+        };
+        assert_eq!(Order::from_args(order.to_args().into_iter()), Some(order));
+        for line in ["", "/n", "/n somewhere /r 1:2", "/n ::1 /r", "/n ::1 /r 1", "/n ::1 /r 1:x"] {
+            let args = line.split_ascii_whitespace().map(str::to_owned);
+            assert_eq!(Order::from_args(args), None, "{line}");
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Runs the processes of an instance in a container.
+//!
+//! The image's command is process 1, and its step is the launcher itself. Any other action gets an idle
+//! container before its first step. Each of its programs then enters the container, as health commands do.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use capstan_container::{
+    PROGRAM,
+    request::{Bind, BindSource, Door, Enter, ImageHealth, Launch, Membership, Port},
+};
+use capstan_guardian::protocol::End;
+use capstan_model::processes::lrp::version::Health;
+use capstan_types::Image;
+use futures::future::FutureExt;
+
+use super::{HostDriver, command::Command, contents::ContainerContents, folders::CONTAINER};
+use crate::work::{
+    images::Images,
+    instance::{
+        actions::Scope,
+        driver::{Keep, Process, ProcessEnd, Running, StepId},
+        network::listen_address,
+        ports::PortMapping,
+    },
+    launch::SECRETS_DIRECTORY,
+};
+
+/// The directory with the secret files in a container.
+const SECRETS: &str = "/run/secrets";
+
+impl HostDriver {
+    /// Pulls the image, and starts an idle container. Otherwise returns the image's health check.
+    pub(super) async fn prepare_container(
+        &self,
+        contents: &ContainerContents,
+        mounts: Vec<Bind>,
+        scope: &Scope,
+    ) -> Result<Option<Health>, String> {
+        let images = self.images()?;
+        let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
+        if contents.network.is_some() {
+            // Programs such as nginx resolve names only at their start.
+            images.networks.refresh().await;
+        }
+        let image = Image { digest: Some(pulled.digest), ..contents.image.clone() };
+        self.launch.get_or_init(|| self.describe(images, &image, contents, mounts));
+        if !contents.is_idle {
+            return Ok(pulled.health.map(health_of));
+        }
+        let Running { executed, end, .. } =
+            self.launch(scope.keep(), Some(StepId::ROOT.named("container"))).await?;
+        let end = end.map(why_ended).boxed().shared();
+        let is_started = tokio::select! {
+            biased;
+            is_started = executed => is_started,
+            never = scope.runs() => match never {},
+        };
+        if !is_started {
+            return Err(end.await);
+        }
+        self.cut_off.get_or_init(|| end);
+        Ok(None)
+    }
+
+    /// Starts the launcher, or continues it. It counts as executed when the container has started.
+    pub(super) async fn launch(&self, keep: Keep, step: Option<StepId>) -> Result<Running, String> {
+        let launch = self.launch.get().ok_or("the image's command needs an image")?;
+        let user = self.images()?.user.name.clone();
+        let process = Process { keep, step, ..Process::held(PROGRAM.into(), vec![], "".into()) };
+        let launcher =
+            self.start_command(Command::of_binary(launch.invocation(), user.clone()), process).await?;
+        // Without a command, it only waits for the container.
+        let waiter = self.spec(PROGRAM, self.enter("").invocation(), user);
+        let (_, waiter) = self.spawn(waiter, Some(StepId::ROOT.named("started")))?;
+        let (started, end) = (waiter.await?.end, launcher.end.shared());
+        let ended = end.clone();
+        let executed = async move {
+            tokio::select! {
+                biased;
+                Ok(started) = started => started.end == End::Exited(0),
+                _ = ended => false,
+            }
+        };
+        Ok(Running { process: launcher.process, executed: executed.boxed(), end: end.boxed() })
+    }
+
+    /// The way into the container for a user; an empty one is the container's own.
+    pub(super) fn enter(&self, user: &str) -> Enter {
+        Enter {
+            dir: self.container_directory(),
+            command: Vec::new(),
+            user: user.to_owned(),
+            workdir: String::new(),
+            env: Vec::new(),
+            open_files: None,
+            terminal: false,
+        }
+    }
+
+    pub(super) fn images(&self) -> Result<&Arc<Images>, String> {
+        self.cell.images.as_ref().ok_or_else(|| "this cell runs no images: set cell.images = true".to_owned())
+    }
+
+    fn container_directory(&self) -> PathBuf {
+        self.cell.folders.instance(self.id).join(CONTAINER)
+    }
+
+    /// `address` is that of an instance.
+    fn membership(
+        &self,
+        images: &Images,
+        contents: &ContainerContents,
+        address: Option<Ipv4Addr>,
+    ) -> Option<Membership> {
+        let (first, further) = (contents.network.as_ref()?, &contents.extras.networks);
+        let listen = listen_address(self.environment.address);
+        let door = contents.door.as_ref().map(|door| Door {
+            address: listen,
+            port: door.host_port(),
+            ticket: door.ticket,
+        });
+        let names =
+            first.names.iter().map(ToString::to_string).chain(further.iter().flat_map(|it| it.names.clone()));
+        Some(Membership {
+            file: images.networks.file(&first.name),
+            names: names.chain(door.map(|_| self.contents.name.clone())).collect(),
+            door,
+            address: if door.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
+            further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
+        })
+    }
+
+    fn describe(
+        &self,
+        images: &Images,
+        image: &Image,
+        contents: &ContainerContents,
+        mut mounts: Vec<Bind>,
+    ) -> Launch {
+        let (address, name) = images.networks.identity(self.id.0).unzip();
+        let network = self.membership(images, contents, address);
+        let environment = self.environment.with_inside(network.as_ref().and_then(|network| network.address));
+        let (mut env, listen) = (environment.of_process(&[]), listen_address(self.environment.address));
+        if contents.extras.like_docker && !self.environment.env.iter().any(|own| *own.name == *"PORT") {
+            env.retain(|(name, _)| name != "PORT");
+        }
+        if self.secrets().has_files() {
+            let source = BindSource::CopyOf(SECRETS_DIRECTORY.to_owned());
+            mounts.push(Bind { source, path: SECRETS.to_owned(), read_only: true });
+            env.push((SECRETS_DIRECTORY.to_owned(), SECRETS.to_owned()));
+        }
+        let leased = |port: &PortMapping| Port {
+            listen: SocketAddr::new(listen, port.host),
+            inside: port.container,
+            udp: false,
+        };
+        let mut extras = contents.extras.clone();
+        let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
+        gateways.for_each(|address| *address = self.environment.address.to_string());
+        Launch {
+            container: contents.options.clone(),
+            idle: contents.is_idle,
+            env,
+            inherit: self.secrets().variables(),
+            mounts,
+            files: self.contents.files.clone(),
+            ports: self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied()).collect(),
+            network,
+            extras,
+            ..images.launch(
+                image.to_string(),
+                self.container_directory(),
+                name.unwrap_or_else(|| self.contents.name.clone()),
+            )
+        }
+    }
+}
+
+fn health_of(ImageHealth { command, every_ms, timeout_ms, retries }: ImageHealth) -> Health {
+    Health::Command { command: command.into_iter().map(Into::into).collect(), every_ms, timeout_ms, retries }
+}
+
+fn why_ended(end: ProcessEnd) -> String {
+    match end {
+        ProcessEnd::Failed(reason) => reason,
+        ProcessEnd::Exited { out_of_memory: true, .. } => {
+            "the container has ended (out of memory)".to_owned()
+        }
+        ProcessEnd::Exited { status, .. } => {
+            format!("the container has ended with status {status}; see the output")
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Provides everything that the processes of an instance need: its image, its volumes and its files.
+
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+
+use capstan_container::{
+    PROGRAM,
+    request::{Bind, BindSource, FileContent, Invocation, Port},
+};
+use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
+use capstan_model::processes::lrp::{
+    sandbox::{Mount, Network, Source},
+    version::Health,
+};
+use capstan_types::{Container, Extras, Image};
+use tokio::task::spawn_blocking;
+
+use super::{
+    HostDriver, downloads,
+    transfer::{TransferOptions, provide::Provision},
+    volumes::allowed_path,
+};
+use crate::work::instance::{actions::Scope, driver::StepId, ports::PortLease};
+
+/// Locks the files in its arguments, and leaves a process for each that holds the lock until the instance
+/// ends. The node could not hold it across its own restart.
+const HOLD_LOCKS: &str = r#"for file; do
+    mkdir -p "${file%/*}" && exec 9>>"$file" || exit
+    flock -n 9 || { echo "another instance of this LRP still uses it"; exit 1; }
+    sleep 2147483647 >/dev/null 2>&1 &
+done"#;
+
+/// The parts of a definition that describe the surroundings of its processes.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The guid of the LRP or the task.
+    pub name: String,
+    /// The user of its action.
+    pub user: Arc<str>,
+    /// `None` for host processes.
+    pub container: Option<ContainerContents>,
+    pub mounts: Vec<Mount>,
+    pub files: Vec<FileContent>,
+}
+
+#[derive(Debug)]
+pub struct ContainerContents {
+    pub image: Image,
+    pub options: Container,
+    pub extras: Extras,
+    /// Whether process 1 only waits, because the action is not the image's command.
+    pub is_idle: bool,
+    pub network: Option<Network>,
+    pub door: Option<DoorLease>,
+    /// The fixed ports.
+    pub publish: Vec<Port>,
+}
+
+/// The host port at which the members of a network reach a container, and the ticket for it.
+#[derive(Debug)]
+pub struct DoorLease {
+    /// Has one port.
+    pub port: PortLease,
+    pub ticket: [u8; 16],
+}
+
+impl DoorLease {
+    pub fn host_port(&self) -> u16 {
+        self.port.ports()[0].host
+    }
+}
+
+impl HostDriver {
+    pub(super) async fn prepare(&self, scope: &Scope) -> Result<Option<Health>, String> {
+        self.lock_volumes(&scope.at(StepId::ROOT.named("locks"))).await?;
+        let mounts = self.mounts().await?;
+        let health = match &self.contents.container {
+            Some(container) => self.prepare_container(container, mounts, scope).await?,
+            None => self.provide(mounts, &scope.at(StepId::ROOT.named("files"))).await.map(|()| None)?,
+        };
+        self.is_prepared.get_or_init(|| ());
+        Ok(health)
+    }
+
+    /// The cell already starts an instance only after the earlier ones have ended. The locks also cover an
+    /// instance that this node does not know.
+    async fn lock_volumes(&self, scope: &Scope) -> Result<(), String> {
+        let file = |mount: &Mount| match &mount.source {
+            Source::Volume(name) if self.environment.identity.is_some() => {
+                Some(self.cell.volumes.lock_file(name.as_str(), &self.contents.name).display().to_string())
+            }
+            Source::Volume(_) | Source::Host(_) => None,
+        };
+        let files: BTreeSet<String> = self.contents.mounts.iter().filter_map(file).collect();
+        if files.is_empty() {
+            return Ok(());
+        }
+        let args = ["-c", HOLD_LOCKS, "sh"].map(str::to_owned).into_iter().chain(files).collect();
+        let spec =
+            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.volumes.user.name.clone());
+        match self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope).await? {
+            (0, _) => Ok(()),
+            (_, output) => Err(format!("cannot lock a volume: {output}")),
+        }
+    }
+
+    async fn mounts(&self) -> Result<Vec<Bind>, String> {
+        let (mounts, volumes) = (self.contents.mounts.clone(), self.cell.volumes.clone());
+        let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
+        let paths = self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
+        let bind = move |Mount { source, path, read_only }| {
+            let may_be_missing = paths.get(&*path).is_some_and(|options| options.directory);
+            let source = match source {
+                Source::Host(host) => {
+                    BindSource::Host(allowed_path(&host, &volumes.allowed, may_be_missing)?)
+                }
+                Source::Volume(name) => {
+                    let handed =
+                        host_user.as_ref().map_or(Ok(()), |user| volumes.hand_over(name.as_str(), user));
+                    handed.map_err(|error| format!("volume {name}: {error}"))?;
+                    BindSource::Volume(volumes.path(name.as_str()))
+                }
+            };
+            Ok(Bind { source, path: path.trim_end_matches('/').to_owned(), read_only })
+        };
+        spawn_blocking(move || mounts.into_iter().map(bind).collect())
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    /// Creates the symlinks and files of a host process, as its user.
+    async fn provide(&self, mounts: Vec<Bind>, scope: &Scope) -> Result<(), String> {
+        let files = self.contents.files.clone();
+        if mounts.is_empty() && files.is_empty() {
+            return Ok(());
+        }
+        let json = serde_json::to_vec(&Provision { mounts, files }).map_err(|error| error.to_string())?;
+        let provision = self.share("files", json, 0o644).await;
+        let provision = provision.map_err(|error| format!("cannot create its files: {error}"))?;
+        let invocation = TransferOptions { provision, ..TransferOptions::default() }.invocation(&["provide"]);
+        match self.run(self.spec(PROGRAM, invocation, self.cell.user(&self.contents.user)?), scope).await? {
+            (0, _) => Ok(()),
+            (_, output) if output.contains("Permission denied") => Err(format!(
+                "cannot create its files: {output}; its user must be able to enter the data directory of the \
+                 node and all directories above it, and to write to its volumes"
+            )),
+            (_, output) => Err(format!("cannot create its files: {output}")),
+        }
+    }
+
+    /// Creates a file that a process of another user can open, unless an earlier incarnation of the node did.
+    /// It is removed with the instance.
+    pub(super) async fn share(&self, name: &str, content: Vec<u8>, mode: u32) -> io::Result<PathBuf> {
+        let file = self.cell.folders.downloads.join(format!("{}-{name}", self.id));
+        spawn_blocking(move || downloads::create_once(&file, &content, mode).map(|()| file)).await?
+    }
+}

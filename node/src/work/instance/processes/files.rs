@@ -1,0 +1,169 @@
+//! Moves the files of an instance with processes of the cell.
+
+use std::io;
+
+use capstan_container::{PROGRAM, request::Invocation};
+use capstan_guardian::{
+    client::InstanceClient,
+    protocol::instance::{InstanceProcess, InstanceSignal, InstanceSpec},
+};
+use capstan_model::processes::lrp::action::{Download, Upload};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    task::spawn_blocking,
+};
+
+use super::{
+    HostDriver, downloads, ended, lost,
+    transfer::{self, TransferOptions},
+};
+use crate::work::instance::{
+    actions::Scope,
+    driver::{Fetched, Process, ProcessEnd, Stream, UploadError},
+};
+
+impl HostDriver {
+    pub(super) async fn fetch(&self, download: &Download, scope: &Scope) -> Result<Fetched, String> {
+        let _permit = permit(&self.cell.fetches, scope).await;
+        let folder = &self.cell.folders.downloads;
+        // With the checksum in its name, an archive is reused only if it has passed this check.
+        let Download { from, cache_key, checksum, .. } = download;
+        let mut archive = if cache_key.is_empty() {
+            downloads::uncached(folder, &format!("{from}{checksum}"), self.id)
+        } else {
+            downloads::path(folder, &format!("{cache_key}{checksum}"), self.id)
+        };
+        let part = downloads::part(folder, self.id, rand::random());
+        let headers = download.headers_with(|variable| self.secrets().in_header(variable));
+        let options = TransferOptions {
+            checksum: download.checksum.to_string(),
+            headers: headers.map_err(|variable| format!("the variable {variable} is not in secrets"))?,
+            ..TransferOptions::default()
+        };
+        let args = ["fetch", &download.from, &archive.to_string_lossy(), &part.to_string_lossy()];
+        // It keeps the user of the node, so that no instance can write to the cache of the others.
+        let (status, output) = self.run(self.spec(PROGRAM, options.invocation(&args), None), scope).await?;
+        if status == transfer::WRONG_CHECKSUM {
+            scope.say(
+                self,
+                Stream::Stderr,
+                &format!("Failed to verify the download: {output}\n"),
+                "checksum",
+            );
+        }
+        if status != 0 {
+            // Only the owner of the instance gets the reason, because it may have secrets of the URL.
+            tracing::info!(instance = %self.id, status, "a download failed");
+            return Err(output);
+        }
+        // The process writes the length, because the archive may be gone when another incarnation of the node
+        // asks again.
+        let bytes = output.parse::<u64>().map_err(|_| output)?;
+        if cache_key.is_empty() && !tokio::fs::try_exists(&archive).await.unwrap_or(true) {
+            // A node of 0.2.0 began this step, and it had one place for all such archives.
+            archive = downloads::path(folder, "", self.id);
+        }
+        let (folder, spared) = (folder.clone(), archive.clone());
+        let trimmed = spawn_blocking(move || downloads::trim(&folder, downloads::BYTES_MAX, &spared));
+        trimmed.await.map_err(io::Error::other).flatten().map_err(|error| error.to_string())?;
+        Ok(Fetched { archive, bytes })
+    }
+
+    pub(super) async fn unpack(
+        &self,
+        fetched: Fetched,
+        download: &Download,
+        scope: &Scope,
+    ) -> Result<(), String> {
+        const SCRIPT: &str = "mkdir -p -- \"$2\" && case $(head -c 2 -- \"$1\") in \
+             PK) exec unzip -q -o \"$1\" -d \"$2\";; *) exec tar -xzf \"$1\" -C \"$2\";; esac";
+        let archive = fetched.archive.to_string_lossy();
+        let spec = if self.contents.container.is_some() {
+            self.transfer(&["unpack", &archive, &download.to], &download.user)?
+        } else {
+            let args = ["-c", SCRIPT, "sh", &archive, &download.to].map(str::to_owned).into();
+            self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.user(&download.user)?)
+        };
+        let (status, output) = self.run(spec, scope).await?;
+        if status != 0 {
+            tracing::info!(instance = %self.id, status, "cannot unpack an archive");
+            return Err(output);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn upload(&self, upload: &Upload, scope: &Scope) -> Result<u64, UploadError> {
+        let _permit = permit(&self.cell.uploads, scope).await;
+        let spec =
+            self.transfer(&["send", &upload.from, &upload.to], &upload.user).map_err(UploadError::Call)?;
+        let (status, output) = self.run(spec, scope).await.map_err(UploadError::Call)?;
+        match status {
+            0 => output.parse().map_err(|_| UploadError::Call(output)),
+            transfer::UNREADABLE => Err(UploadError::Establish),
+            transfer::NO_FILE => Err(UploadError::NoFile),
+            _ => Err(UploadError::Call(output)),
+        }
+    }
+
+    /// Describes a transfer that reads or writes files as a user of the instance.
+    fn transfer(&self, args: &[&str], user: &str) -> Result<InstanceSpec, String> {
+        let (container, user) = match self.contents.container {
+            Some(_) => (Some(self.enter(user)), self.images()?.user.name.clone()),
+            None => (None, self.cell.user(user)?),
+        };
+        Ok(self.spec(
+            PROGRAM,
+            TransferOptions { container, ..TransferOptions::default() }.invocation(args),
+            user,
+        ))
+    }
+
+    /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
+    /// the process only if its scope was cancelled. Otherwise the node restarts, and the process continues.
+    pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), String> {
+        let user = spec.user.as_deref().unwrap_or_default().into();
+        let process = Process::held(spec.program.as_str().into(), Vec::new(), user);
+        let (id, started) = self.spawn(spec, scope.step())?;
+        let mut guard = KillIfCancelled { host: &self.cell.host, scope, process: Some(id) };
+        let end = started.await?.end;
+        let end = tokio::select! {
+            biased;
+            end = end => end,
+            never = scope.runs() => match never {},
+        };
+        guard.process = None;
+        match end.map_or_else(|_| lost(), |end| ended(end, &process)) {
+            ProcessEnd::Failed(reason) => Err(reason),
+            ProcessEnd::Exited { status, held, .. } => {
+                Ok((status, String::from_utf8_lossy(&held).trim_end().to_owned()))
+            }
+        }
+    }
+}
+
+/// Waits for a permit. A transfer that an earlier incarnation of the node began needs none: it may have ended
+/// long ago, and must not wait for others then.
+async fn permit<'a>(permits: &'a Semaphore, scope: &Scope) -> Option<SemaphorePermit<'a>> {
+    if scope.is_replaying() {
+        return None;
+    }
+    Some(permits.acquire().await.expect("the semaphore is never closed"))
+}
+
+/// Kills a process when dropped, if its scope was cancelled.
+struct KillIfCancelled<'a> {
+    host: &'a InstanceClient,
+    scope: &'a Scope,
+    /// `None` once it has ended.
+    process: Option<InstanceProcess>,
+}
+
+impl Drop for KillIfCancelled<'_> {
+    fn drop(&mut self) {
+        if let Some(process) = self.process
+            && self.scope.is_cancelled()
+        {
+            self.host.signal(process, InstanceSignal::Kill);
+        }
+    }
+}

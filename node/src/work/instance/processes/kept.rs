@@ -1,0 +1,105 @@
+//! Instances that the guardian has kept while their node restarted.
+
+use std::path::PathBuf;
+
+use capstan_guardian::protocol::instance::{InstanceId, KeptInstance};
+use serde::{Deserialize, Serialize};
+
+use crate::work::instance::ports::PortMapping;
+
+/// The first process in the network of its instance has at least this number; a download before it has a
+/// lower one. With that process the guardian opens the network. So the number of the last process shows the
+/// next incarnation of the node whether the guardian has the network.
+pub(super) const FIRST_INSIDE: u32 = 1 << 16;
+
+/// An instance or a task that a driver can continue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Kept {
+    pub id: InstanceId,
+    /// The name of its output below [`super::Folders::outputs`].
+    pub output: PathBuf,
+    pub ports: Vec<PortMapping>,
+    /// Whether its processes have their own network.
+    pub own_network: bool,
+    /// The host port and the ticket of a container in a network.
+    pub door: Option<(u16, [u8; 16])>,
+    /// The number of its last process.
+    pub last_number: u32,
+}
+
+/// The note that the guardian keeps for the next incarnation of the node, which may be of a later program. A
+/// released variant never changes, and new ones go at the end.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Note {
+    V1 { output: PathBuf, ports: Vec<PortMapping>, own_network: bool },
+    WithDoor { output: PathBuf, ports: Vec<PortMapping>, door: u16, ticket: [u8; 16] },
+}
+
+impl Note {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("the name of an output is a text")
+    }
+}
+
+impl Kept {
+    /// `None` if no driver can continue the instance: its note is of a later program, or it has a relay but
+    /// its own processes had not begun. Then only the relay has its network, and no other process can enter
+    /// it.
+    pub fn read(kept: &KeptInstance) -> Option<Self> {
+        let (output, ports, own_network, door) = match postcard::from_bytes(&kept.note).ok()? {
+            Note::V1 { output, ports, own_network } => (output, ports, own_network, None),
+            Note::WithDoor { output, ports, door, ticket } => (output, ports, false, Some((door, ticket))),
+        };
+        let kept = Self { id: kept.id, output, ports, own_network, door, last_number: kept.last_number };
+        let has_relay = kept.own_network && !kept.ports.is_empty();
+        (!has_relay || kept.last_number >= FIRST_INSIDE).then_some(kept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: InstanceId = InstanceId(5);
+
+    fn note(own_network: bool, ports: Vec<PortMapping>) -> Note {
+        Note::V1 { output: "web/3".into(), ports, own_network }
+    }
+
+    fn read(note: &Note, last_number: u32) -> Option<Kept> {
+        Kept::read(&KeptInstance { id: ID, note: note.to_bytes(), last_number })
+    }
+
+    /// Later programs read exactly these bytes.
+    #[test]
+    fn a_note_keeps_its_bytes() {
+        let ports = vec![PortMapping { container: 8080, host: 61_001 }];
+        let bytes = [&[0, 5][..], b"web/3", &[1, 0x90, 0x3f, 0xc9, 0xdc, 3, 1]].concat();
+        assert_eq!(note(true, ports.clone()).to_bytes(), bytes);
+        let kept = Kept {
+            id: ID,
+            output: "web/3".into(),
+            ports,
+            own_network: true,
+            door: None,
+            last_number: 70_000,
+        };
+        assert_eq!(Kept::read(&KeptInstance { id: ID, note: bytes, last_number: 70_000 }), Some(kept));
+
+        let with_door = Note::WithDoor { output: "a".into(), ports: vec![], door: 5, ticket: [7; 16] };
+        assert_eq!(with_door.to_bytes(), [&[1, 1, b'a', 0, 5][..], &[7; 16]].concat());
+        assert_eq!(read(&with_door, 1).unwrap().door, Some((5, [7; 16])));
+    }
+
+    #[test]
+    fn an_instance_without_a_way_into_its_network_is_not_continued() {
+        let port = || vec![PortMapping { container: 1, host: 2 }];
+        assert!(read(&note(true, port()), FIRST_INSIDE - 1).is_none(), "only its relay is there");
+        assert!(read(&note(true, port()), FIRST_INSIDE).is_some());
+        assert!(read(&note(true, vec![]), 1).is_some(), "it gets another network");
+        assert!(read(&note(false, port()), 1).is_some());
+        let later = KeptInstance { id: ID, note: vec![9, 9], last_number: 1 };
+        assert_eq!(Kept::read(&later), None);
+        assert_eq!(Kept::read(&KeptInstance { note: vec![], ..later }), None);
+    }
+}

@@ -1,0 +1,475 @@
+//! The driver of a real cell: processes of this machine, started by the guardian.
+//!
+//! An instance has its own folder. Its processes run in a container (`container.rs`, `pull.rs`), or else on
+//! the machine itself, with `cell.netns` in their own network (`network.rs`). `contents.rs` provides its
+//! volumes and files, and `command.rs` starts its processes. The guardian writes their output to files.
+//! Processes of this binary move archives and files (`transfer.rs`), and end with the instance. The cell
+//! itself checks its ports (`health.rs`).
+//!
+//! The guardian may keep an instance while its node restarts, with a note for the next driver (`kept.rs`).
+
+mod command;
+mod container;
+mod contents;
+mod downloads;
+mod files;
+mod folders;
+mod health;
+mod kept;
+mod network;
+mod pull;
+mod transfer;
+mod volumes;
+
+use std::{
+    io, mem,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
+
+use capstan_container::request::{Invocation, Launch};
+use capstan_guardian::{
+    client::{GuardianGone, InstanceClient, InstanceStarted, start_failure},
+    protocol::{
+        End, StartFailure, StartStep,
+        instance::{
+            Destination, InstanceEnd, InstanceId, InstanceProcess, InstanceSignal, InstanceSpec, Output,
+            OwnLines, ProcessPlacement, Resources,
+        },
+    },
+};
+use capstan_model::processes::lrp::{
+    action::{Download, Upload},
+    version::Health,
+};
+use futures::future::{BoxFuture, FutureExt, Shared, maybe_done};
+use nix::unistd::{User, geteuid};
+use tokio::{
+    sync::{OwnedRwLockReadGuard, RwLock, Semaphore},
+    task::spawn_blocking,
+};
+
+pub(crate) use self::folders::make_unlisted;
+pub use self::{
+    contents::{ContainerContents, Contents, DoorLease},
+    folders::Folders,
+    kept::Kept,
+    transfer::{ARGUMENT as TRANSFER_ARGUMENT, main as main_transfer},
+    volumes::Volumes,
+};
+use self::{folders::CONTAINER, kept::Note};
+use super::{
+    actions::Scope,
+    driver::{
+        Driver, Fetched, FileReader, OpenError, Process, ProcessEnd, ProcessNo, Running, Secrets, Signal,
+        StepId, Stream, UploadError,
+    },
+    environment::Environment,
+    network::{Networks, namespace::Namespace},
+    ports::PortLease,
+};
+use crate::work::images::Images;
+
+/// The most archives that a cell fetches at once.
+const FETCHES_MAX: usize = 5;
+/// The most files that a cell sends at once.
+const UPLOADS_MAX: usize = 5;
+
+/// The same for all instances of a cell.
+#[derive(Debug)]
+pub struct HostCell {
+    host: InstanceClient,
+    folders: Folders,
+    may_be_root: bool,
+    networks: Networks,
+    pub(crate) volumes: Volumes,
+    /// `None` without `cell.images`.
+    pub(crate) images: Option<Arc<Images>>,
+    fetches: Semaphore,
+    uploads: Semaphore,
+    /// Each instance that ends locks this for reading, until the node has reported its end. After
+    /// [`HostCell::leave`] no instance can lock it.
+    ends: Arc<RwLock<()>>,
+}
+
+/// One instance on this machine.
+#[derive(Debug)]
+pub struct HostDriver {
+    cell: Arc<HostCell>,
+    id: InstanceId,
+    /// The name of its output below [`Folders::outputs`].
+    output: PathBuf,
+    environment: Environment,
+    resources: Resources,
+    contents: Contents,
+    /// Returned when this is dropped.
+    ports: PortLease,
+    last_number: Option<u32>,
+    /// The number for the next process; `None` once the instance ends.
+    next_number: Mutex<Option<u32>>,
+    /// Set when the instance is opened.
+    secrets: OnceLock<Secrets>,
+    /// Set then too, if it has its own network and the guardian has not kept that.
+    namespace: OnceLock<Namespace>,
+    /// Set when its image is present.
+    launch: OnceLock<Launch>,
+    /// Set when its processes can start.
+    is_prepared: OnceLock<()>,
+    /// Ready when its relay or its idle container has ended, with a message for the owner.
+    cut_off: OnceLock<Shared<BoxFuture<'static, String>>>,
+    /// Set when the instance has ended, and released when this is dropped.
+    end: OnceLock<OwnedRwLockReadGuard<()>>,
+}
+
+type Spawning = BoxFuture<'static, Result<InstanceStarted, String>>;
+
+/// An instance to drive.
+#[derive(Debug)]
+pub struct Instance {
+    pub id: InstanceId,
+    /// The name of its output below [`Folders::outputs`]; see [`output_name`].
+    pub output: PathBuf,
+    pub environment: Environment,
+    pub resources: Resources,
+    pub contents: Contents,
+    pub ports: PortLease,
+    /// The number of its last process, if the guardian has kept the instance.
+    pub last_number: Option<u32>,
+}
+
+impl HostCell {
+    /// `may_be_root`: whether instances may run as root. If this process is not root, all instances run as
+    /// one user: the work user, or else that of this process.
+    pub fn new(
+        host: InstanceClient,
+        folders: Folders,
+        may_be_root: bool,
+        networks: Networks,
+        volumes: Volumes,
+        images: Option<Arc<Images>>,
+    ) -> Self {
+        Self {
+            host,
+            folders,
+            may_be_root,
+            networks,
+            volumes,
+            images,
+            fetches: Semaphore::new(FETCHES_MAX),
+            uploads: Semaphore::new(UPLOADS_MAX),
+            ends: Arc::default(),
+        }
+    }
+
+    /// Leaves all instances to the next incarnation of the node: none ends from now on. Returns when the
+    /// drivers of those that have ended are dropped.
+    pub async fn leave(&self) {
+        let ends = Arc::clone(&self.ends).write_owned().await;
+        // This keeps the lock for ever.
+        mem::forget(ends);
+    }
+
+    /// Ends everything of an instance, and removes its files. Returns when nothing is left.
+    pub async fn end(&self, id: InstanceId) {
+        self.remove_after(id, self.host.end(id).await).await;
+    }
+
+    /// The same for an instance that no driver continues: its processes get SIGTERM first, and have the time
+    /// `within` to end.
+    pub async fn stop(&self, id: InstanceId, within: Duration) {
+        self.remove_after(id, self.host.stop(id, within).await).await;
+    }
+
+    /// Removes the files of an instance that has ended.
+    async fn remove_after(&self, id: InstanceId, ended: Result<(), GuardianGone>) {
+        if ended.is_err() {
+            // The guardian is gone, and everything with it. The next incarnation removes the folder.
+            return;
+        }
+        let downloads = self.folders.downloads.clone();
+        let removed = async {
+            spawn_blocking(move || downloads::remove_of(&downloads, id)).await??;
+            self.remove(self.folders.instance(id)).await
+        };
+        if let Err(error) = removed.await {
+            tracing::warn!(instance = %id, %error, "cannot remove the files of an instance");
+        }
+    }
+
+    /// Removes the folder of an instance that has ended.
+    pub(crate) async fn remove(&self, folder: PathBuf) -> io::Result<()> {
+        // The node cannot look into the folder of isolated work. The guardian can delete all files then.
+        let container = folder.join(CONTAINER);
+        if let Some(images) = &self.images
+            && !geteuid().is_root()
+            && tokio::fs::try_exists(&container).await.unwrap_or(false)
+        {
+            images.remove(container).await?;
+        }
+        let host = self.host.clone();
+        spawn_blocking(move || host.remove(&folder)).await?
+    }
+
+    /// Checks the user that a process of the instance asks for.
+    fn user(&self, user: &str) -> Result<Option<String>, String> {
+        if geteuid().is_root() && !self.may_be_root && is_root(user) {
+            return Err("running as root is not allowed on this cell".to_owned());
+        }
+        Ok(Some(user.to_owned()))
+    }
+}
+
+/// Whether a guardian that is root stays root for this name or number of a user.
+fn is_root(user: &str) -> bool {
+    let named = || User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
+    user.is_empty() || user.parse().ok().or_else(named) == Some(0)
+}
+
+impl HostDriver {
+    pub fn new(cell: Arc<HostCell>, instance: Instance) -> Self {
+        let Instance { id, output, environment, resources, contents, ports, last_number } = instance;
+        Self {
+            cell,
+            id,
+            output,
+            environment,
+            resources,
+            contents,
+            ports,
+            last_number,
+            next_number: Mutex::new(Some(last_number.unwrap_or(0) + 1)),
+            secrets: OnceLock::new(),
+            namespace: OnceLock::new(),
+            launch: OnceLock::new(),
+            is_prepared: OnceLock::new(),
+            cut_off: OnceLock::new(),
+            end: OnceLock::new(),
+        }
+    }
+
+    fn note(&self) -> Note {
+        let (output, ports) = (self.output.clone(), self.ports.ports().to_vec());
+        match self.contents.container.as_ref().and_then(|container| container.door.as_ref()) {
+            Some(door) => Note::WithDoor { output, ports, door: door.host_port(), ticket: door.ticket },
+            None => Note::V1 { output, ports, own_network: self.has_namespace() },
+        }
+    }
+
+    fn secrets(&self) -> &Secrets {
+        self.secrets.get().expect("an instance is opened before its first step")
+    }
+
+    /// Describes a process of the cell for the instance. [`Self::spawn`] sets its number and its step.
+    fn spec(
+        &self,
+        program: &str,
+        Invocation { args, env, serves_containers }: Invocation,
+        user: Option<String>,
+    ) -> InstanceSpec {
+        InstanceSpec {
+            process: InstanceProcess { instance: self.id, number: 0 },
+            program: program.to_owned(),
+            args,
+            env,
+            folder: self.cell.folders.instance(self.id),
+            directory: None,
+            user,
+            open_files: None,
+            resources: self.resources,
+            output: Output::Held,
+            // Processes of the cell use the network of the machine.
+            place: ProcessPlacement::Inside { network: None },
+            step: None,
+            serves_containers,
+            launch: None,
+        }
+    }
+
+    /// Asks the guardian to start a process, or to continue that of the step. The future has its reply.
+    fn spawn(
+        &self,
+        mut spec: InstanceSpec,
+        step: Option<StepId>,
+    ) -> Result<(InstanceProcess, Spawning), String> {
+        // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
+        // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
+        let mut next = self.next_number.lock().expect("no holder panics");
+        let number = next.ok_or("the instance has ended")?;
+        (spec.process.number, spec.step, *next) = (number, step, Some(number + 1));
+        let (process, host) = (spec.process, self.cell.host.clone());
+        let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
+        reply.as_mut().now_or_never();
+        let started = async move {
+            reply.as_mut().await;
+            reply.as_mut().take_output().expect("it is done").map_err(|refused| refused.to_string())
+        };
+        Ok((process, started.boxed()))
+    }
+
+    fn destination(&self, source: &str) -> Destination {
+        Destination { folder: self.cell.folders.outputs.join(&self.output), source: source.to_owned() }
+    }
+
+    /// The addresses at which the cell itself reaches a port of the definition, the likeliest first. `None`
+    /// if the definition has no such port.
+    fn addresses(&self, port: u16) -> Option<Vec<SocketAddr>> {
+        let port = self.environment.ports.iter().find(|mapping| mapping.container == port)?.host;
+        let address = self.environment.address;
+        let local: IpAddr = match address {
+            _ if address.is_loopback() => address,
+            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        };
+        // Another machine may translate the address for callers, so that the cell cannot use it.
+        let mut addresses = vec![SocketAddr::new(local, port), SocketAddr::new(address, port)];
+        addresses.dedup();
+        Some(addresses)
+    }
+
+    async fn check(&self, health: &Health) -> Result<(), String> {
+        let addresses = |port| self.addresses(port).ok_or_else(|| format!("the instance has no port {port}"));
+        match health {
+            Health::Http { port, path } => health::http(&addresses(*port)?, path).await,
+            Health::Tcp { port } => {
+                let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
+                checked.map_err(|error| format!("port {port}: {error}"))
+            }
+            Health::Command { .. } => unreachable!("the monitor starts a command as a process"),
+        }
+    }
+}
+
+impl Driver for HostDriver {
+    fn open(&self, secrets: Secrets) -> BoxFuture<'_, Result<(), OpenError>> {
+        self.secrets.get_or_init(|| secrets);
+        let folders = self.cell.folders.clone();
+        async move {
+            if self.cell.host.is_gone() {
+                return Err(OpenError::Refused("the guardian is gone".to_owned()));
+            }
+            if self.last_number.is_none() {
+                self.cell.host.open(self.id, self.note().to_bytes());
+            }
+            let made = spawn_blocking(move || folders.make()).await.map_err(io::Error::other).flatten();
+            made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
+            self.open_network().await.map_err(OpenError::Failed)
+        }
+        .boxed()
+    }
+
+    fn prepare<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Option<Health>, String>> {
+        self.prepare(scope).boxed()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        async move {
+            *self.next_number.lock().expect("no holder panics") = None;
+            let end = Arc::clone(&self.cell.ends).read_owned().await;
+            self.cell.end(self.id).await;
+            // An instance ends once.
+            let _ = self.end.set(end);
+        }
+        .boxed()
+    }
+
+    fn start(&self, process: Process) -> BoxFuture<'_, Result<Running, String>> {
+        self.start(process).boxed()
+    }
+
+    fn start_reader(&self, reader: FileReader) -> BoxFuture<'_, Result<Running, String>> {
+        self.start_reader(reader).boxed()
+    }
+
+    fn signal(&self, process: ProcessNo, signal: Signal) {
+        let signal = match signal {
+            Signal::Terminate => InstanceSignal::Terminate,
+            Signal::Kill => InstanceSignal::Kill,
+        };
+        self.cell.host.signal(InstanceProcess { instance: self.id, number: process.0 }, signal);
+    }
+
+    fn fetch<'a>(
+        &'a self,
+        download: &'a Download,
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<Fetched, String>> {
+        self.fetch(download, scope).boxed()
+    }
+
+    fn unpack<'a>(
+        &'a self,
+        fetched: Fetched,
+        download: &'a Download,
+        scope: &'a Scope,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        self.unpack(fetched, download, scope).boxed()
+    }
+
+    fn upload<'a>(&'a self, upload: &'a Upload, scope: &'a Scope) -> BoxFuture<'a, Result<u64, UploadError>> {
+        self.upload(upload, scope).boxed()
+    }
+
+    fn check<'a>(&'a self, health: &'a Health) -> BoxFuture<'a, Result<(), String>> {
+        self.check(health).boxed()
+    }
+
+    fn since(&self, step: StepId) -> BoxFuture<'_, Duration> {
+        // Without a guardian, the instance is gone too.
+        self.cell.host.since(self.id, step).map(Result::unwrap_or_default).boxed()
+    }
+
+    fn say(&self, source: &str, stream: Stream, text: &str, step: Option<StepId>) {
+        let once = step.map(|step| (self.id, step));
+        let to = self.destination(source);
+        self.cell.host.say(OwnLines { to, stream, text: text.to_owned(), once });
+    }
+}
+
+/// The folder for the output of one index, below [`Folders::outputs`]. A hash stands for a guid that is too
+/// long for a file's name.
+pub fn output_name(process_guid: &str, index: u32) -> PathBuf {
+    const NAME_BYTES_MAX: usize = 200;
+    let name = match process_guid {
+        guid if guid.len() <= NAME_BYTES_MAX => guid.to_owned(),
+        guid => format!("{:032x}", xxhash_rust::xxh3::xxh3_128(guid.as_bytes())),
+    };
+    Path::new(&name).join(index.to_string())
+}
+
+/// The same for a task, below a name that no LRP can have.
+pub fn task_output_name(guid: &str) -> PathBuf {
+    Path::new(".tasks").join(output_name(guid, 0).parent().expect("it was joined from two"))
+}
+
+fn lost() -> ProcessEnd {
+    ProcessEnd::Failed("the guardian is gone".to_owned())
+}
+
+fn ended(end: InstanceEnd, process: &Process) -> ProcessEnd {
+    let status = match end.end {
+        End::Exited(status) => status,
+        End::Signalled(number) => 128 + number,
+        End::NotStarted(failure) => return ProcessEnd::Failed(failure_text(failure, process)),
+    };
+    ProcessEnd::Exited { status, out_of_memory: end.out_of_memory, held: end.held.bytes }
+}
+
+fn failure_text(failure: StartFailure, process: &Process) -> String {
+    if failure.step == StartStep::User && failure.errno == nix::errno::Errno::ENOENT as i32 {
+        return format!("unable to find user {}", process.user);
+    }
+    start_failure::text(failure, &process.path, &process.dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_is_known_in_every_spelling() {
+        assert_eq!(["root", "0", "00", "+0", ""].map(is_root), [true; 5]);
+        assert_eq!(["nobody", "65534", "no-such-user"].map(is_root), [false; 3]);
+    }
+}

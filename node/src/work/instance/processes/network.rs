@@ -1,0 +1,113 @@
+//! The network of one instance, with `cell.netns`.
+
+use std::io;
+
+use capstan_container::{PROGRAM, request::Invocation};
+use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPlacement};
+use futures::future::{BoxFuture, FutureExt, Shared};
+use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
+
+use super::{HostDriver, ended, kept::FIRST_INSIDE, lost};
+use crate::work::instance::{
+    driver::{Process, ProcessEnd, StepId},
+    network::{
+        Networks,
+        namespace::{Namespace, path_of},
+        relay::{self, Order},
+    },
+};
+
+/// Stands for a network that the guardian has kept. There is no such file, so that no process can start in
+/// another network by mistake.
+const KEPT: &str = "/proc/kept";
+
+/// Ready when the relay of an instance has ended, with the reason.
+type RelayEnd = Shared<BoxFuture<'static, String>>;
+
+impl HostDriver {
+    /// Whether the node makes a network for the instance. A container makes its own.
+    pub(super) fn has_namespace(&self) -> bool {
+        self.environment.inside.is_some() && self.contents.container.is_none()
+    }
+
+    /// Makes the network of the instance and starts its relay, or continues both. Has no effect if the
+    /// instance uses the network of the machine. Call it once. When it returns, the host ports accept
+    /// connections.
+    ///
+    /// # Errors
+    /// The text is for the owner of the instance.
+    pub(super) async fn open_network(&self) -> Result<(), String> {
+        if !self.has_namespace() {
+            return Ok(());
+        }
+        let is_kept = self.last_number.is_some_and(|number| number >= FIRST_INSIDE);
+        let namespace = if is_kept {
+            None
+        } else {
+            let made = spawn_blocking(Namespace::make).await.map_err(io::Error::other).flatten();
+            Some(made.map_err(|error| format!("making its network: {error}"))?)
+        };
+        let relay = match (self.ports.ports(), &namespace) {
+            ([], _) => None,
+            (_, Some(namespace)) => Some(self.start_relay(namespace).await?),
+            // The guardian has its process, so it needs no order.
+            (_, None) => Some(self.relay(vec![]).await?),
+        };
+        if let Some(namespace) = namespace {
+            self.namespace.get_or_init(|| namespace);
+        }
+        if let Some(relay) = relay {
+            self.cut_off.get_or_init(|| relay);
+        }
+        Ok(())
+    }
+
+    /// Starts a relay, and waits until it listens.
+    async fn start_relay(&self, network: &Namespace) -> Result<RelayEnd, String> {
+        let Networks::Own { listen } = self.cell.networks else {
+            unreachable!("only a cell with networks gives one to an instance");
+        };
+        let (ready, mut is_ready) = pipe::pipe().map_err(|error| format!("making a pipe: {error}"))?;
+        let order = Order {
+            network: network.path(),
+            listen,
+            ready: path_of(&ready),
+            ports: self.ports.ports().to_vec(),
+        };
+        let end = self.relay(order.to_args()).await?;
+        tokio::select! {
+            biased;
+            read = is_ready.read_u8() => read.map(drop).map_err(|error| format!("waiting for its relay: {error}"))?,
+            reason = end.clone() => return Err(reason),
+        }
+        // The relay has opened the pipe by now.
+        drop(ready);
+        Ok(end)
+    }
+
+    /// Starts the process of the relay, or continues it.
+    async fn relay(&self, order: Vec<String>) -> Result<RelayEnd, String> {
+        let args = [relay::ARGUMENT.to_owned()].into_iter().chain(order).collect();
+        let spec = self.spec(PROGRAM, Invocation::of_host(args, Vec::new()), None);
+        let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
+        let (_, started) = self.spawn(spec, Some(StepId::ROOT.named("relay")))?;
+        Ok(why_ended(started.await?.end).boxed().shared())
+    }
+
+    pub(super) fn place(&self) -> ProcessPlacement {
+        let path = || self.namespace.get().map_or_else(|| KEPT.into(), Namespace::path);
+        ProcessPlacement::Inside { network: self.has_namespace().then(path) }
+    }
+}
+
+async fn why_ended(end: oneshot::Receiver<InstanceEnd>) -> String {
+    let relay = Process::held(PROGRAM.into(), Vec::new(), "".into());
+    let reason = match end.await.map_or_else(|_| lost(), |end| ended(end, &relay)) {
+        ProcessEnd::Failed(reason) => reason,
+        ProcessEnd::Exited { status, held, .. } => match String::from_utf8_lossy(&held).trim() {
+            "" => format!("exit status {status}"),
+            output => output.to_owned(),
+        },
+    };
+    format!("the relay for the ports of the instance has ended: {reason}")
+}

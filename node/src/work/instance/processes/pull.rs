@@ -1,0 +1,78 @@
+//! Pulls the image of an instance, as a step outside its limits.
+//!
+//! The guardian reports held output only at the end of a process. So the process appends its progress to a
+//! file, which the node copies to the output of the instance and to its own status.
+
+use std::{convert::Infallible, path::Path, time::Duration};
+
+use capstan_container::{
+    PROGRAM,
+    request::{ImageRequest, Pulled},
+};
+use capstan_guardian::protocol::instance::{InstanceSpec, ProcessPlacement};
+use capstan_types::Image;
+use tokio::time::sleep;
+
+use super::HostDriver;
+use crate::work::{
+    images::{Images, last_line, pulls::ListedPull},
+    instance::{actions::Scope, driver::Stream},
+};
+
+/// The interval at which the node reads the progress.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// Reads the lines that a pull adds to its file.
+struct Progress<'a> {
+    driver: &'a HostDriver,
+    scope: &'a Scope,
+    file: &'a Path,
+    listed: ListedPull<'a>,
+    lines_read: usize,
+}
+
+impl HostDriver {
+    pub(super) async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<Pulled, String> {
+        let failed = |reason: &dyn ToString| format!("cannot pull {image}: {}", reason.to_string());
+        let file = self.share("pull", Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
+        let request = ImageRequest::Pull {
+            store: images.store.clone(),
+            image: image.to_string(),
+            progress: Some(file.clone()),
+        };
+        let spec = self.spec(PROGRAM, request.invocation(), images.user.name.clone());
+        let listed = images.pulls.add(self.id, image.to_string());
+        let mut progress = Progress { driver: self, scope, file: &file, listed, lines_read: 0 };
+        let ended = tokio::select! {
+            biased;
+            ended = self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope) => ended,
+            never = progress.follow() => match never {},
+        };
+        progress.read().await;
+        match ended? {
+            (0, output) => serde_json::from_str(last_line(&output)).map_err(|error| failed(&error)),
+            (status, output) if output.is_empty() => Err(failed(&format!("exit status {status}"))),
+            (_, output) => Err(last_line(&output).to_owned()),
+        }
+    }
+}
+
+impl Progress<'_> {
+    async fn follow(&mut self) -> Infallible {
+        loop {
+            sleep(POLL_EVERY).await;
+            self.read().await;
+        }
+    }
+
+    async fn read(&mut self) {
+        // The pull works without its progress.
+        let bytes = tokio::fs::read(self.file).await.unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')).skip(self.lines_read) {
+            self.scope.say(self.driver, Stream::Stdout, line, &format!("line {}", self.lines_read));
+            self.listed.note(line.trim_end());
+            self.lines_read += 1;
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Creates the symlinks to volumes and the files of a host process, in its working directory.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::{Path, PathBuf},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use capstan_container::{
+    request::{Bind, BindSource, FileContent},
+    volume::copy_files,
+};
+use serde::{Deserialize, Serialize};
+
+/// All paths inside the instance are relative.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::work::instance::processes) struct Provision {
+    pub(in crate::work::instance::processes) mounts: Vec<Bind>,
+    pub(in crate::work::instance::processes) files: Vec<FileContent>,
+}
+
+/// Executes the [`Provision`] in a JSON file.
+pub(super) fn run(file: &Path) -> io::Result<()> {
+    let Provision { mounts, mut files } = serde_json::from_slice(&fs::read(file)?)?;
+    for Bind { source, path, .. } in &mounts {
+        let (BindSource::Volume(target) | BindSource::Host(target)) = source else { continue };
+        at(path, |path| symlink(target, path))?;
+        if matches!(source, BindSource::Volume(_)) {
+            let relative = |file: FileContent| {
+                let below =
+                    PathBuf::from_iter(Path::new(&file.path).iter().skip(Path::new(path).iter().count()));
+                FileContent { path: below.to_string_lossy().into_owned(), ..file }
+            };
+            let inside = files.extract_if(.., |file| Path::new(&file.path).starts_with(path));
+            copy_files(target, &inside.map(relative).collect::<Vec<_>>())?;
+        }
+    }
+    files.iter().try_for_each(|file| {
+        at(&file.path, |path| {
+            fs::write(path, STANDARD.decode(&file.base64).map_err(io::Error::other)?)?;
+            fs::set_permissions(path, Permissions::from_mode(file.mode))
+        })
+    })
+}
+
+/// Creates something at a path, after the directories above it.
+fn at(path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let above = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
+    above.and_then(|()| create(path.as_ref())).map_err(|error| io::Error::other(format!("{path}: {error}")))
+}

@@ -1,0 +1,173 @@
+//! The directories of a cell's volumes, and the host paths that manifests may mount.
+//!
+//! | path in `cell.volumes` | holds |
+//! |---|---|
+//! | `NAME` | the content of a volume |
+//! | `.locks/NAME/` | a file for each LRP, which its instance locks |
+//! | `.NAME.files` | the record of the `files` that were copied into the volume |
+//!
+//! All of them belong to the work user. The node may be unable to read them, so it runs shell commands.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::{MetadataExt, lchown},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use capstan_container::{request::Invocation, volume::record_of};
+use nix::unistd::{User, geteuid};
+
+use crate::{
+    os::work_user::WorkUser,
+    work::images::{Images, REMOVAL_MAX},
+};
+
+/// The time limit of finding or creating a directory.
+const COMMAND_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone)]
+pub struct Volumes {
+    /// `cell.volumes`, absolute.
+    pub directory: PathBuf,
+    /// `cell.folders`.
+    pub allowed: Vec<PathBuf>,
+    pub user: WorkUser,
+}
+
+impl Volumes {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    /// The file that an instance of this LRP locks while it uses a volume.
+    pub(super) fn lock_file(&self, name: &str, process_guid: &str) -> PathBuf {
+        self.locks(name).join(format!("{:032x}", xxhash_rust::xxh3::xxh3_128(process_guid.as_bytes())))
+    }
+
+    fn locks(&self, name: &str) -> PathBuf {
+        self.directory.join(".locks").join(name)
+    }
+
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, String> {
+        let found =
+            self.shell(&self.user, r#"[ ! -d "$1" ] || echo found"#, &[self.path(name)], COMMAND_MAX).await?;
+        Ok(found == "found")
+    }
+
+    /// Creates a volume durably. An existing directory stays as it is.
+    pub(crate) async fn create(&self, name: &str) -> Result<(), String> {
+        // Under root, host processes run as the users in their manifests, who have to pass through.
+        let mode = if geteuid().is_root() { 711 } else { 700 };
+        // An existing directory may belong to a user of containers.
+        let script = format!(
+            r#"chmod {mode} . && mkdir -p -m 700 "$1" && {{ [ ! -r "$1" ] || sync "$1"; }} && sync ."#
+        );
+        self.shell(&self.user, &script, &[self.path(name)], COMMAND_MAX).await.map(drop)
+    }
+
+    /// Deletes a volume, which may be missing.
+    pub(crate) async fn delete(&self, name: &str, images: Option<&Images>) -> Result<(), String> {
+        const SCRIPT: &str = r#"[ -L "$1" ] || chmod -R u+rwX "$1" 2>/dev/null; rm -rf "$@""#;
+        let (volume, mut user) = (self.path(name), self.user.clone());
+        let script = match images {
+            // Only root can delete the files of all users.
+            _ if geteuid().is_root() => {
+                user.name = None;
+                r#"rm -rf "$@""#
+            }
+            Some(images) => {
+                images.remove(volume.clone()).await.map_err(|failed| failed.to_string())?;
+                SCRIPT
+            }
+            None => SCRIPT,
+        };
+        let paths = [volume.clone(), record_of(&volume), self.locks(name)];
+        self.shell(&user, script, &paths, REMOVAL_MAX).await.map(drop)
+    }
+
+    /// Gives a new volume to the user of the first host process. Has an effect only under root. Blocks.
+    pub(super) fn hand_over(&self, name: &str, user: &str) -> io::Result<()> {
+        let found =
+            user.parse().map_or_else(|_| User::from_name(user), |uid: u32| User::from_uid(uid.into()));
+        let Some(user) = found?.filter(|user| geteuid().is_root() && !user.uid.is_root()) else {
+            return Ok(());
+        };
+        let volume = self.path(name);
+        let has_first_owner = fs::symlink_metadata(&volume)?.uid() == fs::metadata(&self.directory)?.uid();
+        if has_first_owner && fs::read_dir(&volume)?.next().is_none() {
+            // The user could not create the record beside the volume.
+            let record = record_of(&volume);
+            if !record.is_symlink() && !record.exists() {
+                File::create_new(&record)?;
+            }
+            for path in [record, volume] {
+                lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn shell(
+        &self,
+        user: &WorkUser,
+        script: &str,
+        paths: &[PathBuf],
+        limit: Duration,
+    ) -> Result<String, String> {
+        let paths = paths.iter().map(|path| path.to_string_lossy().into_owned());
+        let args = ["-c", script, "sh"].map(str::to_owned).into_iter().chain(paths).collect();
+        let ran = user.run("/bin/sh", Invocation::of_host(args, Vec::new()), &self.directory, limit).await;
+        ran.map_err(|failed| failed.to_string())
+    }
+}
+
+/// Resolves the symlinks in a host path, and checks that it is at or below an allowed one. Blocks.
+pub(super) fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result<PathBuf, String> {
+    let refused = || format!("the host path {path} is not allowed on this cell: add it to cell.folders");
+    let is_missing =
+        |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+    let is_new = |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|top| top == path);
+    let existing = Path::new(path).ancestors().find(|path| !is_new(path)).unwrap_or(Path::new(path));
+    let mut resolved = existing.canonicalize().map_err(|error| {
+        // Manifests must not learn which other paths exist.
+        let is_listed = allowed.iter().any(|folder| Path::new(path).starts_with(folder));
+        if is_listed { format!("the host path {path}: {error}") } else { refused() }
+    })?;
+    let is_allowed =
+        allowed.iter().flat_map(|folder| folder.canonicalize()).any(|top| resolved.starts_with(top));
+    resolved.extend(Path::new(path).components().skip(existing.components().count()));
+    if is_allowed { Ok(resolved) } else { Err(refused()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_host_path_is_checked_after_its_symlinks_are_resolved() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().canonicalize().unwrap().join(name);
+        for directory in ["media/films", "media-private", "keys"] {
+            fs::create_dir_all(at(directory)).unwrap();
+        }
+        symlink(at("keys"), at("media/link")).unwrap();
+        symlink(at("media"), at("listed")).unwrap();
+        let check =
+            |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], false);
+        assert_eq!(check("media"), Ok(at("media")));
+        assert_eq!(check("listed/films"), Ok(at("media/films")));
+        for name in ["media/link", "media/../keys", "media-private", "unknown"] {
+            assert!(check(name).unwrap_err().ends_with("add it to cell.folders"), "{name}");
+        }
+        assert!(check("listed/music").unwrap_err().contains("No such file"));
+        let new = |name: &str| allowed_path(at(name).to_str().unwrap(), &[at("listed"), at("absent")], true);
+        assert_eq!(new("listed/music/new"), Ok(at("media/music/new")));
+        for name in ["media/link/new", "unknown", "absent/new"] {
+            assert!(new(name).is_err(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! One run of an instance, from its first process to its last.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_model::processes::lrp::{
+    definition::{Definition, RestartPolicy},
+    version::Health,
+};
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    actions::{Ended, Failure, Scope, perform, user_of},
+    driver::{Driver, OpenError, Secrets, StepId, Stream},
+    monitor::{Check, Monitor},
+    observation::Observation,
+    readiness::Readiness,
+    stop::{StopRules, pass_on},
+};
+
+/// Longer crash reasons are cut off.
+pub const REASON_BYTES_MAX: usize = 1024;
+/// The name of a source without a name.
+const LOG_SOURCE: &str = "LOG";
+
+/// Ready when the cluster allows an instance or a task to start, with its secrets.
+pub type Clearance = BoxFuture<'static, Result<Secrets, OpenError>>;
+
+pub struct InstanceRun {
+    pub definition: Arc<Definition>,
+    /// Replaces the monitor of the definition.
+    pub health: Option<Health>,
+    /// `None` for an LRP without versions, whose output stays as in Diego.
+    pub version: Option<u32>,
+    pub driver: Arc<dyn Driver>,
+    /// Whether an earlier incarnation of the node started the instance, and the guardian has kept it.
+    pub continues: bool,
+    /// Whether the instance was healthy before the node restarted, and the cluster knows that.
+    pub was_healthy: bool,
+    /// The permits for health checks, which all instances of the cell share:
+    /// [`super::monitor::check_permits`].
+    pub checks: Arc<Semaphore>,
+    /// Cancelling it ends the instance.
+    pub stop: CancellationToken,
+    pub stop_rules: StopRules,
+    /// If the receiver is gone, the instance keeps running.
+    pub observations: mpsc::UnboundedSender<Observation>,
+}
+
+impl InstanceRun {
+    /// Runs the instance until nothing of it is left.
+    ///
+    /// Dropping this early ends nothing, so that the next incarnation of the node can continue the instance.
+    /// Other callers have to call [`Driver::close`] then.
+    pub async fn finish(self, clearance: Clearance) {
+        let scope = scope_of(&self.definition.log_source, self.continues)
+            .with_grace(self.stop_rules.within)
+            .with_version(self.version);
+        if !self.continues {
+            say_creating(&*self.driver, &self.definition.log_source);
+        }
+        let last = match open(&*self.driver, clearance).await {
+            Err(OpenError::Refused(reason)) => Observation::Refused { reason },
+            Err(OpenError::Failed(reason)) => {
+                scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
+                self.driver.close().await;
+                self.ended(Err(Failure::plain(format!("failed to initialize container: {reason}"))))
+            }
+            Ok(()) => {
+                let ended = self.run(&scope).await;
+                self.driver.close().await;
+                self.ended(ended)
+            }
+        };
+        // The receiver may be gone.
+        let _ = self.observations.send(last);
+    }
+
+    /// Runs all steps, and passes on the request to stop.
+    async fn run(&self, scope: &Scope) -> Ended {
+        scope.say(&*self.driver, Stream::Stdout, "Successfully created container\n", "created");
+        let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
+        let after = || {
+            let has_callers = self.definition.has_endpoints() || self.definition.sandbox.network.is_some();
+            if readiness.is_reached() && has_callers { self.stop_rules.after } else { Duration::ZERO }
+        };
+        tokio::select! {
+            biased;
+            never = pass_on(&self.stop, scope, after) => match never {},
+            ended = self.run_steps(scope, &readiness) => ended,
+        }
+    }
+
+    /// Runs the setup, and then the action and the monitor side by side.
+    async fn run_steps(&self, scope: &Scope, readiness: &Arc<Readiness>) -> Ended {
+        let of_image = prepare(&*self.driver, scope).await?;
+        if let Some(setup) = &self.definition.setup {
+            perform(&*self.driver, setup, scope.at(StepId::ROOT.named("setup"))).await?;
+        }
+        if scope.is_cancelled() {
+            return Err(Failure::cancelled());
+        }
+        let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
+        let user = user_of(&self.definition.action);
+        match self.check(of_image.as_ref(), &user) {
+            None => {
+                readiness.healthy();
+                perform(&*self.driver, &self.definition.action, acting).await
+            }
+            Some(check) => {
+                let monitor = Monitor {
+                    check,
+                    was_healthy: self.was_healthy,
+                    start_timeout_secs: self.definition.start_timeout_secs,
+                    checks: &self.checks,
+                };
+                let watching = scope.at(StepId::ROOT.named("monitor")).child();
+                self.run_watched(&monitor, watching, acting.child(), readiness).await
+            }
+        }
+    }
+
+    /// An action that succeeds may have become a daemon, which only the monitor can judge. If either fails, it
+    /// ends the other.
+    async fn run_watched(
+        &self,
+        monitor: &Monitor<'_>,
+        watching: Scope,
+        acting: Scope,
+        readiness: &Readiness,
+    ) -> Ended {
+        let is_as_diego = matches!(monitor.check, Check::Action(_));
+        let mut action = perform(&*self.driver, &self.definition.action, acting.clone());
+        let mut monitor = Box::pin(monitor.watch(&*self.driver, watching.clone(), || readiness.healthy()));
+        let mut failures = Vec::new();
+        tokio::select! {
+            biased;
+            ended = &mut action => {
+                match &ended {
+                    // A container ends with its process 1, so that leaves no daemon.
+                    Ok(()) if self.idles_after_success() || self.definition.action.is_image_command() => {
+                        watching.cancel();
+                        return monitor.await.or(Ok(()));
+                    }
+                    Ok(()) => {
+                        readiness.executed();
+                        acting.end_replay();
+                    }
+                    Err(_) => watching.cancel(),
+                }
+                failures.extend(ended.err());
+                failures.extend(monitor.await.err());
+            }
+            ended = &mut monitor => {
+                acting.cancel();
+                failures.extend(ended.err());
+                failures.extend(action.await.err());
+            }
+        }
+        // The first failure is the cause. The other step was only cancelled, but Diego lists both.
+        Err(if is_as_diego { Failure::all(&failures) } else { failures.swap_remove(0) })
+    }
+
+    fn idles_after_success(&self) -> bool {
+        self.definition.restart == RestartPolicy::OnFailure
+    }
+
+    /// The manifest's health check replaces its monitor, and either replaces the check of the image.
+    fn check<'a>(&'a self, of_image: Option<&'a Health>, user: &'a Arc<str>) -> Option<Check<'a>> {
+        let monitor = self.definition.monitor.as_ref();
+        match self.health.as_ref().or(of_image.filter(|_| monitor.is_none())) {
+            Some(Health::Command { command, .. }) if command.is_empty() => monitor.map(Check::Action),
+            Some(health) => Some(Check::Call { health, user }),
+            None => monitor.map(Check::Action),
+        }
+    }
+
+    /// After a stop the end is never a crash, even if a step has failed.
+    fn ended(&self, ended: Ended) -> Observation {
+        if self.stop.is_cancelled() {
+            return Observation::Stopped;
+        }
+        if ended.is_ok() && self.idles_after_success() {
+            return Observation::Idle;
+        }
+        Observation::Crashed { reason: ended.err().map(|failure| bounded(failure.text())) }
+    }
+}
+
+pub(super) async fn open(driver: &dyn Driver, clearance: Clearance) -> Result<(), OpenError> {
+    driver.open(clearance.await?).await
+}
+
+/// Waits for [`Driver::prepare`], unless the scope is cancelled. No time limit counts meanwhile.
+pub(super) async fn prepare(driver: &dyn Driver, scope: &Scope) -> Result<Option<Health>, Failure> {
+    tokio::select! {
+        biased;
+        prepared = driver.prepare(scope) => prepared.map_err(Failure::plain),
+        () = scope.cancelled() => Err(Failure::cancelled()),
+    }
+}
+
+/// The scope of a whole instance or task.
+pub(super) fn scope_of(log_source: &Arc<str>, continues: bool) -> Scope {
+    let scope = Scope::new(source(log_source), CancellationToken::new()).at(StepId::ROOT);
+    if continues { scope.replaying() } else { scope }
+}
+
+/// The first line of the output of an instance or a task. It has no step, because the guardian does not know
+/// the instance yet.
+pub(super) fn say_creating(driver: &dyn Driver, log_source: &Arc<str>) {
+    driver.say(&source(log_source), Stream::Stdout, "Creating container\n", None);
+}
+
+/// The name of a source, or the default.
+fn source(given: &Arc<str>) -> Arc<str> {
+    match &**given {
+        "" => LOG_SOURCE.into(),
+        _ => Arc::clone(given),
+    }
+}
+
+/// Cuts a reason to [`REASON_BYTES_MAX`].
+pub(super) fn bounded(text: &str) -> String {
+    text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()
+}
+
+#[cfg(test)]
+mod container_tests;
+#[cfg(test)]
+mod replay_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! The rules for stopping instances and tasks.
+
+use std::{convert::Infallible, future::pending, time::Duration};
+
+use capstan_model::placement::assignment::GivenInstance;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::actions::{Scope, run::GRACE};
+
+/// The times of a stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StopRules {
+    /// From the request to stop to SIGTERM, for a running instance with ports. Meanwhile its callers see that
+    /// it has left the lists of endpoints.
+    pub after: Duration,
+    /// From SIGTERM to SIGKILL.
+    pub within: Duration,
+}
+
+/// For tasks, and for LRPs without rules.
+impl Default for StopRules {
+    fn default() -> Self {
+        Self { after: Duration::ZERO, within: GRACE }
+    }
+}
+
+impl From<&GivenInstance> for StopRules {
+    fn from(given: &GivenInstance) -> Self {
+        given.stop_ms.map_or_else(Self::default, |(after, within)| Self {
+            after: Duration::from_millis(after),
+            within: Duration::from_millis(within),
+        })
+    }
+}
+
+/// Cancels all steps of `scope` when `stop` is cancelled and the time of `after` has passed. Never completes.
+pub(super) async fn pass_on(
+    stop: &CancellationToken,
+    scope: &Scope,
+    after: impl Fn() -> Duration,
+) -> Infallible {
+    stop.cancelled().await;
+    // The steps must know their processes, so that these get SIGTERM and not only SIGKILL.
+    scope.replay_ended().await;
+    let after = after();
+    if !after.is_zero() {
+        sleep(after).await;
+    }
+    scope.cancel();
+    pending().await
+}

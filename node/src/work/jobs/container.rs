@@ -1,0 +1,118 @@
+//! `container`: runs a program in an image.
+//!
+//! Its tries need the launcher of steps, so the actor of a try prepares them, and calls [`work`].
+
+use std::borrow::Cow;
+
+use capstan_container::request::Launch;
+use capstan_model::requests::{
+    build::graph::{CreateError, CreateOutput},
+    job::CONTAINER_JOB,
+    json::{JsonMap, JsonText},
+    spec::JobSignature,
+    steps::{JobImage, Process},
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+use serde_json::Value;
+
+use super::{Description, JobType, Run, RunInput, optional_text_arg, text_arg};
+use crate::work::{executor::Outcome, images::Images};
+
+/// A plugin may have this name too, because 0.2.0 had no such type. It then replaces this one.
+pub(crate) const NAME: &str = CONTAINER_JOB;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Container;
+
+/// The settings with which a node runs the containers of jobs.
+pub trait Containers: Send + Sync {
+    /// A container without a directory, a command, variables and mounts. The launcher adds those.
+    fn of_job(&self, image: &JobImage, name: String) -> Launch;
+
+    /// Ready when the files of networks are up to date. A worker learns of a network with the job that joins it.
+    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
+    }
+}
+
+impl Containers for Images {
+    fn of_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
+        let network = network.as_deref().map(|network| self.membership(network));
+        Launch { network, ..self.launch(image.to_string(), Default::default(), name) }
+    }
+
+    fn refresh_networks(&self) -> BoxFuture<'_, ()> {
+        self.networks.refresh().map(drop).boxed()
+    }
+}
+
+impl JobType for Container {
+    fn describe(&self) -> Description {
+        Description { name: Cow::Borrowed(NAME), idempotent: false }
+    }
+
+    fn signature(&self) -> BoxFuture<'static, JobSignature> {
+        ready(JobSignature::needing(&["image"])).boxed()
+    }
+
+    fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
+        ready(work(&args).map(|_| CreateOutput::default()).map_err(CreateError::Failed)).boxed()
+    }
+
+    fn needs_images(&self) -> bool {
+        true
+    }
+
+    fn run(&self, _: RunInput) -> Run {
+        Run::Done(Box::new(Outcome::unmade("the try of a container was not prepared")))
+    }
+}
+
+/// The command and the container of a job with these args. An empty command stands for that of the image.
+///
+/// # Errors
+/// An arg is wrong.
+pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), String> {
+    let image = JobImage::new(&text_arg(args, "image")?, optional_text_arg(args, "network")?)?;
+    let program = optional_text_arg(args, "cmd")?.filter(|cmd| !cmd.trim().is_empty());
+    let words: Vec<String> = match args.get("args").map(JsonText::to_value) {
+        Some(list @ Value::Array(_)) => {
+            serde_json::from_value(list).map_err(|_| "arg args: expected a list of strings".to_owned())?
+        }
+        _ => optional_text_arg(args, "args")?
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect(),
+    };
+    if program.is_none() && !words.is_empty() {
+        return Err("arg args is set without cmd: name the program".to_owned());
+    }
+    let command = program.map(|program| program.trim_end().to_owned()).into_iter().chain(words).collect();
+    Ok((command, Process { image: Some(image), ..Process::default() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::work::jobs::tests::args;
+
+    fn command(object: &str) -> Result<Vec<String>, String> {
+        work(&args(object)).map(|(command, _)| command)
+    }
+
+    #[test]
+    fn the_command_is_words_a_list_or_that_of_the_image() {
+        assert_eq!(command(r#"{"image":"alpine"}"#), Ok(vec![]));
+        assert_eq!(command(r#"{"image":"alpine","cmd":"ls","args":"-l /"}"#).unwrap(), ["ls", "-l", "/"]);
+        assert_eq!(command(r#"{"image":"alpine","cmd":"ls","args":["a b"]}"#).unwrap(), ["ls", "a b"]);
+    }
+
+    #[test]
+    fn errors_name_the_arg() {
+        assert_eq!(command("{}"), Err("required arg image is not set".into()));
+        assert!(command(r#"{"image":"A"}"#).unwrap_err().starts_with("image A: "));
+        assert!(command(r#"{"image":"a","network":"../b"}"#).unwrap_err().starts_with("network ../b: "));
+        assert!(command(r#"{"image":"a","args":"-l"}"#).unwrap_err().contains("without cmd"));
+    }
+}

@@ -1,0 +1,126 @@
+//! The process of an `http-request`. It reads the description of the call from standard input, and makes the
+//! call. The body of the answer goes to standard output.
+
+use std::{
+    fmt,
+    io::{self, Read, Write},
+    process::ExitCode,
+    time::{Duration, Instant},
+};
+
+use ureq::{
+    Agent, AsSendBody,
+    http::{Request, Response, header},
+    tls::{RootCerts, TlsConfig},
+};
+
+use super::{Stored, credentials::Target, redirect};
+use crate::work::jobs::ending;
+
+/// The most bytes of an answer that are read. The output of the job keeps the last of them.
+const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The most redirections that one call follows.
+const REDIRECTS_MAX: u32 = 10;
+/// Unless the headers have another `User-Agent`.
+const USER_AGENT: &str = concat!("capstan/", env!("CARGO_PKG_VERSION"));
+
+/// Runs `capstan __http-request`. Exits with 0 if the status is an expected one, else with 1 and the reason
+/// in the file that `CAPSTAN_RESULT` names.
+pub fn main() -> ExitCode {
+    ending::conclude(run())
+}
+
+fn run() -> Result<(), String> {
+    let mut input = Vec::new();
+    io::stdin().read_to_end(&mut input).map_err(|error| format!("cannot read the call to make: {error}"))?;
+    let stored: Stored =
+        serde_json::from_slice(&input).map_err(|error| format!("cannot read the call to make: {error}"))?;
+    let target = Target::of(&stored.url);
+    let answer = call(&stored, &target)?;
+    let status = answer.status();
+    copy_body(answer)?;
+    if let Some(path) = std::env::var_os(crate::work::launch::OUTPUT) {
+        let written = std::fs::write(path, format!("status:={}\n", status.as_u16()));
+        written.map_err(|error| format!("cannot write the outputs: {error}"))?;
+    }
+    if stored.expected_status.contains(status.as_u16()) {
+        Ok(())
+    } else {
+        Err(format!("{} {}: got {status}, expected {}", stored.method, target.url, stored.expected_status))
+    }
+}
+
+fn call(stored: &Stored, target: &Target<'_>) -> Result<Response<ureq::Body>, String> {
+    let started = Instant::now();
+    let timeout = Duration::from_millis(stored.timeout_ms);
+    let failed = |error: &dyn fmt::Display| format!("{} {}: {error}", stored.method, target.url);
+    let agent = Agent::new_with_config(
+        Agent::config_builder()
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .user_agent(USER_AGENT)
+            .allow_non_standard_methods(true)
+            .tls_config(TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build())
+            .build(),
+    );
+    let request = request(stored, target).map_err(|error| failed(&error))?;
+    let mut answer = match &stored.body {
+        Some(body) => send(&agent, request.clone().map(|()| body.as_str()), timeout),
+        None => send(&agent, request.clone(), timeout),
+    }
+    .map_err(|error| failed(&error))?;
+    if !stored.expected_status.contains_redirection() {
+        let mut last = request;
+        let mut redirects = 0;
+        while let Some(next) = redirect::after(&last, stored.body.is_some() && redirects == 0, &answer)
+            .map_err(|error| failed(&error))?
+        {
+            if redirects == REDIRECTS_MAX {
+                return Err(failed(&format_args!("redirected more than {REDIRECTS_MAX} times")));
+            }
+            redirects += 1;
+            let left = timeout.saturating_sub(started.elapsed());
+            answer = send(&agent, next.clone(), left).map_err(|error| failed(&error))?;
+            last = next;
+        }
+    }
+    eprintln!(
+        "{} {}: {} after {} ms",
+        stored.method,
+        target.url,
+        answer.status(),
+        started.elapsed().as_millis()
+    );
+    Ok(answer)
+}
+
+/// The first call, without its body.
+fn request(stored: &Stored, target: &Target<'_>) -> Result<Request<()>, ureq::http::Error> {
+    let mut request = Request::builder().method(stored.method.as_str()).uri(&*target.url);
+    for (name, value) in &stored.headers {
+        request = request.header(name, value);
+    }
+    let is_authorization = |name: &String| name.eq_ignore_ascii_case(header::AUTHORIZATION.as_str());
+    if let Some(authorization) = &target.authorization
+        && !stored.headers.keys().any(is_authorization)
+    {
+        request = request.header(header::AUTHORIZATION, authorization);
+    }
+    request.body(())
+}
+
+/// Calls once. `left` is the time limit for the whole call, the body of the answer included.
+fn send(
+    agent: &Agent,
+    request: Request<impl AsSendBody>,
+    left: Duration,
+) -> Result<Response<ureq::Body>, ureq::Error> {
+    agent.run(agent.configure_request(request).timeout_global(Some(left)).build())
+}
+
+fn copy_body(answer: Response<ureq::Body>) -> Result<(), String> {
+    let mut body = answer.into_body().into_reader().take(BODY_BYTES_MAX);
+    let mut stdout = io::stdout().lock();
+    io::copy(&mut body, &mut stdout).map_err(|error| format!("cannot read the answer: {error}"))?;
+    stdout.flush().map_err(|error| format!("cannot write the answer: {error}"))
+}

@@ -1,0 +1,290 @@
+//! Turns the args of an `lrp/…` job into its order.
+
+use std::{sync::Arc, time::Duration};
+
+use capstan_cli::manifest;
+use capstan_client::receptor::DesiredLrpUpdate;
+use capstan_model::{
+    processes::lrp::{guid::ProcessGuid, validate},
+    requests::{json::JsonMap, spec::Wait},
+    text_file::json_error,
+};
+use serde::de::DeserializeOwned;
+
+use super::{
+    Kind,
+    order::{OnFailure, Order},
+};
+use crate::work::jobs::{optional_text_arg, quoted, text_arg};
+
+/// The time limit of a wait, unless the spec has another one.
+const TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// The same for an update. The cluster itself ends one without progress.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Checks the args, but not the rules of Diego's LRPs: the cluster checks those when the job sends the
+/// manifest.
+///
+/// # Errors
+/// The text names the arg and the mistake.
+pub(super) fn order(kind: Kind, args: &JsonMap) -> Result<Order, String> {
+    Ok(match kind {
+        Kind::Desire => desire(args)?,
+        Kind::Update => update(args)?,
+        Kind::Scale => scale(args)?,
+        Kind::WaitRunning => wait_running(args)?,
+        Kind::Delete => Order::Delete { process_guid: guid(args)?, timeout_ms: timeout_ms(args, TIMEOUT)? },
+        Kind::Apply => apply(args)?,
+    })
+}
+
+fn desire(args: &JsonMap) -> Result<Order, String> {
+    let text = json_text(args, "lrp").ok_or_else(|| "required arg lrp is not set".to_owned())?;
+    // Stricter than the API, which ignores misspelt members: a shell would run without its script.
+    let mut lrp = manifest::lrp_of_text(&text).map_err(|error| format!("arg lrp: {error}"))?;
+    if args.get("processGuid").is_some() {
+        lrp.process_guid = guid(args)?;
+    }
+    if lrp.process_guid.parse::<ProcessGuid>().is_err() {
+        return Err(format!("arg lrp has the process_guid {}: {GUID_RULE}", quoted(&lrp.process_guid)));
+    }
+    Ok(Order::Desire { lrp: text_of(&lrp) })
+}
+
+fn apply(args: &JsonMap) -> Result<Order, String> {
+    let text = json_text(args, "lrp").ok_or_else(|| "required arg lrp is not set".to_owned())?;
+    let mut manifest = manifest::versioned_lrp_of_text(&text).map_err(|error| format!("arg lrp: {error}"))?;
+    if args.get("processGuid").is_some() {
+        manifest.lrp.process_guid = guid(args)?;
+    }
+    if let Some(routes) = json_arg(args, "routes")? {
+        manifest.lrp.routes = routes;
+    }
+    // The caller who starts the request learns of all faults at once.
+    validate::extended_manifest(&manifest, &manifest.extras)
+        .map_err(|faults| format!("arg lrp: {faults}"))?;
+    Ok(Order::Apply { lrp: text_of(&manifest), timeout_ms: timeout_ms(args, UPDATE_TIMEOUT)? })
+}
+
+fn update(args: &JsonMap) -> Result<Order, String> {
+    let update = DesiredLrpUpdate {
+        instances: instances(args)?,
+        routes: json_arg(args, "routes")?,
+        annotation: optional_text_arg(args, "annotation")?,
+    };
+    if update.instances.is_none() && update.routes.is_none() && update.annotation.is_none() {
+        return Err(
+            "none of the args instances, routes and annotation is set: nothing would change".to_owned()
+        );
+    }
+    Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
+}
+
+fn scale(args: &JsonMap) -> Result<Order, String> {
+    let instances = instances(args)?.ok_or_else(|| "required arg instances is not set".to_owned())?;
+    let update = DesiredLrpUpdate { instances: Some(instances), ..DesiredLrpUpdate::default() };
+    Ok(Order::Update { process_guid: guid(args)?, update: text_of(&update) })
+}
+
+fn wait_running(args: &JsonMap) -> Result<Order, String> {
+    let (timeout_ms, stable) = (timeout_ms(args, TIMEOUT)?, duration(args, "stableFor")?);
+    if let Some(stable) = stable.filter(|stable| millis(*stable) >= timeout_ms) {
+        let stable = humantime::format_duration(stable);
+        return Err(format!("arg stableFor is {stable}: expected less than the timeout"));
+    }
+    Ok(Order::WaitRunning {
+        process_guid: guid(args)?,
+        timeout_ms,
+        stable_ms: stable.map(millis),
+        on_failure: on_failure(args)?,
+    })
+}
+
+const GUID_RULE: &str = "expected letters, digits, _ and -";
+
+fn guid(args: &JsonMap) -> Result<String, String> {
+    let text = text_arg(args, "processGuid")?;
+    match text.parse::<ProcessGuid>() {
+        Ok(_) => Ok(text),
+        Err(_) => Err(format!("arg processGuid is {}: {GUID_RULE}", quoted(&text))),
+    }
+}
+
+fn instances(args: &JsonMap) -> Result<Option<i64>, String> {
+    let Some(text) = optional_text_arg(args, "instances")? else { return Ok(None) };
+    let count = text
+        .parse::<u32>()
+        .map_err(|_| format!("arg instances is {}: expected a whole number", quoted(&text)))?;
+    Ok(Some(count.into()))
+}
+
+fn timeout_ms(args: &JsonMap, default: Duration) -> Result<u64, String> {
+    let Some(timeout) = duration(args, "timeout")? else { return Ok(millis(default)) };
+    if timeout.is_zero() || timeout > TIMEOUT_MAX {
+        let timeout = humantime::format_duration(timeout);
+        return Err(format!("arg timeout is {timeout}: expected more than 0s and at most 24h"));
+    }
+    Ok(millis(timeout).max(1))
+}
+
+fn duration(args: &JsonMap, name: &str) -> Result<Option<Duration>, String> {
+    let Some(text) = optional_text_arg(args, name)? else { return Ok(None) };
+    let given = Wait::try_from(Arc::from(text)).map_err(|error| format!("arg {name} is {error}"))?;
+    Ok(Some(given.duration()))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn on_failure(args: &JsonMap) -> Result<OnFailure, String> {
+    match optional_text_arg(args, "onFailure")?.as_deref() {
+        None | Some("keep") => Ok(OnFailure::Keep),
+        Some("delete") => Ok(OnFailure::Delete),
+        Some(other) => Err(format!("arg onFailure is {}: expected keep or delete", quoted(other))),
+    }
+}
+
+fn json_arg<T: DeserializeOwned>(args: &JsonMap, name: &str) -> Result<Option<T>, String> {
+    let Some(text) = json_text(args, name) else { return Ok(None) };
+    let wrong = |error| format!("arg {name}: {}", json_error::describe(text.as_bytes(), &error));
+    serde_json::from_str(&text).map(Some).map_err(wrong)
+}
+
+/// The arg may be an object, or a text with JSON. An empty text counts as not set, because the default of an
+/// arg in a spec is often one.
+fn json_text(args: &JsonMap, name: &str) -> Option<String> {
+    let arg = args.get(name).filter(|arg| arg.as_str() != "null")?;
+    Some(arg.to_text().unwrap_or_else(|| arg.as_str().to_owned())).filter(|text| !text.is_empty())
+}
+
+fn text_of(body: &impl serde::Serialize) -> String {
+    serde_json::to_string(body).expect("maps with string keys become JSON")
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_client::{cluster::LrpManifest, receptor::DesiredLrpCreate};
+
+    use super::*;
+    use crate::work::jobs::tests::args;
+
+    fn made(kind: Kind, object: &str) -> Result<Order, String> {
+        order(kind, &args(object))
+    }
+
+    #[test]
+    fn a_manifest_is_an_object_or_a_text_and_may_get_another_name() {
+        let object = r#"{"lrp":{"domain":"d","instances":2,"routes":{"r":[1, 2]}},"processGuid":"green"}"#;
+        let text =
+            r#"{"lrp":"{\"domain\":\"d\",\"instances\":2,\"routes\":{\"r\":[1, 2]}}","processGuid":"green"}"#;
+        for given in [object, text] {
+            let Order::Desire { lrp } = made(Kind::Desire, given).unwrap() else { panic!("not that order") };
+            let lrp: DesiredLrpCreate = serde_json::from_str(&lrp).unwrap();
+            assert_eq!((&*lrp.process_guid, lrp.instances, &*lrp.domain), ("green", 2, "d"));
+            assert!(lrp.routes.contains_key("r"));
+        }
+    }
+
+    #[test]
+    fn an_update_has_only_the_given_members() {
+        let update = |kind, object: &str| match made(kind, object).unwrap() {
+            Order::Update { process_guid, update } => (process_guid, update),
+            other => panic!("{other:?}"),
+        };
+        let cases = [
+            (Kind::Scale, r#"{"processGuid":"p","instances":"3"}"#, r#"{"instances":3}"#),
+            (Kind::Update, r#"{"processGuid":"p","routes":{"r":{"a":2}}}"#, r#"{"routes":{"r":{"a":2}}}"#),
+            (
+                Kind::Update,
+                r#"{"processGuid":"p","routes":"{}","annotation":""}"#,
+                r#"{"routes":{},"annotation":""}"#,
+            ),
+        ];
+        for (kind, object, expected) in cases {
+            assert_eq!(update(kind, object), ("p".to_owned(), expected.to_owned()), "{object}");
+        }
+    }
+
+    #[test]
+    fn waits_have_defaults() {
+        let waits = made(Kind::WaitRunning, r#"{"processGuid":"p"}"#).unwrap();
+        let expected = Order::WaitRunning {
+            process_guid: "p".to_owned(),
+            timeout_ms: 300_000,
+            stable_ms: None,
+            on_failure: OnFailure::Keep,
+        };
+        assert_eq!(waits, expected);
+        let waits = made(Kind::WaitRunning, r#"{"processGuid":"p","stableFor":"1500ms"}"#).unwrap();
+        assert!(matches!(waits, Order::WaitRunning { stable_ms: Some(1_500), .. }), "{waits:?}");
+        let deletes = made(Kind::Delete, r#"{"processGuid":"p","timeout":"10s"}"#).unwrap();
+        assert_eq!(deletes, Order::Delete { process_guid: "p".to_owned(), timeout_ms: 10_000 });
+    }
+
+    #[test]
+    fn a_manifest_with_versions_is_applied_under_another_name() {
+        let object = r#"{"lrp":{"domain":"d","action":{"run":{"path":"a","user":"u"}},"update":{"at_once":2}},
+            "processGuid":"web","routes":{"names":["w"]}}"#;
+        let Order::Apply { lrp, timeout_ms } = made(Kind::Apply, object).unwrap() else {
+            panic!("not that order")
+        };
+        let manifest: LrpManifest = serde_json::from_str(&lrp).unwrap();
+        assert_eq!((&*manifest.lrp.process_guid, timeout_ms), ("web", 3_600_000));
+        assert_eq!(manifest.own.update.and_then(|update| update.at_once), Some(2));
+        assert_eq!(manifest.lrp.routes["names"].get(), r#"["w"]"#);
+        let without_routes = object.replace(r#"{"names":["w"]}"#, "\"\"");
+        assert!(made(Kind::Apply, &without_routes).is_ok());
+    }
+
+    #[test]
+    fn a_manifest_may_be_short() {
+        let object = r#"{"lrp":"{name: web, image: 'shop/web:1.8', env: {V: 1.10}, label: 2}"}"#;
+        let Order::Apply { lrp, .. } = made(Kind::Apply, object).unwrap() else { panic!("not that order") };
+        let LrpManifest { lrp, own } = serde_json::from_str(&lrp).unwrap();
+        assert_eq!((&*lrp.process_guid, &*lrp.rootfs), ("web", "docker:///shop/web#1.8"));
+        assert_eq!((&*lrp.env[0].value, own.label.as_deref()), ("1.10", Some("2")));
+    }
+
+    #[test]
+    fn errors_name_the_arg_and_the_mistake() {
+        let cases = [
+            (Kind::Desire, "{}", "required arg lrp is not set"),
+            (Kind::Desire, r#"{"lrp":{"instances":"2"}}"#, "instances must be a whole number"),
+            (Kind::Desire, r#"{"lrp":{"action":{"run":{"arg":["-c"]}}}}"#, "action.run has no field arg"),
+            (Kind::Desire, r#"{"lrp":{}}"#, "expected letters, digits"),
+            (Kind::Desire, r#"{"lrp":{},"processGuid":"a b"}"#, "arg processGuid is \"a b\""),
+            (Kind::Apply, "{}", "required arg lrp is not set"),
+            (Kind::Apply, r#"{"lrp":{"update":{"canary":1}}}"#, "update has no field canary"),
+            (Kind::Apply, r#"{"lrp":{"update":{"order":"rolling"}},"processGuid":"p"}"#, "update.order"),
+            (Kind::Update, r#"{"processGuid":"p"}"#, "nothing would change"),
+            (
+                Kind::Update,
+                r#"{"processGuid":"p","routes":[1]}"#,
+                "arg routes: line 1 column 1: found a list, expected an object",
+            ),
+            (
+                Kind::Update,
+                r#"{"processGuid":"p","routes":"{"}"#,
+                "arg routes: line 1 column 1: the JSON ends inside an object",
+            ),
+            (Kind::Scale, r#"{"processGuid":"p"}"#, "required arg instances is not set"),
+            (Kind::Scale, r#"{"processGuid":"p","instances":-1}"#, "expected a whole number"),
+            (Kind::WaitRunning, "{}", "required arg processGuid is not set"),
+            (Kind::WaitRunning, r#"{"processGuid":"p","timeout":"25h"}"#, "at most 24h"),
+            (
+                Kind::WaitRunning,
+                r#"{"processGuid":"p","timeout":"3s","stableFor":"3s"}"#,
+                "expected less than the timeout",
+            ),
+            (Kind::WaitRunning, r#"{"processGuid":"p","stableFor":"long"}"#, "arg stableFor is"),
+            (Kind::WaitRunning, r#"{"processGuid":"p","onFailure":"retry"}"#, "expected keep or delete"),
+            (Kind::Delete, r#"{"processGuid":"p","timeout":"soon"}"#, "arg timeout is"),
+        ];
+        for (kind, object, part) in cases {
+            let error = made(kind, object).unwrap_err();
+            assert!(error.contains(part), "{object}: {error}");
+        }
+    }
+}

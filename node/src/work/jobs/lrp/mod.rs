@@ -1,0 +1,190 @@
+//! `lrp/…`: jobs for requests that deploy long-running processes.
+//!
+//! Like an `http-request`, each is a process of this program ([`process::main`]), which reads its order from
+//! standard input and calls the API of the nodes (ADR 10). So it is fenced, bounded and logged like every
+//! other job. All of them can be repeated safely.
+
+mod args;
+mod order;
+pub mod process;
+mod steps;
+mod surface;
+
+use std::{borrow::Cow, time::Duration};
+
+use capstan_model::{
+    machine::state::State,
+    requests::{
+        build::graph::{CreateError, CreateOutput},
+        json::JsonMap,
+        spec::JobSignature,
+    },
+};
+use futures::future::{BoxFuture, FutureExt, ready};
+use tokio::sync::watch;
+
+pub use self::surface::Surface;
+pub(crate) use self::surface::{caller_of, node_of};
+use self::{order::Order, surface::Input};
+use super::{Description, JobType, Run, RunInput};
+use crate::work::executor::{Outcome, StartSpec};
+
+/// The first argument of this program for one of these jobs.
+pub const ARGUMENT: &str = "__lrp-job";
+
+/// The time that the process may take beyond its wait: two calls of ten seconds each, reading the output of a
+/// failed instance, and its start.
+const PROCESS_SLACK: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Creates an LRP: `lrp`, the manifest; and optionally `processGuid`, which replaces the one in it.
+    Desire,
+    /// Changes an LRP: `processGuid`; and at least one of `instances`, `routes`, `annotation`.
+    Update,
+    /// Changes the number of instances: `processGuid`, `instances`.
+    Scale,
+    /// Waits until all instances of an LRP run: `processGuid`; and optionally `timeout` (`5m`), `stableFor`
+    /// and `onFailure`, `keep` or `delete`.
+    WaitRunning,
+    /// Removes an LRP, and waits until its instances have stopped: `processGuid`; and optionally `timeout`
+    /// (`5m`).
+    Delete,
+    /// Creates an LRP or updates it to a new version, and waits for the end of the update: `lrp`, the
+    /// manifest; and optionally `processGuid` and `routes`, which replace those in it, and `timeout` (`1h`).
+    Apply,
+}
+
+#[derive(Debug, Clone)]
+pub struct LrpJob {
+    kind: Kind,
+    surface: watch::Receiver<Surface>,
+}
+
+impl Kind {
+    pub const ALL: [Self; 6] =
+        [Self::Desire, Self::Update, Self::Scale, Self::WaitRunning, Self::Delete, Self::Apply];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Desire => "lrp/desire",
+            Self::Update => "lrp/update",
+            Self::Scale => "lrp/scale",
+            Self::WaitRunning => "lrp/wait-running",
+            Self::Delete => "lrp/delete",
+            Self::Apply => "lrp/apply",
+        }
+    }
+}
+
+impl Kind {
+    /// The required args.
+    fn needs(self) -> &'static [&'static str] {
+        match self {
+            Self::Desire | Self::Apply => &["lrp"],
+            Self::Scale => &["processGuid", "instances"],
+            Self::Update | Self::WaitRunning | Self::Delete => &["processGuid"],
+        }
+    }
+}
+
+impl LrpJob {
+    pub fn new(kind: Kind, surface: watch::Receiver<Surface>) -> Self {
+        Self { kind, surface }
+    }
+}
+
+impl JobType for LrpJob {
+    fn describe(&self) -> Description {
+        Description { name: Cow::Borrowed(self.kind.name()), idempotent: true }
+    }
+
+    fn signature(&self) -> BoxFuture<'static, JobSignature> {
+        ready(JobSignature::needing(self.kind.needs())).boxed()
+    }
+
+    fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
+        let created = args::order(self.kind, &args).map(|order| {
+            let bytes = serde_json::to_vec(&order).expect("texts and numbers are serialisable");
+            CreateOutput { bytes: bytes.into(), ..CreateOutput::default() }
+        });
+        ready(created.map_err(CreateError::Failed)).boxed()
+    }
+
+    fn is_ready(&self, state: &State) -> bool {
+        !self.surface.borrow().awaits_token(state)
+    }
+
+    fn run(&self, input: RunInput) -> Run {
+        let order = match serde_json::from_slice::<Order>(&input.bytes) {
+            Ok(order) => order,
+            Err(error) => return Run::Done(Box::new(Outcome::unmade(&error.to_string()))),
+        };
+        let surface = self.surface.borrow().clone();
+        if surface.addresses.is_empty() {
+            return Run::Done(Box::new(Outcome::unmade("there is no node whose API could be called")));
+        }
+        let deadline = order.wait_max().saturating_add(PROCESS_SLACK);
+        let stdin = Input { surface, order, request: input.key.request.to_string() };
+        Run::Process(StartSpec {
+            args: vec![ARGUMENT.to_owned()],
+            stdin: serde_json::to_vec(&stdin).expect("texts and numbers are serialisable"),
+            deadline: Some(deadline),
+            is_trusted: true,
+            ..StartSpec::new(input.key, "/proc/self/exe")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::work::jobs::tests::{args, input};
+
+    fn job(kind: Kind, surface: Surface) -> LrpJob {
+        LrpJob::new(kind, watch::channel(surface).1)
+    }
+
+    fn created(kind: Kind, object: &str) -> bytes::Bytes {
+        let job = job(kind, Surface::default());
+        job.create(args(object)).now_or_never().unwrap().unwrap().bytes
+    }
+
+    #[test]
+    fn a_try_is_a_process_of_this_program_that_reads_addresses_and_credentials() {
+        let surface = Surface {
+            addresses: vec!["127.0.0.1:1".to_owned()],
+            ca: None,
+            token: Some("0123456789abcdef.secret".to_owned()),
+            username: Some("u".to_owned()),
+            password: Some("secret".to_owned()),
+            ..Surface::default()
+        };
+        let bytes = created(Kind::WaitRunning, r#"{"processGuid":"p","timeout":"2s"}"#);
+        assert!(!String::from_utf8_lossy(&bytes).contains("secret"), "the replicated bytes have a password");
+        let Run::Process(spec) = job(Kind::WaitRunning, surface).run(input(&bytes)) else {
+            panic!("no process")
+        };
+        assert_eq!((&*spec.args, spec.deadline), (&[ARGUMENT.to_owned()][..], Some(Duration::from_secs(32))));
+        let read: Input = serde_json::from_slice(&spec.stdin).unwrap();
+        assert_eq!(
+            (&*read.surface.addresses, read.surface.password.as_deref()),
+            (&["127.0.0.1:1".to_owned()][..], Some("secret"))
+        );
+    }
+
+    #[test]
+    fn a_job_without_addresses_or_order_ends_at_once() {
+        let nowhere = job(Kind::Delete, Surface::default());
+        assert!(matches!(nowhere.run(input(&created(Kind::Delete, r#"{"processGuid":"p"}"#))), Run::Done(_)));
+        assert!(matches!(nowhere.run(input(b"{}")), Run::Done(_)));
+    }
+
+    #[test]
+    fn all_kinds_are_idempotent() {
+        for kind in Kind::ALL {
+            let description = job(kind, Surface::default()).describe();
+            assert!(description.idempotent && description.name.starts_with("lrp/"), "{description:?}");
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The types of jobs.
+//!
+//! A type checks the args when a request is built ([`JobType::create`]), and describes the run of a try
+//! ([`JobType::run`]). It runs nothing itself: [`crate::work::executor`] runs processes, and the actor of the try
+//! has its timers. So both can be stopped, logged and simulated in one place.
+
+pub mod approval;
+pub mod container;
+mod create;
+pub(crate) mod ending;
+pub mod http_request;
+pub mod lrp;
+pub mod noop;
+pub mod plugin;
+pub mod shell_command;
+pub mod sleep;
+pub mod step;
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use capstan_model::{
+    machine::state::State,
+    requests::{
+        build::graph::{CreateError, CreateOutput},
+        json::JsonMap,
+        spec::JobSignature,
+        steps,
+    },
+};
+use futures::future::{BoxFuture, FutureExt, join_all};
+use serde_json::Value;
+use tokio::sync::watch;
+
+use self::container::Containers;
+use crate::work::executor::{Outcome, StartSpec, TryKey};
+
+/// The variable with the name of the machine, for placed tries. It is no setting, because a job may start a node.
+pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
+
+pub trait JobType: Send + Sync {
+    fn describe(&self) -> Description;
+
+    /// The args that its jobs need and set, to check specs. For a plugin this may run `TYPE describe`.
+    fn signature(&self) -> BoxFuture<'static, JobSignature>;
+
+    /// Checks the args of a job, and makes the bytes for its tries.
+    ///
+    /// # Errors
+    /// An arg is wrong, or the plugin cannot run at present. The caller who starts the request gets this
+    /// text.
+    fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>>;
+
+    /// Whether a try can start now. If not, its node asks again shortly.
+    fn is_ready(&self, _: &State) -> bool {
+        true
+    }
+
+    /// Whether only nodes that run images offer it.
+    fn needs_images(&self) -> bool {
+        false
+    }
+
+    /// Describes the run of one try.
+    fn run(&self, input: RunInput) -> Run;
+}
+
+/// The model decides whether jobs of a type take a slot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Description {
+    /// In specs.
+    pub name: Cow<'static, str>,
+    /// Whether a job may run twice without harm. Then a try that was lost with its node is repeated, and this
+    /// does not use up a retry.
+    pub idempotent: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RunInput {
+    pub key: TryKey,
+    /// From [`JobType::create`].
+    pub bytes: Bytes,
+    /// From earlier jobs, and earlier tries of this one.
+    pub job_data: Arc<JsonMap>,
+}
+
+/// The run of a try.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Run {
+    /// The outcome of this process is that of the try.
+    Process(StartSpec),
+    /// The try is complete after this time.
+    Timer {
+        duration: Duration,
+        /// The real-time status of the try.
+        status: &'static str,
+    },
+    /// The try ends at once.
+    Done(Box<Outcome>),
+}
+
+/// The job types of a node.
+#[derive(Clone, Default)]
+pub struct JobTypes {
+    types: BTreeMap<Cow<'static, str>, Arc<dyn JobType>>,
+    /// Files in the jobs directory that are not executable, with the reason as a text.
+    unusable: BTreeMap<Arc<str>, String>,
+    /// Set if this node runs images.
+    containers: Option<Arc<dyn Containers>>,
+}
+
+impl JobTypes {
+    /// The types that are part of this program.
+    pub fn built_in() -> Self {
+        let mut types = Self::default();
+        types.add(Arc::new(approval::Approval));
+        types.add(Arc::new(container::Container));
+        types.add(Arc::new(noop::Noop));
+        types.add(Arc::new(sleep::Sleep));
+        types.add(Arc::new(shell_command::ShellCommand));
+        types.add(Arc::new(http_request::HttpRequest));
+        for name in [steps::RUN, steps::CONTAINER, steps::GROUP, steps::EACH, steps::REQUEST] {
+            types.add(Arc::new(step::StepType(name)));
+        }
+        types.reach_lrps(watch::channel(lrp::Surface::default()).1);
+        types
+    }
+
+    /// Sets the addresses and credentials of `lrp/…` jobs, which read them at the start of each try. Before,
+    /// such jobs can be created, but not run.
+    pub fn reach_lrps(&mut self, surface: watch::Receiver<lrp::Surface>) {
+        for job_type in lrp::Kind::ALL.map(|kind| lrp::LrpJob::new(kind, surface.clone())) {
+            self.add(Arc::new(job_type));
+        }
+    }
+
+    /// Offers the types that need images. Before, such jobs can be created, but only other nodes run them.
+    pub fn run_images(&mut self, containers: Arc<dyn Containers>) {
+        self.containers = Some(containers);
+    }
+
+    pub(crate) fn containers(&self) -> Option<&dyn Containers> {
+        self.containers.as_deref()
+    }
+
+    /// Adds a type. It replaces one of the same name.
+    pub fn add(&mut self, job_type: Arc<dyn JobType>) {
+        self.types.insert(job_type.describe().name, job_type);
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Arc<dyn JobType>> {
+        self.types.get(name)
+    }
+
+    /// Notes a file that is not a type because it cannot be executed.
+    pub fn add_unusable(&mut self, name: Arc<str>, reason: String) {
+        self.unusable.insert(name, reason);
+    }
+
+    /// The reason that a file with this name is not a type.
+    pub fn unusable(&self, name: &str) -> Option<&str> {
+        self.unusable.get(name).map(String::as_str)
+    }
+
+    /// The types that this node runs, sorted.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let offered =
+            self.types.iter().filter(|(_, job_type)| self.containers.is_some() || !job_type.needs_images());
+        offered.map(|(name, _)| name.as_ref())
+    }
+
+    /// The signature of each type. The caller of plugins bounds the number that run at the same time.
+    pub fn signatures(&self) -> BoxFuture<'static, BTreeMap<Arc<str>, JobSignature>> {
+        let names: Vec<Arc<str>> = self.types.keys().map(|name| Arc::from(&**name)).collect();
+        let signatures = join_all(self.types.values().map(|job_type| job_type.signature()));
+        let unusable = self.unusable.clone().into_iter();
+        let unusable = unusable.map(|(name, reason)| (name, JobSignature::Unusable(reason)));
+        // Usable types come last, and replace unusable ones of the same name.
+        async move { unusable.chain(names.into_iter().zip(signatures.await)).collect() }.boxed()
+    }
+}
+
+/// A required arg. A number counts as text, because users write both.
+fn text_arg(args: &JsonMap, name: &str) -> Result<String, String> {
+    optional_text_arg(args, name)?.ok_or_else(|| format!("required arg {name} is not set"))
+}
+
+/// An arg that may be missing or null.
+fn optional_text_arg(args: &JsonMap, name: &str) -> Result<Option<String>, String> {
+    let Some(arg) = args.get(name) else { return Ok(None) };
+    match arg.to_value() {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        // As the user wrote it: 1000.0 must not become 1e3.
+        Value::Number(_) => Ok(Some(arg.as_str().to_owned())),
+        Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
+            Err(format!("arg {name} is {arg}: expected text"))
+        }
+    }
+}
+
+/// A text for a message, in quotes and escaped as in JSON, like the args themselves.
+fn quoted(text: &str) -> Value {
+    Value::from(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use capstan_model::{
+        ids::{Epoch, JobId, RequestId, TryNo},
+        requests::json::JsonText,
+    };
+
+    use super::*;
+
+    /// Args from a JSON object.
+    pub(crate) fn args(object: &str) -> JsonMap {
+        let object: serde_json::Map<String, Value> = serde_json::from_str(object).unwrap();
+        object.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()
+    }
+
+    /// A try with these bytes.
+    pub(crate) fn input(bytes: &[u8]) -> RunInput {
+        let key =
+            TryKey { request: RequestId([1; 12]), job: JobId(*b"job1"), try_no: TryNo(1), epoch: Epoch(1) };
+        RunInput { key, bytes: Bytes::copy_from_slice(bytes), job_data: Arc::default() }
+    }
+
+    #[test]
+    fn types_are_found_by_name_and_listed_in_order() {
+        let types = JobTypes::built_in();
+        let names: Vec<_> = types.names().filter(|name| !name.starts_with("lrp/")).collect();
+        let of_steps = ["step/each", "step/group", "step/request", "step/run"];
+        assert_eq!(
+            names,
+            [&["approval", "http-request", "noop", "shell-command", "sleep"][..], &of_steps].concat()
+        );
+        assert!(types.get("sleep").is_some_and(|found| found.describe().idempotent));
+        assert!(types.get("Sleep").is_none());
+    }
+
+    #[test]
+    fn args_are_text_or_numbers() {
+        let args = args(r#"{"t":"x","n":5,"nil":null,"list":[1]}"#);
+        assert_eq!(text_arg(&args, "t"), Ok("x".into()));
+        assert_eq!(text_arg(&args, "n"), Ok("5".into()));
+        assert_eq!(optional_text_arg(&args, "nil"), Ok(None));
+        assert_eq!(text_arg(&args, "none"), Err("required arg none is not set".into()));
+        assert_eq!(text_arg(&args, "list"), Err("arg list is [1]: expected text".into()));
+    }
+}

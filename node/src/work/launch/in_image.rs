@@ -1,0 +1,77 @@
+//! Carries the variables, files and secrets of a job into its container.
+
+use std::{
+    env,
+    fs::{File, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    process::Command,
+};
+
+use capstan_container::{
+    PROGRAM,
+    request::{self, Bind, BindSource},
+};
+
+use super::{JobLaunch, SECRETS_DIRECTORY};
+use crate::work::jobs::MACHINE_NAME;
+
+/// The directory with the files of a step.
+const WORK: &str = "/capstan/work";
+const SECRET_FILES: &str = "/run/secrets";
+/// The variables of the guardian that a job can use in a container.
+const PASSED_ON: [&str; 6] =
+    ["CAPSTAN_REQUEST_ID", "CAPSTAN_JOB_ID", "CAPSTAN_TRY", "CAPSTAN_EPOCH", MACHINE_NAME, "TRACEPARENT"];
+
+/// The command that runs the container. The caller adds the secrets to its environment.
+///
+/// `reports` has the variables and paths of the files that the job writes. Each is a mount of its own, so the
+/// job cannot replace it by a symlink to a file of the machine.
+pub(super) fn command(
+    launch: &JobLaunch,
+    container: &request::Launch,
+    (scratch, work): (&Path, &Path),
+    is_bare_script: bool,
+    reports: [(&str, &Path); 3],
+) -> io::Result<Command> {
+    let mut request = request::Launch { dir: scratch.join("container"), ..container.clone() };
+    let words = is_bare_script.then(|| "sh".to_owned()).into_iter().chain(launch.command.iter().cloned());
+    request.container.entrypoint = Some(words.collect()).filter(|_| launch.command != [""]);
+    // Process 1 gets no signal that it has no handler for, so a shell would ignore a stop.
+    request.container.init = true;
+    let unset = PASSED_ON.iter().filter(|name| launch.env.iter().all(|(own, _)| own != **name));
+    request.env.clone_from(&launch.env);
+    request.env.extend(unset.filter_map(|name| Some(((*name).to_owned(), env::var(name).ok()?))));
+    request.inherit = launch.secrets.variables.keys().map(ToString::to_string).collect();
+
+    let mut mount =
+        |source, path: &str| request.mounts.push(Bind { source, path: path.to_owned(), read_only: false });
+    if launch.step.is_some() {
+        mount(BindSource::Shared(work.to_owned()), WORK);
+        request.container.dir =
+            Path::new(WORK).join(launch.dir.as_deref().unwrap_or(".")).display().to_string();
+    }
+    if !launch.secrets.files.is_empty() {
+        mount(BindSource::CopyOf(SECRETS_DIRECTORY.to_owned()), SECRET_FILES);
+        request.env.push((SECRETS_DIRECTORY.to_owned(), SECRET_FILES.to_owned()));
+    }
+    for (variable, path) in reports {
+        let inside = format!("/capstan/{}", variable.trim_start_matches("CAPSTAN_").to_lowercase());
+        if path.parent() != Some(Path::new("/dev")) {
+            // The container has another user. Only the node and the work user can enter the directory of the try.
+            File::options()
+                .append(true)
+                .create(true)
+                .open(path)?
+                .set_permissions(Permissions::from_mode(0o666))?;
+        }
+        mount(BindSource::Host(path.canonicalize()?), &inside);
+        request.env.push((variable.to_owned(), inside));
+    }
+
+    let invocation = request.invocation();
+    let mut command = Command::new(PROGRAM);
+    command.args(invocation.args).envs(invocation.env);
+    Ok(command)
+}

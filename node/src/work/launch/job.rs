@@ -1,0 +1,261 @@
+//! Launches the process of a try, and reports its outputs.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    fs::{self, File, OpenOptions},
+    io::{self, Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode, Stdio},
+    sync::Arc,
+    time::Instant,
+};
+
+use capstan_container::PROGRAM;
+use capstan_guardian::{client::start_failure, memory_file, protocol::End};
+use capstan_model::{
+    requests::{
+        command::TryEnd,
+        job::JOB_DATA_BYTES_MAX,
+        json::{self, JsonMap, JsonText},
+    },
+    text_file,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ARGUMENT, LaunchRequest, Masks, SecretValues, StepOutputs, in_image, outputs,
+    program::{Program, exit_code},
+};
+use crate::work::{
+    executor::{
+        StartSpec,
+        outcome::signal_text,
+        result_file::{self, RESULT_BYTES_MAX, STATUS_CHARS_MAX},
+    },
+    jobs::{ending, http_request},
+};
+
+/// The variable with the path of a step's outputs.
+pub(crate) const OUTPUT: &str = "CAPSTAN_OUTPUT";
+const RESULT: &str = "CAPSTAN_RESULT";
+const STATUS: &str = "CAPSTAN_STATUS";
+/// The time between two masked copies of the real-time status.
+const STATUS_PERIOD_MS: u16 = 500;
+
+/// The surroundings of the process of a try.
+#[derive(Default, Serialize, Deserialize)]
+pub struct JobLaunch {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    pub stdin: String,
+    pub env: Vec<(String, String)>,
+    pub secrets: SecretValues,
+    /// A directory that exists; `None` for a new one.
+    pub workspace: Option<String>,
+    /// By path. Those that a workspace has already stay as they are.
+    pub files: BTreeMap<Arc<str>, Arc<str>>,
+    /// The working directory, relative to that with the files.
+    pub dir: Option<String>,
+    /// `None` for a job in Spin Cycle's format.
+    pub step: Option<StepOutputs>,
+    /// The container in which the command runs. An empty program stands for that of the image.
+    pub container: Option<capstan_container::request::Launch>,
+}
+
+impl JobLaunch {
+    /// Lets a process run in these surroundings.
+    pub fn around(mut self, mut spec: StartSpec) -> StartSpec {
+        self.env.append(&mut spec.env);
+        let has_directory = self.workspace.is_some() || self.dir.is_some() || !self.files.is_empty();
+        spec.serves_containers = self.container.is_some();
+        if !spec.serves_containers && self.outputs().is_none() && !has_directory && self.secrets.is_empty() {
+            self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
+            return StartSpec { env: self.env, ..spec };
+        }
+        self.command = [spec.program].into_iter().chain(spec.args).collect();
+        self.stdin = String::from_utf8_lossy(&spec.stdin).into_owned();
+        let stdin = LaunchRequest::Job(Box::new(self)).to_bytes();
+        StartSpec { program: PROGRAM.to_owned(), args: vec![ARGUMENT.to_owned()], stdin, ..spec }
+    }
+
+    pub fn masks(&self) -> Masks {
+        // An HTTP call reports its URL without the login.
+        let is_http = self.command.get(1).is_some_and(|argument| argument == http_request::ARGUMENT);
+        let urls = self.secrets.variables.values().filter(|value| is_http && value.contains('/'));
+        let rests = urls.filter_map(|url| Some(url.split_once('@')?.1.as_bytes()));
+        Masks::new(self.secrets.values().chain(rests))
+    }
+
+    /// `None` unless another step reads one.
+    fn outputs(&self) -> Option<&StepOutputs> {
+        self.step.as_ref().filter(|step| !step.names.is_empty())
+    }
+}
+
+pub(super) fn main(launch: &JobLaunch) -> ExitCode {
+    let masks = launch.masks();
+    run(launch, &masks).unwrap_or_else(|reason| ending::conclude(Err(masks.text(&reason))))
+}
+
+fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, String> {
+    let scratch =
+        env::current_dir().map_err(|error| format!("cannot find the directory of the try: {error}"))?;
+    let (program, args) = launch.command.split_first().ok_or("there is no program to run")?;
+    let (top, directory) = prepare_directory(launch, &scratch)?;
+    // The kernel cannot run a script without `#!`.
+    let is_bare_script = launch.files.iter().any(|(file, text)| {
+        let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
+        file.ends_with(".sh") && !text.starts_with("#!") && is_program
+    });
+    let (output_file, result_file) = (scratch.join("output"), scratch.join("own-result"));
+    let status_file = env::var_os(STATUS).filter(|_| masks.is_empty());
+    let status_file = status_file.map_or_else(|| scratch.join("own-status"), PathBuf::from);
+    let reports = [(OUTPUT, &*output_file), (RESULT, &*result_file), (STATUS, &*status_file)];
+    let mut command = if let Some(container) = &launch.container {
+        let command = in_image::command(launch, container, (&scratch, &top), is_bare_script, reports);
+        command.map_err(|error| format!("cannot prepare the container: {error}"))?
+    } else {
+        // A path is relative to the working directory of the process.
+        let path = if program.contains('/') { directory.join(program) } else { program.into() };
+        let mut command = Command::new(if is_bare_script { Path::new("bash") } else { &path });
+        command.args(is_bare_script.then_some(&path)).args(args).current_dir(&directory);
+        command.envs(launch.env.iter().cloned()).envs(reports);
+        command
+    };
+    let files = launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some());
+    let _files = files.map_err(|error| error.to_string())?;
+    let (end, stdout) = execute(command, launch, masks, &status_file)
+        .map_err(|error| format!("cannot run {program}: {error}"))?;
+    if let End::NotStarted(failure) = end {
+        return Err(start_failure::text(failure, program, &directory.to_string_lossy()));
+    }
+    let written = read(&result_file, "the result file")?;
+    let own = result_file::parse(written.as_bytes()).map_err(|error| error.to_string())?.unwrap_or_default();
+    let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
+    let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
+    let is_complete = own.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
+    if let Some(step) = launch.outputs().filter(|_| is_complete) {
+        data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
+        data = step.job_data(data, &stdout, masks)?;
+    } else if launch.step.is_some() {
+        data.clear();
+    } else if let Some((name, _)) = data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {
+        return Err(format!("the job data '{name}' contains a secret; give later jobs the secret itself"));
+    }
+    let error = match end {
+        End::Signalled(signal) if own.error.is_none() && !is_complete => {
+            Some(format!("signal: {}", signal_text(signal)))
+        }
+        _ => own.error,
+    };
+    result.extend(error.map(|error| ("error".into(), JsonText::string(&masks.text(&error)))));
+    write_result(result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
+    Ok(exit_code(end).into())
+}
+
+/// Writes the files, and returns their directory and the working directory.
+fn prepare_directory(launch: &JobLaunch, scratch: &Path) -> Result<(PathBuf, PathBuf), String> {
+    let top = launch.workspace.as_ref().map_or(scratch, Path::new).join("work");
+    let write_all = |top: &Path| {
+        fs::create_dir(top)?;
+        for (path, text) in &launch.files {
+            let is_script = text.starts_with("#!") || path.ends_with(".sh");
+            let path = top.join(&**path);
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            let mut options = OpenOptions::new();
+            options.write(true).create_new(true).mode(if is_script { 0o755 } else { 0o644 });
+            options.open(path)?.write_all(text.as_bytes())?;
+        }
+        Ok(())
+    };
+    // Tells a deleted workspace from a new one.
+    let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
+    if !used.as_deref().is_some_and(Path::exists) {
+        // Steps of a workspace may start side by side. The first complete directory wins.
+        let new = scratch.join("new");
+        let written: io::Result<()> = write_all(&new).and_then(|()| rename_new(&new, &top));
+        let written = written.and_then(|()| used.map_or(Ok(()), |used| fs::write(used, "")));
+        written.map_err(|error| format!("cannot write the files of the step: {error}"))?;
+    }
+    if top.is_symlink() || !top.join(".").is_dir() {
+        return Err(
+            "an earlier step has deleted or replaced the workspace, or removed its permissions".to_owned()
+        );
+    }
+    let directory = launch.dir.as_ref().map_or(top.clone(), |dir| top.join(dir));
+    if !directory.is_dir() {
+        return Err(format!("dir: there is no directory {}", launch.dir.as_deref().unwrap_or(".")));
+    }
+    Ok((top, directory))
+}
+
+/// Renames a directory, unless the target exists. A plain rename would replace an empty one.
+fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+    match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
+        Ok(()) | Err(nix::errno::Errno::EEXIST) => Ok(()),
+        // Some file systems lack the flag.
+        Err(_) => fs::rename(from, to).or_else(|error| if to.is_dir() { Ok(()) } else { Err(error) }),
+    }
+}
+
+/// Runs the process to its end. If another step reads its standard output, returns the beginning: a little more than
+/// an output may have.
+fn execute(
+    mut command: Command,
+    launch: &JobLaunch,
+    masks: &Masks,
+    status_file: &Path,
+) -> io::Result<(End, Vec<u8>)> {
+    let keeps_stdout = launch.outputs().is_some_and(StepOutputs::reads_stdout);
+    let pipe = |is_read| if is_read { Stdio::piped() } else { Stdio::inherit() };
+    let stdin = launch.stdin.as_bytes();
+    command.stdin(if stdin.is_empty() { Stdio::null() } else { memory_file::with(stdin)?.into() });
+    command.stdout(pipe(keeps_stdout || !masks.is_empty())).stderr(pipe(!masks.is_empty()));
+    let mut program = match Program::start(command, masks.clone()) {
+        Ok(program) => program,
+        Err(failure) => return Ok((End::NotStarted(failure), Vec::new())),
+    };
+    program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
+    let (mut status, mut copied_at) = (String::new(), Instant::now());
+    while !masks.is_empty() && program.poll(STATUS_PERIOD_MS.into())?.is_none() {
+        if copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
+            copy_status(status_file, &mut status, masks);
+            copied_at = Instant::now();
+        }
+    }
+    let end = program.wait()?;
+    program.flush()?;
+    Ok((end, program.stdout))
+}
+
+/// Masks a new real-time status for the node.
+fn copy_status(from: &Path, last: &mut String, masks: &Masks) {
+    if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), env::var_os(STATUS))
+        && status != *last
+    {
+        let is_whole = status.chars().count() < STATUS_CHARS_MAX;
+        // The try does not depend on its status.
+        let _ = fs::write(to, masks.take(&mut status.clone().into_bytes(), is_whole));
+        *last = status;
+    }
+}
+
+/// A file of the process; empty if it has written none.
+fn read(path: &Path, what: &str) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(RESULT_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(format!("cannot read {what}: {error}")),
+        _ if bytes.len() as u64 > RESULT_BYTES_MAX => {
+            Err(format!("{what} has more than {RESULT_BYTES_MAX} bytes"))
+        }
+        _ => text_file::decode(&bytes).map_err(|malformed| format!("cannot read {what}: {malformed}")),
+    }
+}
+
+fn write_result(mut result: JsonMap, data: &JsonMap) -> io::Result<()> {
+    result.insert("jobData".into(), JsonText::normalised(&json::object(data))?);
+    fs::write(env::var_os(RESULT).ok_or(io::ErrorKind::NotFound)?, json::object(&result))
+}
