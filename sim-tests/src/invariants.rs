@@ -1,4 +1,4 @@
-//! Properties that must hold at every moment, one in each file. `invariant::log` of the model has those that
+//! Properties that must hold at every moment, one in each file. `capstan-invariants` has those that
 //! read only the log.
 
 mod acknowledged_are_kept;
@@ -74,8 +74,6 @@ mod worker_leases_are_true;
 mod workers_see_only_their_work;
 mod workspaces_stay;
 
-use capstan_model::machine::invariant::log;
-
 use self::on_sound_disks::OnSoundDisks;
 use crate::oracle::Observation;
 
@@ -89,7 +87,7 @@ pub trait Invariant: Send {
 }
 
 /// An invariant of the committed log.
-struct OfLog(Box<dyn log::Invariant>);
+struct OfLog(Box<dyn capstan_invariants::Invariant>);
 
 impl Invariant for OfLog {
     fn name(&self) -> &'static str {
@@ -144,7 +142,7 @@ pub(crate) fn of_new_cluster() -> Vec<Box<dyn Invariant>> {
 }
 
 fn of_log() -> impl Iterator<Item = Box<dyn Invariant>> {
-    log::all().into_iter().map(|invariant| Box::new(OfLog(invariant)) as Box<dyn Invariant>)
+    capstan_invariants::all().into_iter().map(|invariant| Box::new(OfLog(invariant)) as Box<dyn Invariant>)
 }
 
 /// The invariants that need more than the log.

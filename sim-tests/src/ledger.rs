@@ -6,7 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-pub use capstan_model::machine::invariant::log::{Committed, Sent};
+pub use capstan_invariants::{Committed, Sent};
 use capstan_model::machine::{
     apply::{Applied, apply, apply_blank},
     command::Entry,

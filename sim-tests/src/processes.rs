@@ -7,7 +7,8 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
-use capstan_model::{ids::Incarnation, machine::invariant::log::claims::Try};
+use capstan_invariants::claims::Try;
+use capstan_model::ids::Incarnation;
 use capstan_node::work::executor::TryKey;
 
 use crate::{

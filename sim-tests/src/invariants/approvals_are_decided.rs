@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::claims::Claims;
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    machine::invariant::log::claims::Claims,
     requests::{
         build::chain::JobPlace,
         event::{AfterTry, EndedTry, WorkflowEvent},

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::{is_allowed, used};
 use capstan_model::{
-    machine::{
-        invariant::log::{is_allowed, used},
-        state::State,
-    },
+    machine::state::State,
     processes::{
         lrp::actual::{Actual, ActualKey, InstanceKey, Phase},
         task,

@@ -1,7 +1,7 @@
 //! A job in an image starts only on a machine that runs images.
 
+use capstan_invariants::claims::Claims;
 use capstan_model::{
-    machine::invariant::log::claims::Claims,
     requests::{event::WorkflowEvent, steps::CONTAINER},
     sometimes,
 };

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::{machine::invariant::log::claims::Claims, requests::placement::locks::Lock};
+use capstan_invariants::claims::Claims;
+use capstan_model::requests::placement::locks::Lock;
 use capstan_node::work::executor::TryKey;
 
 use super::Invariant;

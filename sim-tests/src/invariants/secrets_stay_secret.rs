@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::claims::Claims;
 use capstan_model::{
-    machine::{encoding, event::Event, invariant::log::claims::Claims, rows::RowChange},
+    machine::{encoding, event::Event, rows::RowChange},
     requests::event::WorkflowEvent,
     secrets::{Key, KeyId, SecretsEvent},
     sometimes,

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use capstan_invariants::claims::Claims;
 use capstan_model::{
     ids::{RequestId, TryNo},
-    machine::invariant::log::claims::Claims,
     requests::{
         build::chain::JobPlace,
         command::TryEnd,

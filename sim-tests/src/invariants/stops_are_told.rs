@@ -6,9 +6,9 @@ use std::{
 };
 
 use capstan_guardian::protocol::End;
+use capstan_invariants::claims::Claims;
 use capstan_model::{
     ids::{JobId, RequestId, TryNo},
-    machine::invariant::log::claims::Claims,
     requests::event::WorkflowEvent,
 };
 use capstan_node::work::executor::TryKey;

@@ -2,13 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use capstan_invariants::claims::{Claims, Try};
 use capstan_model::{
     ids::Incarnation,
-    machine::{
-        command::Command,
-        invariant::log::claims::{Claims, Try},
-        state::State,
-    },
+    machine::{command::Command, state::State},
     requests::{
         command::{TryEnd, TryReport},
         event::WorkflowEvent,

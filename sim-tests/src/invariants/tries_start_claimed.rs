@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use capstan_model::machine::invariant::log::claims::Claims;
+use capstan_invariants::claims::Claims;
 use capstan_node::work::executor::TryKey;
 
 use super::Invariant;

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use capstan_invariants::claims::Claims;
 use capstan_model::{
     ids::Incarnation,
-    machine::{event::Event, invariant::log::claims::Claims, state::State},
+    machine::{event::Event, state::State},
     processes::{lrp::event::LrpEvent, task::TaskEvent},
     requests::event::WorkflowEvent,
     sometimes,

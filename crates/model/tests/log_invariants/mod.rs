@@ -1,14 +1,10 @@
 //! Replays a log, and checks every invariant after each entry.
 
-use capstan_model::machine::{
-    apply::apply,
-    command::Entry,
-    invariant::log::{self, Committed},
-    state::State,
-};
+use capstan_invariants::Committed;
+use capstan_model::machine::{apply::apply, command::Entry, state::State};
 
 pub(crate) fn check(log: &[Entry]) {
-    let (mut state, mut invariants) = (State::default(), log::all());
+    let (mut state, mut invariants) = (State::default(), capstan_invariants::all());
     for (index, entry) in (1..).zip(log) {
         let commands = match entry {
             Entry::V1 { commands, .. } => &commands[..],

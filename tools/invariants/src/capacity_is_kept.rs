@@ -1,0 +1,84 @@
+//! A cell never gets more work than it has room for, and none while it takes no new work.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::Incarnation,
+    machine::event::Event,
+    processes::{
+        lrp::{actual::Phase, cell::Cell, event::LrpEvent},
+        task::{self, TaskEvent},
+    },
+};
+
+use crate::{Committed, Invariant, used};
+
+#[derive(Default)]
+pub(crate) struct CapacityIsKept {
+    /// The cells that exist, according to the log.
+    cells: BTreeMap<Incarnation, Cell>,
+}
+
+impl Invariant for CapacityIsKept {
+    fn name(&self) -> &'static str {
+        "a cell gets no more work than it has room for, and only while it takes new work"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut has_placed = false;
+        for event in &committed.events {
+            let placed = match event {
+                Event::Lrp(LrpEvent::CellChanged(cell)) => {
+                    self.cells.insert(cell.incarnation, (**cell).clone());
+                    None
+                }
+                Event::Lrp(LrpEvent::CellEnded { incarnation }) => {
+                    self.cells.remove(incarnation);
+                    None
+                }
+                Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => {
+                    match (&before.phase, &after.phase) {
+                        (Phase::Unclaimed { .. }, Phase::Claimed { instance, .. }) => Some(instance.cell),
+                        _ => None,
+                    }
+                }
+                Event::Task(TaskEvent::Changed { after, .. }) => match after.phase {
+                    task::Phase::Running { cell } => Some(cell),
+                    _ => None,
+                },
+                // A drained cell keeps its work too when its node restarts.
+                Event::Lrp(LrpEvent::Adopted { .. }) | Event::Task(TaskEvent::Adopted { .. }) => {
+                    has_placed = true;
+                    None
+                }
+                _ => None,
+            };
+            let Some(incarnation) = placed else { continue };
+            has_placed = true;
+            let is_drained = [&committed.before, &committed.after].iter().all(|state| {
+                let node = state.record(incarnation.node);
+                node.is_none_or(|node| node.draining || node.leaving)
+            });
+            if is_drained
+                || !self.cells.get(&incarnation).is_some_and(|cell| !cell.silent && !cell.evacuating)
+            {
+                return Err(format!("at {} {incarnation:?} gets {event:?}", committed.index));
+            }
+        }
+        if has_placed { overfull(committed) } else { Ok(()) }
+    }
+}
+
+fn overfull(committed: &Committed) -> Result<(), String> {
+    let state = &committed.after;
+    for (node, cell) in state.lrps.cells() {
+        let used = used(state, cell);
+        if !used.is_within(cell.capacity) {
+            return Err(format!(
+                "at {} cell {node} has {:?} and {used:?} is used",
+                committed.index, cell.capacity
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! A retry of a finished request keeps the jobs that were complete, and runs the rest. With other args, each
+//! approval needs a new decision. The steps of a workspace and of `finally` always run again, and so do failed items.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::RequestId,
+    requests::{
+        build::chain::{JobPlace, ValidChain},
+        event::{AfterTry, WorkflowEvent},
+        request::RequestState,
+        steps::{Shape, Workspace},
+        terms::{RetryOf, Terms},
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+#[derive(Default)]
+pub(crate) struct CompleteIsKept {
+    claims: Claims,
+    /// Without the steps that always run again.
+    complete: BTreeMap<RequestId, BTreeSet<JobPlace>>,
+    /// Kept jobs that were not reset since.
+    kept: BTreeMap<RequestId, BTreeSet<JobPlace>>,
+    ended: BTreeMap<RequestId, RequestState>,
+}
+
+impl Invariant for CompleteIsKept {
+    fn name(&self) -> &'static str {
+        "a retry of a request keeps the jobs that were complete, and runs the rest"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            self.record(event).map_err(|found| format!("index {}: {found}: {event:?}", committed.index))?;
+        }
+        Ok(())
+    }
+}
+
+impl CompleteIsKept {
+    fn record(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+        let request = event.request();
+        let complete = self.complete.entry(request).or_default();
+        let kept = self.kept.entry(request).or_default();
+        match event {
+            WorkflowEvent::RequestCreated { request: created, terms, .. } => {
+                complete.extend(self.claims.kept(request));
+                kept.extend(self.claims.kept(request));
+                return self.created(&created.chain, terms);
+            }
+            WorkflowEvent::TryStarted { job, .. } if kept.contains(job) => {
+                return Err("it was complete from the start".to_owned());
+            }
+            WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
+                let frame = self.claims.terms(request).frame.as_ref();
+                let runs_again = frame.is_some_and(|frame| match frame.shape {
+                    _ if frame.workspace != Workspace::None => ended.job.0 > 0,
+                    Shape::Guarded => ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete,
+                    Shape::Each { .. } if ended.job.0 > 0 => {
+                        frame.item(ended.job).is_none()
+                            || frame.skips(ended.job)
+                            || self.claims.real_end(ended) != AfterTry::Complete
+                    }
+                    _ => false,
+                });
+                complete.extend((!runs_again).then_some(ended.job));
+            }
+            WorkflowEvent::SequenceReset { sequence, .. } => {
+                for job in self.claims.created(request).chain.members(*sequence) {
+                    complete.remove(job);
+                    kept.remove(job);
+                }
+            }
+            WorkflowEvent::RequestEnded { state, .. } => {
+                self.kept.remove(&request);
+                self.ended.insert(request, *state);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn created(&self, chain: &ValidChain, terms: &Terms) -> Result<(), String> {
+        let Some(RetryOf { request: of, kept, .. }) = &terms.retry_of else { return Ok(()) };
+        let (ended, complete) = (self.ended.get(of), &self.complete[of]);
+        let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());
+        let of_items = of_items.filter(|(old, _)| matches!(old.shape, Shape::Each { .. }));
+        // Before version 5, a list was complete although items had failed.
+        if ended.is_none_or(|state| *state == RequestState::Complete && of_items.is_none()) {
+            return Err(format!("request {of} has ended as {ended:?}"));
+        }
+        let old = &self.claims.created(*of).chain;
+        // The jobs of a child have other ids each time, but the same places.
+        let is_same = if let Some((old, new)) = of_items.filter(|(old, new)| old.shape != new.shape) {
+            let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
+            let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
+            items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
+        } else if chain == old || terms.parent.is_some() {
+            kept == complete
+        } else {
+            keeps_same_names(chain, kept, old, complete)
+        };
+        if is_same { Ok(()) } else { Err(format!("request {of} has completed {complete:?}")) }
+    }
+}
+
+/// Whether a chain that was built again keeps the same jobs. Their places differ, so this compares names. The
+/// new chain must keep no approval, and `noop` jobs do not count.
+fn keeps_same_names(
+    chain: &ValidChain,
+    kept: &BTreeSet<JobPlace>,
+    old: &ValidChain,
+    complete: &BTreeSet<JobPlace>,
+) -> bool {
+    let names = |chain: &ValidChain, jobs: &BTreeSet<JobPlace>, left_out: &[&str]| {
+        let jobs = jobs.iter().map(|job| chain.job(*job)).filter(|job| !left_out.contains(&&*job.job_type));
+        let mut names: Vec<_> = jobs.map(|job| job.name.clone()).collect();
+        names.sort_unstable();
+        names
+    };
+    let keeps_no_approval = kept.iter().all(|job| &*chain.job(*job).job_type != "approval");
+    keeps_no_approval && names(chain, kept, &["noop"]) == names(old, complete, &["noop", "approval"])
+}

@@ -1,0 +1,122 @@
+//! An instance that crashed restarts at once twice, then after 30 s, and then after twice as long each time,
+//! up to 16 minutes of log time. With `like_docker` the waits are seconds, and `max_restarts` ends them.
+
+use std::time::Duration;
+
+use capstan_model::{
+    machine::{command::Command, event::Event},
+    processes::lrp::{
+        actual::{Actual, Phase, Presence},
+        command::LrpCommand,
+        crash::Restarts,
+        event::LrpEvent,
+    },
+    time::Timestamp,
+};
+
+use crate::{Committed, Invariant};
+
+/// Crashes in a row after which the instance restarts at once.
+const AT_ONCE: u32 = 2;
+/// The wait after the next crash.
+const FIRST_WAIT_SECS: u64 = 30;
+const LONGEST_WAIT_SECS: u64 = 960;
+/// From this crash on there are no more restarts.
+const GIVEN_UP_FROM: u32 = 200;
+/// An instance that ran for longer starts counting its crashes again.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(crate) struct CrashesBackOff;
+
+impl Invariant for CrashesBackOff {
+    fn name(&self) -> &'static str {
+        "a crashed instance restarts at once twice, and then after growing waits"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let now = committed.after.log_time();
+        for event in &committed.events {
+            let Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) = event else { continue };
+            // Another version begins without the crashes of the one before.
+            if before.version != after.version {
+                continue;
+            }
+            let follows = match (&before.phase, &after.phase) {
+                (Phase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
+                _ if has_crashed(committed, before) => is_counted(now, before, after),
+                (_, Phase::Crashed) => false,
+                _ => after.crash_count == before.crash_count,
+            };
+            if !follows {
+                return Err(format!("at {}, {now:?}: {event:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the entry reports the crash of this record's instance, not that of a copy that evacuates.
+fn has_crashed(committed: &Committed, before: &Actual) -> bool {
+    let is_reported = committed.commands.iter().any(|(command, reply)| match command {
+        Command::Lrp(LrpCommand::Crashed { instance, .. }) => {
+            before.instance() == Some(*instance) && reply.is_ok()
+        }
+        _ => false,
+    });
+    let is_evacuated = committed.events.iter().any(|event| match event {
+        Event::Lrp(LrpEvent::ActualCreated { presence: Presence::Evacuating, actual, .. }) => {
+            actual.instance() == before.instance()
+        }
+        _ => false,
+    });
+    is_reported && !is_evacuated
+}
+
+fn is_due(now: Timestamp, crashed: &Actual) -> bool {
+    let count = crashed.crash_count;
+    let quick_secs = match count {
+        3 => 1,
+        4 => 2,
+        5 => 4,
+        6..20 => 8,
+        _ => 60,
+    };
+    let wait =
+        if Restarts::of(crashed).are_quick { Some(Duration::from_secs(quick_secs)) } else { wait(count) };
+    may_restart(crashed) && wait.is_some_and(|wait| now >= crashed.since.after(wait))
+}
+
+fn may_restart(crashed: &Actual) -> bool {
+    Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
+}
+
+fn is_counted(now: Timestamp, before: &Actual, after: &Actual) -> bool {
+    if before.instance() == after.instance() {
+        // The same entry first reports it as healthy and then as crashed.
+        return after.crash_count == before.crash_count;
+    }
+    let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
+    let count = if has_run_long { 1 } else { before.crash_count + 1 };
+    let waits = matches!(after.phase, Phase::Crashed);
+    after.crash_count == count && waits == (count > AT_ONCE || !may_restart(after)) && after.since == now
+}
+
+fn wait(count: u32) -> Option<Duration> {
+    let secs = (0..count.saturating_sub(AT_ONCE + 1))
+        .try_fold(FIRST_WAIT_SECS, |secs, _| Some(secs * 2).filter(|secs| *secs <= LONGEST_WAIT_SECS));
+    (count < GIVEN_UP_FROM).then(|| Duration::from_secs(secs.unwrap_or(LONGEST_WAIT_SECS)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_double_up_to_16_minutes() {
+        let secs = |count| wait(count).map(|wait| wait.as_secs());
+        let expected = [Some(30), Some(60), Some(120), Some(240), Some(480), Some(960), Some(960)];
+        assert_eq!([3, 4, 5, 6, 7, 8, 100].map(secs), expected);
+        assert_eq!(secs(GIVEN_UP_FROM), None);
+    }
+}

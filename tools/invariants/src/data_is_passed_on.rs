@@ -1,0 +1,117 @@
+//! A job gets the data of the jobs before it, and of its own tries. In a retry of a finished request it
+//! starts with its data from there. Since version 5, a step has only its own.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::RequestId,
+    requests::{
+        build::chain::{JobPlace, ValidChain},
+        event::{AfterTry, WorkflowEvent},
+        json::JsonMap,
+        terms::{RetryOf, Terms},
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+#[derive(Default)]
+pub(crate) struct DataIsPassedOn {
+    claims: Claims,
+    data: BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
+    /// The data of finished requests.
+    last: BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
+}
+
+impl Invariant for DataIsPassedOn {
+    fn name(&self) -> &'static str {
+        "a job gets the data of all jobs before it"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut started = Vec::new();
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let data = self.data.entry(event.request()).or_default();
+            match event {
+                WorkflowEvent::RequestCreated { request, terms, .. } => {
+                    if let Some(first) = first_data(&self.last, &self.claims, &request.chain, terms) {
+                        *data = first;
+                    }
+                }
+                WorkflowEvent::TryStarted { request, job, .. } => started.push((*request, *job)),
+                WorkflowEvent::TryEnded(ended) => {
+                    let (request, job) = (ended.request, ended.job);
+                    let own = data.entry(job).or_default();
+                    own.extend(ended.report.job_data.clone());
+                    if ended.then == AfterTry::Complete && !self.claims.terms(request).data_stays {
+                        let own = own.clone();
+                        for successor in &self.claims.created(request).chain.job(job).successors {
+                            data.entry(*successor).or_default().extend(own.clone());
+                        }
+                    }
+                }
+                WorkflowEvent::RequestEnded { request, .. } => {
+                    self.last.insert(*request, std::mem::take(data));
+                }
+                _ => {}
+            }
+        }
+        for (request, job) in started {
+            let Some(live) = committed.after.requests.get(&request) else { continue };
+            let of_request = self.data.get(&request);
+            let expected = of_request.and_then(|data| data.get(&job)).cloned().unwrap_or_default();
+            let given = &*live.job_at(job).data;
+            if *given != expected {
+                let name = &live.chain().job(job).name;
+                let found = format!("index {}: request {request} starts {name}", committed.index);
+                return Err(format!("{found} with {given:?}, and not {expected:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The first data of the jobs in a retry of a finished request. If the chain is the same, each job has all
+/// its data from there. If the chain was built again, only kept jobs have theirs, found by name, and pass it
+/// on to later jobs. The same goes for steps, which must not see their own earlier outputs.
+fn first_data(
+    last: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
+    claims: &Claims,
+    chain: &ValidChain,
+    terms: &Terms,
+) -> Option<BTreeMap<JobPlace, JsonMap>> {
+    let RetryOf { request, kept, .. } = terms.retry_of.as_ref()?;
+    let (old, had) = (&claims.created(*request).chain, last.get(request)?);
+    // The jobs of a child have other ids each time, but the same places.
+    let is_same = chain == old || terms.parent.is_some();
+    if is_same && terms.frame.is_none() {
+        return Some(had.clone());
+    }
+    let frames = claims.terms(*request).frame.as_ref().zip(terms.frame.as_ref());
+    let find = |job: JobPlace| match frames {
+        // The machines of `everywhere` have changed.
+        Some((then, now)) if then.shape != now.shape => {
+            old.places().find(|place| then.item(*place) == now.item(job))
+        }
+        _ if is_same => Some(job),
+        _ => old.places().find(|place| names(old, *place) == names(chain, job)),
+    };
+    let mut data: BTreeMap<JobPlace, JsonMap> =
+        kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();
+    for job in kept.iter().filter(|_| !terms.data_stays) {
+        let passed_on = data.get(job).cloned().unwrap_or_default();
+        for next in chain.job(*job).successors.iter().filter(|next| !kept.contains(next)) {
+            data.entry(*next).or_default().extend(passed_on.clone());
+        }
+    }
+    Some(data)
+}
+
+/// The names of a job and of the sequences around it. The simulator's clients change args only where these
+/// names are unique.
+fn names(chain: &ValidChain, job: JobPlace) -> Vec<&str> {
+    let begins = chain.enclosing(job).map(|sequence| chain.sequence(sequence).begin);
+    std::iter::once(job).chain(begins).map(|place| &*chain.job(place).name).collect()
+}

@@ -1,0 +1,36 @@
+//! A try ends once, by a report of the node that claimed it.
+
+use capstan_model::machine::command::Command;
+
+use crate::{Committed, Invariant, claims::Claims};
+
+#[derive(Default)]
+pub(crate) struct EndsAreRecordedOnce {
+    claims: Claims,
+}
+
+impl Invariant for EndsAreRecordedOnce {
+    fn name(&self) -> &'static str {
+        "a try ends once, by a report of the node that claimed it"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut recorded = Ok(());
+        for event in committed.workflow() {
+            recorded = recorded.and(self.claims.record(committed.index, event));
+        }
+        recorded?;
+        for (command, reply) in &committed.commands {
+            let (Command::FinishTry(finish), Ok(_)) = (command, reply) else { continue };
+            let id = finish.id;
+            let claim = self.claims.of(&(id.request, id.job, id.try_no));
+            let is_its_end = claim.is_some_and(|claim| {
+                (claim.owner, claim.epoch, claim.ended) == (id.incarnation, id.epoch, Some(committed.index))
+            });
+            if !is_its_end {
+                return Err(format!("index {} accepts a report of {id:?} on {claim:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! The state in which a request ends follows from its jobs. A request that timed out has failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::RequestId,
+    machine::versions,
+    requests::{
+        build::chain::JobPlace,
+        command::TryEnd,
+        event::{AfterTry, WorkflowEvent},
+        request::RequestState,
+        steps::Shape,
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+/// Complete if every job is; stopped if a user stopped it and no job failed; otherwise failed. Steps
+/// before `finally` and in it let later ones run, but their ends still count. Since version 5, so do those of items.
+#[derive(Default)]
+pub(crate) struct EndsFollowJobs {
+    claims: Claims,
+    requests: BTreeMap<RequestId, Jobs>,
+}
+
+#[derive(Debug, Default)]
+struct Jobs {
+    complete: BTreeSet<JobPlace>,
+    failed: BTreeSet<JobPlace>,
+    /// The real ends of such steps.
+    passed_over: Vec<AfterTry>,
+    is_stopped: bool,
+    is_out_of_time: bool,
+}
+
+impl Invariant for EndsFollowJobs {
+    fn name(&self) -> &'static str {
+        "the state in which a request ends follows from its jobs"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let request = event.request();
+            let jobs = self.requests.entry(request).or_default();
+            match event {
+                WorkflowEvent::RequestCreated { .. } => jobs.complete.extend(self.claims.kept(request)),
+                WorkflowEvent::TryEnded(ended) => {
+                    let real_end = self.claims.real_end(ended);
+                    if real_end == AfterTry::Complete && ended.report.end != TryEnd::Complete {
+                        return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
+                    }
+                    let counts = self.claims.terms(request).frame.as_ref().is_some_and(|frame| {
+                        let is_item = matches!(frame.shape, Shape::Each { .. } | Shape::Single);
+                        is_item && committed.after.allows(versions::V5)
+                            || matches!(frame.shape, Shape::Guarded | Shape::Finally)
+                                && frame.step(ended.job).is_some_and(|step| !step.continue_on_error)
+                    });
+                    jobs.passed_over.extend((counts && real_end != ended.then).then_some(real_end));
+                    match ended.then {
+                        AfterTry::Complete => jobs.complete.insert(ended.job),
+                        AfterTry::Failed => jobs.failed.insert(ended.job),
+                        _ => false,
+                    };
+                }
+                WorkflowEvent::SequenceReset { sequence, .. } => {
+                    for job in self.claims.created(request).chain.members(*sequence) {
+                        jobs.complete.remove(job);
+                        jobs.failed.remove(job);
+                    }
+                }
+                WorkflowEvent::JobWithdrawn { job, .. } => {
+                    jobs.failed.remove(job);
+                }
+                WorkflowEvent::RequestStopped { .. } => jobs.is_stopped = true,
+                WorkflowEvent::RequestTimedOut { .. } => jobs.is_out_of_time = true,
+                WorkflowEvent::RequestEnded { state, .. } => {
+                    let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
+                    let end = if complete.len() == self.claims.created(request).chain.len() {
+                        match &passed_over[..] {
+                            [] => RequestState::Complete,
+                            ends if ends.contains(&AfterTry::Failed) => RequestState::Failed,
+                            _ => RequestState::Stopped,
+                        }
+                    } else if *is_stopped && !is_out_of_time && failed.is_empty() {
+                        RequestState::Stopped
+                    } else {
+                        RequestState::Failed
+                    };
+                    if *state != end {
+                        return Err(format!(
+                            "index {}: {event:?}, and not {end:?}: {jobs:?}",
+                            committed.index
+                        ));
+                    }
+                    self.requests.remove(&request);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! No more expansions run at a time than the spec allows, and none begins after one has failed for good. No
+//! request ends while an expansion could begin.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::RequestId,
+    machine::command::Command,
+    requests::{
+        build::chain::{JobPlace, SequencePlace},
+        event::{AfterTry, WorkflowEvent},
+        run::parallel::ParallelSpec,
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+/// Counts the expansions that have begun and are not complete.
+#[derive(Default)]
+pub(crate) struct ExpansionsAreBounded {
+    claims: Claims,
+    requests: BTreeMap<RequestId, Vec<Expansions>>,
+    stopped: BTreeSet<RequestId>,
+}
+
+/// Expansions of one list.
+struct Expansions {
+    spec: ParallelSpec,
+    /// Whether the job before them is complete.
+    is_reached: bool,
+    begun: BTreeSet<usize>,
+    complete: BTreeSet<usize>,
+    /// The total that may begin after one has failed for good. Those admitted before may still start, for
+    /// instance after a pause.
+    begun_max: Option<usize>,
+}
+
+impl Invariant for ExpansionsAreBounded {
+    fn name(&self) -> &'static str {
+        "no more expansions run at a time than the spec allows"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut first = Ok(());
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let request = event.request();
+            match event {
+                WorkflowEvent::RequestCreated { request: created, .. } => {
+                    let parallels = created.chain.parallel_specs().iter().cloned();
+                    self.requests.insert(request, parallels.map(Expansions::new).collect());
+                    let kept: Vec<JobPlace> = self.claims.kept(request).collect();
+                    for job in kept {
+                        self.of(request).for_each(|expansions| expansions.was_complete(job));
+                    }
+                }
+                WorkflowEvent::TryStarted { job, .. } => first = first.and(self.begun(request, *job)),
+                WorkflowEvent::TryEnded(ended) => {
+                    if &*self.claims.spec(request, ended.job).job_type == "noop" {
+                        first = first.and(self.begun(request, ended.job));
+                    }
+                    if ended.then == AfterTry::Complete {
+                        self.of(request).for_each(|expansions| expansions.completed(ended.job));
+                    }
+                }
+                WorkflowEvent::ParallelClosed { parallel, .. } => {
+                    if let Some(expansions) = self.of(request).nth(parallel.0 as usize) {
+                        expansions.close();
+                    }
+                }
+                WorkflowEvent::SequenceReset { sequence, .. } => self.reset(request, *sequence),
+                WorkflowEvent::RequestStopped { .. } | WorkflowEvent::RequestTimedOut { .. } => {
+                    self.stopped.insert(request);
+                }
+                WorkflowEvent::RequestEnded { .. } => {
+                    let is_given_up = |(command, _): &(Command, _)| matches!(command, Command::EndSuspended { request: of } if *of == request);
+                    let may_leave =
+                        self.stopped.contains(&request) || committed.commands.iter().any(is_given_up);
+                    let left = self.of(request).find(|expansions| expansions.could_begin());
+                    if let Some(left) = left.filter(|_| !may_leave) {
+                        let begun = left.begun.len();
+                        first = first.and(Err(format!("request {request} has ended, {begun} have begun")));
+                    }
+                    self.requests.remove(&request);
+                }
+                _ => {}
+            }
+        }
+        first.map_err(|found| format!("index {}: {found}", committed.index))
+    }
+}
+
+impl ExpansionsAreBounded {
+    fn of(&mut self, request: RequestId) -> impl Iterator<Item = &mut Expansions> {
+        self.requests.get_mut(&request).into_iter().flatten()
+    }
+
+    fn begun(&mut self, request: RequestId, job: JobPlace) -> Result<(), String> {
+        let over = self.of(request).find_map(|expansions| expansions.begins(job).err());
+        over.map_or(Ok(()), |found| Err(format!("request {request}: {found}")))
+    }
+
+    /// Starts the expansions again if the sequence encloses the job before them.
+    fn reset(&mut self, request: RequestId, sequence: SequencePlace) {
+        let chain = &self.claims.created(request).chain;
+        for expansions in self.requests.get_mut(&request).into_iter().flatten() {
+            if chain.encloses(sequence, chain.job(expansions.spec.begin).sequence) {
+                *expansions = Expansions::new(expansions.spec.clone());
+            }
+        }
+    }
+}
+
+impl Expansions {
+    fn new(spec: ParallelSpec) -> Self {
+        let (begun, complete) = Default::default();
+        Self { spec, is_reached: false, begun, complete, begun_max: None }
+    }
+
+    fn begins(&mut self, job: JobPlace) -> Result<(), String> {
+        let Some(number) = self.spec.expansions.iter().position(|one| one.first == job) else {
+            return Ok(());
+        };
+        self.begun.insert(number);
+        let unfinished = self.begun.difference(&self.complete).count();
+        let running_max = self.spec.running_max as usize;
+        if unfinished > running_max {
+            return Err(format!("{unfinished} expansions of at most {running_max} run"));
+        }
+        match self.begun_max {
+            Some(begun_max) if self.begun.len() > begun_max => {
+                Err(format!("{} expansions have begun, {begun_max} when one had failed", self.begun.len()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// One has failed for good.
+    fn close(&mut self) {
+        self.begun_max.get_or_insert(self.complete.len() + self.spec.running_max as usize);
+    }
+
+    fn could_begin(&self) -> bool {
+        let unfinished = self.begun.difference(&self.complete).count();
+        let is_left = self.begun.len() < self.spec.expansions.len();
+        self.is_reached && is_left && self.begun_max.is_none() && unfinished < self.spec.running_max as usize
+    }
+
+    /// Records a job that a retry keeps from another request.
+    fn was_complete(&mut self, job: JobPlace) {
+        self.begun.extend(self.spec.expansions.iter().position(|one| one.first == job));
+        self.completed(job);
+    }
+
+    fn completed(&mut self, job: JobPlace) {
+        self.is_reached |= self.spec.begin == job;
+        let number = self.spec.expansions.iter().position(|one| one.last == job);
+        self.complete.extend(number);
+    }
+}

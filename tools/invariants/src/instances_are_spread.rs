@@ -1,0 +1,127 @@
+//! An index goes to a cell in the zone with the fewest instances of its LRP, and there to the cell with the
+//! fewest. Only cells with room count. While the leader's brake holds, only servers count.
+
+use std::collections::BTreeMap;
+
+use capstan_model::{
+    ids::Incarnation,
+    machine::{event::Event, state::State},
+    processes::lrp::{
+        actual::{Actual, ActualKey, Phase, Presence},
+        cell::Cell,
+        event::LrpEvent,
+    },
+};
+
+use crate::{Committed, Invariant, is_allowed, used};
+
+/// Checks only placements that were planned from the same state in which they are applied: no event of an
+/// LRP, cell, label or task lies between the last change of the index and its placement, and the same entry places
+/// nothing else.
+#[derive(Default)]
+pub(crate) struct InstancesAreSpread {
+    /// The log index of the last event that matters to an auction.
+    changed: u64,
+    /// The log index at which each record got its present form.
+    formed: BTreeMap<ActualKey, u64>,
+    /// Whether the brake has held in any auction since `changed`. That auction's placement may be committed late.
+    was_braked: bool,
+}
+
+impl Invariant for InstancesAreSpread {
+    fn name(&self) -> &'static str {
+        "an index is placed where its LRP has the fewest instances"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
+        self.was_braked |= committed.follows_brake;
+        let judged = match self.judge(committed, |_| true) {
+            Err(_) if self.was_braked && self.judge(committed, is_server).is_ok() => Ok(()),
+            judged => judged,
+        };
+        for event in &committed.events {
+            if let Event::Lrp(
+                LrpEvent::ActualCreated { key, presence: Presence::Ordinary, .. }
+                | LrpEvent::ActualChanged { key, presence: Presence::Ordinary, .. },
+            ) = event
+            {
+                self.formed.insert(key.clone(), committed.index);
+            }
+            if matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }) {
+                (self.changed, self.was_braked) = (committed.index, false);
+            }
+        }
+        judged
+    }
+}
+
+impl InstancesAreSpread {
+    fn judge(&self, committed: &Committed, counts: impl Fn(&Cell) -> bool) -> Result<(), String> {
+        let mut happened = committed
+            .events
+            .iter()
+            .filter(|event| matches!(event, Event::Lrp(_) | Event::Task(_) | Event::LabelsChanged { .. }));
+        let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
+        let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
+        let (Phase::Unclaimed { .. }, Phase::Claimed { instance, .. }) = (&before.phase, &after.phase) else {
+            return Ok(());
+        };
+        if self.formed.get(key) != Some(&self.changed) {
+            return Ok(());
+        }
+        let state = &committed.before;
+        let mates = mates(state, key);
+        let on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);
+        let open: Vec<&Cell> = open(state, key, before).into_iter().filter(|cell| counts(cell)).collect();
+        let in_zone = |zone: &str| {
+            let cells = state
+                .lrps
+                .cells()
+                .filter(|(_, cell)| !cell.silent && !cell.evacuating && *cell.zone == *zone && counts(cell));
+            cells.map(|(_, cell)| on(cell.incarnation)).sum::<usize>()
+        };
+        let Some(chosen) = open.iter().find(|cell| cell.incarnation == instance.cell) else {
+            return Err(format!("at {} {key} goes to {instance:?}, which cannot take it", committed.index));
+        };
+        let rank = |cell: &Cell| (in_zone(&cell.zone), on(cell.incarnation));
+        match open.iter().find(|cell| rank(cell) < rank(chosen)) {
+            Some(better) => Err(format!(
+                "at {} {key} goes to {instance:?} of rank {:?}, and {:?} has {:?}",
+                committed.index,
+                rank(chosen),
+                better.incarnation,
+                rank(better)
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The number of instances of the same LRP on each cell. The old copies that an update replaces do not count.
+fn mates(state: &State, key: &ActualKey) -> BTreeMap<Incarnation, usize> {
+    let mut mates = BTreeMap::new();
+    for (_, group) in state.lrps.groups_of(&key.guid) {
+        let is_replaced =
+            |old: &Actual| group.instance.as_ref().is_some_and(|new| new.version != old.version);
+        let staying = group.records().filter(|(_, actual)| !is_replaced(actual));
+        for instance in staying.filter_map(|(_, actual)| actual.instance()) {
+            *mates.entry(instance.cell).or_default() += 1;
+        }
+    }
+    mates
+}
+
+/// The cells that can take an index.
+fn open<'a>(state: &'a State, key: &ActualKey, actual: &Actual) -> Vec<&'a Cell> {
+    let Some(program) = state.lrps.program(&key.guid, actual.version) else { return Vec::new() };
+    let cells = state.lrps.cells().map(|(_, cell)| cell).filter(|cell| !cell.silent && !cell.evacuating);
+    let can_take = |cell: &&Cell| {
+        let mut used = used(state, cell);
+        used.take(actual.needs);
+        cell.rootfs.provide(&program.definition.rootfs)
+            && used.is_within(cell.capacity)
+            && is_allowed(state, key, actual, cell)
+    };
+    cells.filter(can_take).collect()
+}

@@ -1,0 +1,60 @@
+//! After a restart, a node continues all instances and tasks that its guardian has kept, as far as they are
+//! wanted and fit.
+
+use capstan_model::{
+    ids::Incarnation,
+    machine::{command::Command, event::Event, state::State},
+    processes::lrp::{actual::Needs, command::LrpCommand, event::LrpEvent, restart::Restart},
+};
+
+use crate::{Committed, Invariant, used};
+
+#[derive(Default)]
+pub(crate) struct KeptWorkContinues;
+
+impl Invariant for KeptWorkContinues {
+    fn name(&self) -> &'static str {
+        "a node continues the instances and tasks that its guardian has kept"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for (command, _) in &committed.commands {
+            let Command::Lrp(LrpCommand::AnnounceKept { announcement, kept }) = command else { continue };
+            let me = announcement.incarnation;
+            if has_returned(committed, me)
+                && let Some(Restart::Away { cell, .. }) = committed.before.lrps.restart_of(me.node)
+                && let Some(guid) = left_behind(&committed.after, cell.incarnation, me, kept)
+            {
+                return Err(format!("at {} {me} has kept {guid:032x}, but loses it", committed.index));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the cluster has waited for the announcement of this incarnation.
+fn has_returned(committed: &Committed, me: Incarnation) -> bool {
+    committed.events.iter().any(|event| match event {
+        Event::Lrp(LrpEvent::Restarted { now: Some(Restart::Over { incarnation, .. }), .. }) => {
+            *incarnation == me
+        }
+        _ => false,
+    })
+}
+
+/// An instance or a task of the earlier incarnation that was kept and would fit.
+fn left_behind(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
+    let host = state.lrps.cell_of(me)?;
+    let has_room = |needs: Needs| {
+        let mut used = used(state, host);
+        used.take(needs);
+        used.is_within(host.capacity)
+    };
+    let instances = state.lrps.on_cell(before).filter_map(|record| {
+        let instance = record.actual.instance()?;
+        Some((instance.instance_guid, record.actual.needs))
+    });
+    let tasks = state.tasks.on_cell(before).map(|task| (task.instance_guid(), task.definition.needs()));
+    let mut left = instances.chain(tasks);
+    left.find(|(guid, needs)| kept.contains(guid) && has_room(*needs)).map(|(guid, _)| guid)
+}

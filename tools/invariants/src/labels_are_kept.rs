@@ -1,0 +1,118 @@
+//! Instances and tasks go only to machines that match their selector, and within `per_cell`. An instance leaves a
+//! machine that no longer matches.
+
+use capstan_model::{
+    cluster::labels::Selector,
+    ids::{Incarnation, NodeId},
+    machine::{event::Event, state::State},
+    processes::{
+        lrp::{
+            actual::{Actual, ActualKey, Phase},
+            event::LrpEvent,
+        },
+        task::{self, TaskEvent},
+    },
+};
+
+use crate::{Committed, Invariant};
+
+#[derive(Default)]
+pub(crate) struct LabelsAreKept;
+
+impl Invariant for LabelsAreKept {
+    fn name(&self) -> &'static str {
+        "instances and tasks run only on matching machines, and within per_cell"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let state = &committed.after;
+        for (place, event) in committed.events.iter().enumerate() {
+            // The state shows the labels and definitions at the end of the entry.
+            let is_last_word = || !committed.events[place + 1..].iter().any(changes_rules);
+            let holds = match event {
+                Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => {
+                    match (&before.phase, after.instance()) {
+                        (Phase::Unclaimed { .. }, Some(instance)) => {
+                            // A later placement of another version may have another limit.
+                            let is_alone = state.lrps.on_cell(instance.cell).all(|other| {
+                                other.key.guid != key.guid
+                                    || other.actual.version == after.version
+                                    || was_there(committed, other.actual, other.key)
+                            });
+                            may_run(state, key, after, instance.cell.node)
+                                && (!is_alone || has_place(state, key, after, instance.cell))
+                        }
+                        _ => true,
+                    }
+                }
+                Event::Task(TaskEvent::Changed { after, .. }) => match after.phase {
+                    task::Phase::Running { cell } => {
+                        matches(state, cell.node, &after.definition.sandbox.selector)
+                    }
+                    _ => true,
+                },
+                Event::LabelsChanged { node, .. } => state.lrps.cell_on(*node).is_none_or(|cell| {
+                    let groups =
+                        state.lrps.groups().filter_map(|(key, group)| Some((key, group.instance.as_ref()?)));
+                    let here = groups.filter(|(_, actual)| {
+                        actual.instance().is_some_and(|it| it.cell == cell.incarnation)
+                    });
+                    let mut free =
+                        here.filter(|(_, actual)| actual.stopping().is_none() && !actual.is_pinned());
+                    free.all(|(key, actual)| may_run(state, key, actual, *node))
+                }),
+                _ => true,
+            };
+            if !holds && is_last_word() {
+                return Err(format!("at {}: {event:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn changes_rules(event: &Event) -> bool {
+    use LrpEvent::{DesiredChanged, DesiredRemoved};
+    matches!(event, Event::LabelsChanged { .. } | Event::Lrp(DesiredChanged { .. } | DesiredRemoved(_)))
+}
+
+/// Whether the instance of a record was placed before the entry.
+fn was_there(committed: &Committed, actual: &Actual, key: &ActualKey) -> bool {
+    let group = committed.before.lrps.group(key);
+    group.zip(actual.instance()).is_some_and(|(group, instance)| group.presence_of(instance).is_some())
+}
+
+/// Whether a machine has the labels that a record needs. A system instance needs those of the target version, and
+/// the node with its index.
+pub(super) fn may_run(state: &State, key: &ActualKey, actual: &Actual, node: NodeId) -> bool {
+    let desired = state.lrps.desired(key.guid.as_str());
+    if let Some(everywhere) = desired.and_then(|desired| desired.definition.everywhere.as_ref()) {
+        return u64::from(key.index) == node.0 && matches(state, node, everywhere);
+    }
+    let program = state.lrps.program(&key.guid, actual.version);
+    program.is_none_or(|program| matches(state, node, &program.definition.sandbox.selector))
+}
+
+/// Whether a cell has fewer other indexes of the LRP than `per_cell` allows.
+pub(super) fn has_place(state: &State, key: &ActualKey, actual: &Actual, cell: Incarnation) -> bool {
+    let program = state.lrps.program(&key.guid, actual.version);
+    let Some(per_cell) = program.and_then(|program| program.definition.per_cell) else { return true };
+    let is_here = |actual: &Actual| actual.instance().is_some_and(|instance| instance.cell == cell);
+    let others = state.lrps.groups_of(&key.guid).filter(|(other, _)| *other != key);
+    others.filter(|(_, group)| group.records().any(|(_, actual)| is_here(actual))).count() < per_cell as usize
+}
+
+/// The rules of selectors, written down independently of the model.
+pub(super) fn matches(state: &State, node: NodeId, selector: &Selector) -> bool {
+    let labels = state.labels.get(node);
+    let given = |key: &str| labels.and_then(|labels| labels.values.get(key)).cloned();
+    let value = |key: &str| match key {
+        "name" => Some(state.name(node)),
+        "kind" => Some(if state.nodes.contains_key(&node) { "server" } else { "worker" }.into()),
+        _ => given(key),
+    };
+    let is_invited = !labels.is_some_and(|labels| labels.is_reserved)
+        || selector.terms().any(|(key, _)| given(key).is_some());
+    is_invited
+        && selector.terms().all(|(key, values)| value(key).is_some_and(|value| values.contains(&value)))
+}

@@ -1,0 +1,204 @@
+//! A node id belongs to one server or worker for ever, and so does the key of a server. A join token admits
+//! only its kind of machine, and no more than it has uses. A caller changes members only if they are still as
+//! it saw them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    cluster::{
+        members::{Admit, InvitationId, KeyHash, Member, MembersCommand, MembersEvent},
+        workers::WorkersCommand,
+    },
+    ids::{CommandId, NodeId},
+    machine::{command::Command, event::Event, reply::CommandOutput},
+};
+
+use crate::{Committed, Invariant, Sent};
+
+#[derive(Default)]
+pub(crate) struct MembersAreUnique {
+    /// Every key that was ever admitted.
+    keys: BTreeMap<KeyHash, NodeId>,
+    /// Every node that ever joined or was a member.
+    nodes: BTreeSet<NodeId>,
+    removed: BTreeSet<NodeId>,
+    /// Every worker that was ever admitted. Its key may return under another id after it was forgotten.
+    workers: BTreeMap<NodeId, KeyHash>,
+    forgotten: BTreeSet<NodeId>,
+    uses_left: BTreeMap<InvitationId, (Kind, u32)>,
+    /// The log index at which a member was last added or removed.
+    changed: u64,
+    /// The commands that are not repeats.
+    executed: BTreeSet<CommandId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Server,
+    Worker,
+}
+
+impl Invariant for MembersAreUnique {
+    fn name(&self) -> &'static str {
+        "ids, keys and uses of join tokens are given once, and members change only as their callers saw them"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let index = committed.index;
+        for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
+            let found = match (command, reply) {
+                (Command::NodeJoined(joined), Ok(_)) => self.joined(joined.node()),
+                (Command::Members(command), Ok(answer)) => self.accepted(index, sent, command, answer),
+                (Command::Workers(command), Ok(output)) => self.of_workers(sent, command, output),
+                _ => Ok(()),
+            };
+            found.map_err(|found| format!("at {index}: {found}: {command:?}"))?;
+        }
+        for event in &committed.events {
+            match event {
+                Event::WorkerChanged { node, now: None } => _ = self.forgotten.insert(*node),
+                Event::NodeJoined(joined) if self.forgotten.contains(&joined.node()) => {
+                    return Err(format!("at {index}: a forgotten worker has joined: {event:?}"));
+                }
+                _ => {}
+            }
+        }
+        if committed.commands.is_empty() {
+            for event in &committed.events {
+                self.changed_alone(index, event)
+                    .map_err(|found| format!("at {index}: {found}: {event:?}"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl MembersAreUnique {
+    /// Takes an event of an entry without commands. The first members come with the cluster version, and a
+    /// new cluster has other members than the old one.
+    fn changed_alone(&mut self, index: u64, event: &Event) -> Result<(), &'static str> {
+        match event {
+            Event::Members(MembersEvent::Changed { node, member }) => {
+                self.changed = index;
+                self.nodes.insert(*node);
+                if self.keys.insert(member.key(), *node).is_some_and(|known| known != *node) {
+                    return Err("the key belongs to another node");
+                }
+                match **member {
+                    Member::Removed(_) => _ = self.removed.insert(*node),
+                    Member::Present(_) if self.removed.contains(node) => {
+                        return Err("a removed node is a member");
+                    }
+                    Member::Present(_) => {}
+                }
+            }
+            Event::Members(MembersEvent::InvitationEnded { id }) => _ = self.uses_left.remove(id),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn joined(&mut self, node: NodeId) -> Result<(), &'static str> {
+        self.nodes.insert(node);
+        if self.removed.contains(&node) { Err("a removed node has joined") } else { Ok(()) }
+    }
+
+    fn accepted(
+        &mut self,
+        index: u64,
+        sent: &Sent,
+        command: &MembersCommand,
+        answer: &CommandOutput,
+    ) -> Result<(), &'static str> {
+        match (command, answer) {
+            (MembersCommand::Invite(invite), CommandOutput::Invited { id }) => {
+                self.invited(sent, *id, Kind::Server, invite.uses);
+            }
+            (MembersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
+                return self.admitted(index, admit, *node);
+            }
+            (MembersCommand::SetRole { seen, .. }, _) => return self.compare(sent, *seen),
+            (MembersCommand::Remove { node, seen, .. }, _) => {
+                self.compare(sent, *seen)?;
+                if self.removed.insert(*node) {
+                    self.changed = index;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn admitted(&mut self, index: u64, admit: &Admit, node: NodeId) -> Result<(), &'static str> {
+        if self.removed.contains(&node) {
+            return Err("a removed node was admitted");
+        }
+        match self.keys.insert(admit.key, node) {
+            // The machine has asked again.
+            Some(known) if known == node => return Ok(()),
+            Some(_) => return Err("the key belongs to another node"),
+            None => {}
+        }
+        if !self.nodes.insert(node) {
+            return Err("another node had this id");
+        }
+        self.changed = index;
+        self.used(admit.invitation, Kind::Server)
+    }
+
+    fn of_workers(
+        &mut self,
+        sent: &Sent,
+        command: &WorkersCommand,
+        output: &CommandOutput,
+    ) -> Result<(), &'static str> {
+        match (command, output) {
+            (WorkersCommand::Invite(invite), CommandOutput::Invited { id }) => {
+                self.invited(sent, *id, Kind::Worker, invite.uses);
+                Ok(())
+            }
+            (WorkersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
+                let is_repeat = self.workers.insert(*node, admit.key) == Some(admit.key);
+                if is_repeat && !self.forgotten.contains(node) {
+                    return Ok(());
+                }
+                if !self.nodes.insert(*node) {
+                    return Err("another node had this id");
+                }
+                self.used(admit.invitation, Kind::Worker)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn invited(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
+        if self.is_first(sent) {
+            self.uses_left.insert(id, (kind, uses));
+        } else {
+            self.uses_left.entry(id).or_insert((kind, uses));
+        }
+    }
+
+    fn used(&mut self, invitation: InvitationId, by: Kind) -> Result<(), &'static str> {
+        match self.uses_left.get_mut(&invitation) {
+            Some((kind, _)) if *kind != by => Err("the join token is for the other kind of machine"),
+            Some((_, left)) if *left > 0 => {
+                *left -= 1;
+                Ok(())
+            }
+            _ => Err("the join token has no use left"),
+        }
+    }
+
+    /// The members must not have changed since the caller saw them.
+    fn compare(&mut self, sent: &Sent, seen: Option<u64>) -> Result<(), &'static str> {
+        let is_outdated = seen.is_some_and(|seen| seen < self.changed);
+        if self.is_first(sent) && is_outdated { Err("the caller had seen other members") } else { Ok(()) }
+    }
+
+    /// Whether the command is certainly no repeat. A repeat gets the reply of its first copy, and a call with
+    /// an idempotency key may be a repeat.
+    fn is_first(&mut self, sent: &Sent) -> bool {
+        sent.idempotency.is_none() && self.executed.insert(sent.id)
+    }
+}

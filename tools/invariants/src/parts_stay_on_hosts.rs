@@ -1,0 +1,118 @@
+//! A placed try starts on a machine that matches and has a free slot, and ends only by its report or with that
+//! machine. An open offer may move, but never fails with its machine. The steps of a workspace have one host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::{Incarnation, RequestId},
+    machine::{command::Command, event::Event, state::State},
+    requests::{
+        build::chain::JobPlace, command::TryEnd, event::WorkflowEvent, job::takes_slot,
+        placement::hosts::HostOf,
+    },
+};
+
+use crate::{
+    Committed, Invariant,
+    claims::{Claim, Claims},
+    labels_are_kept,
+};
+
+#[derive(Default)]
+pub(crate) struct PartsStayOnHosts {
+    claims: Claims,
+    /// The running tries that take a slot.
+    slots: BTreeMap<Incarnation, BTreeSet<(RequestId, JobPlace)>>,
+    /// The requests whose workspace has a host, and not just an open offer.
+    workspaces: BTreeSet<RequestId>,
+}
+
+impl Invariant for PartsStayOnHosts {
+    fn name(&self) -> &'static str {
+        "a placed try starts on a matching machine with a free slot, and outlasts the owner of its request"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut first = Ok(());
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let recorded = self.record(committed, event);
+            first =
+                first.and(recorded.map_err(|found| format!("index {}: {found}: {event:?}", committed.index)));
+        }
+        first
+    }
+}
+
+impl PartsStayOnHosts {
+    fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), &'static str> {
+        match *event {
+            WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host } => {
+                let has_moved = self.workspaces.contains(&request);
+                self.workspaces.extend(host.filter(|host| !host.has_open_offer()).map(|_| request));
+                if has_moved { Err("a workspace has moved") } else { Ok(()) }
+            }
+            WorkflowEvent::TryStarted { request, job, try_no, .. } => {
+                let claim = self.claims.of(&self.claims.name(request, job, try_no));
+                match claim.filter(|_| takes_slot(&self.claims.spec(request, job).job_type)) {
+                    Some(claim) => self.started(committed, claim.owner, request, job),
+                    None => Ok(()),
+                }
+            }
+            WorkflowEvent::TryEnded(ref ended) => {
+                let name = self.claims.name(ended.request, ended.job, ended.try_no);
+                let Some(&Claim { owner: host, is_offered, .. }) = self.claims.of(&name) else {
+                    return Ok(());
+                };
+                self.slots.entry(host).or_default().remove(&(ended.request, ended.job));
+                let is_reported = committed.commands.iter().any(|(command, _)| {
+                    matches!(command, Command::FinishTry(finish)
+                        if (finish.id.request, finish.id.job, finish.id.try_no) == name)
+                });
+                if is_offered && !is_reported {
+                    return if ended.report.end == TryEnd::Stopped {
+                        Ok(())
+                    } else {
+                        Err("an open offer has failed")
+                    };
+                }
+                let is_alive = committed
+                    .after
+                    .record(host.node)
+                    .is_some_and(|record| record.incarnation == host && !record.lost);
+                let is_placed = self.claims.terms(ended.request).part(ended.job).is_some();
+                if is_placed && is_alive && !is_reported { Err("its host still runs it") } else { Ok(()) }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn started(
+        &mut self,
+        committed: &Committed,
+        host: Incarnation,
+        request: RequestId,
+        job: JobPlace,
+    ) -> Result<(), &'static str> {
+        let running = self.slots.entry(host).or_default();
+        running.insert((request, job));
+        // The node may have changed in the same entry.
+        let holds = |rule: &dyn Fn(&State) -> bool| rule(&committed.before) || rule(&committed.after);
+        let has_slot = |state: &State| {
+            state
+                .record(host.node)
+                .is_some_and(|record| record.incarnation != host || running.len() <= record.slots as usize)
+        };
+        if !holds(&has_slot) {
+            return Err("its node has no free slot");
+        }
+        let Some(part) = self.claims.terms(request).part(job) else { return Ok(()) };
+        let changes = committed
+            .events
+            .iter()
+            .filter(|event| matches!(event, Event::LabelsChanged { node, .. } if *node == host.node));
+        let matches = holds(&|state| labels_are_kept::matches(state, host.node, &part.needs.selector));
+        if matches || changes.count() > 1 { Ok(()) } else { Err("its host does not match") }
+    }
+}

@@ -1,0 +1,41 @@
+//! While its cell is only silent, a pinned instance keeps its record. So a short partition restarts none.
+
+use capstan_model::{
+    machine::{event::Event, state::State},
+    processes::lrp::{actual::Presence, event::LrpEvent},
+};
+
+use crate::{
+    Committed, Invariant,
+    restarts_are_awaited::{is_replaced, is_reported},
+};
+
+#[derive(Default)]
+pub(crate) struct PinnedStay;
+
+impl Invariant for PinnedStay {
+    fn name(&self) -> &'static str {
+        "a pinned instance is not replaced while its cell is only silent"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in &committed.events {
+            let Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual }) = event
+            else {
+                continue;
+            };
+            let Some(instance) = actual
+                .instance()
+                .filter(|_| actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence()))
+            else {
+                continue;
+            };
+            let is_silent = |state: &State| state.lrps.cell_of(instance.cell).is_some_and(|cell| cell.silent);
+            let stays = is_silent(&committed.before) && is_silent(&committed.after);
+            if stays && is_replaced(committed, key) && !is_reported(committed, instance) {
+                return Err(format!("at {}: {event:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}

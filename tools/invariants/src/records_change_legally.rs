@@ -1,0 +1,117 @@
+//! A record changes its phase only as allowed, under the next tag, and a new record has an epoch of its own.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use capstan_model::{
+    machine::event::Event,
+    processes::lrp::{
+        actual::{Actual, ActualKey, Phase, Presence},
+        crash::Restarts,
+        event::LrpEvent,
+    },
+};
+
+use crate::{Committed, Invariant};
+
+/// The allowed changes, written down independently of the model.
+#[derive(Default)]
+pub(crate) struct RecordsChangeLegally {
+    epochs: BTreeSet<(ActualKey, u128)>,
+}
+
+impl Invariant for RecordsChangeLegally {
+    fn name(&self) -> &'static str {
+        "a record changes its phase only as allowed, under the next tag"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in &committed.events {
+            let wrong = match event {
+                Event::Lrp(LrpEvent::ActualCreated { key, presence, actual }) => {
+                    let continues = *presence == Presence::Ordinary && was_evacuating(committed, key, actual);
+                    self.wrong_start(key, if continues { Presence::Evacuating } else { *presence }, actual)
+                }
+                Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => wrong_change(before, after),
+                _ => None,
+            };
+            if let Some(wrong) = wrong {
+                return Err(format!("at {}: {wrong}: {event:?}", committed.index));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RecordsChangeLegally {
+    fn wrong_start(
+        &mut self,
+        key: &ActualKey,
+        presence: Presence,
+        actual: &Arc<Actual>,
+    ) -> Option<&'static str> {
+        let is_new = self.epochs.insert((key.clone(), actual.tag.epoch));
+        let begins = match presence {
+            Presence::Ordinary => {
+                matches!(&actual.phase, Phase::Unclaimed { placement_error } if placement_error.is_empty())
+                    && (actual.crash_count, actual.tag.index) == (0, 0)
+            }
+            Presence::Evacuating => {
+                matches!(actual.phase, Phase::Running { stopping: None, .. }) && actual.tag.index == 1
+            }
+        };
+        match (is_new, begins) {
+            (false, _) => Some("its epoch is not new"),
+            (true, false) => Some("a new record has another phase, count or tag"),
+            (true, true) => None,
+        }
+    }
+}
+
+/// Whether a new record continues the old copy of its index, because an update was taken back.
+fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &Actual) -> bool {
+    committed.events.iter().any(|event| match event {
+        Event::Lrp(LrpEvent::ActualRemoved { key: of, presence: Presence::Evacuating, actual: copy }) => {
+            of == key && copy.instance().is_some() && copy.instance() == actual.instance()
+        }
+        _ => false,
+    })
+}
+
+fn wrong_change(before: &Actual, after: &Actual) -> Option<&'static str> {
+    // An update gives an index another definition. The index then waits for a cell again.
+    let is_renewed = before.version != after.version;
+    let is_same = is_renewed || (&before.domain, before.needs) == (&after.domain, after.needs);
+    let is_next = after.tag.epoch == before.tag.epoch && after.tag.index == before.tag.index + 1;
+    let may_follow = match (&before.phase, &after.phase) {
+        (_, Phase::Unclaimed { placement_error }) if is_renewed => {
+            placement_error.is_empty() && after.crash_count == 0 && before.stopping().is_none()
+        }
+        _ if is_renewed => false,
+        (Phase::Unclaimed { .. }, Phase::Claimed { stopping: None, .. }) => true,
+        (Phase::Unclaimed { .. }, Phase::Unclaimed { placement_error }) => {
+            !placement_error.is_empty() || Restarts::of(after).has_run && !Restarts::of(before).has_run
+        }
+        (
+            Phase::Claimed { instance: was, stopping: None }
+            | Phase::Running { instance: was, stopping: None, .. },
+            Phase::Running { instance: is, stopping: None, .. },
+        )
+        | (
+            Phase::Running { instance: was, stopping: Some(_), .. },
+            Phase::Claimed { instance: is, stopping: Some(_) },
+        ) => was == is,
+        (
+            Phase::Claimed { stopping: None, .. } | Phase::Running { stopping: None, .. } | Phase::Crashed,
+            Phase::Unclaimed { placement_error },
+        ) => placement_error.is_empty(),
+        (Phase::Claimed { stopping: None, .. } | Phase::Running { stopping: None, .. }, Phase::Crashed) => {
+            true
+        }
+        _ => false,
+    };
+    match (is_same && is_next, may_follow) {
+        (false, _) => Some("the domain or needs changed, or the tag is not the next"),
+        (true, false) => Some("the new phase cannot follow the old one"),
+        (true, true) => None,
+    }
+}

@@ -1,0 +1,84 @@
+//! If a try does not count, its node stopped it because of a drain or a shutdown, or has never accepted it.
+//! A try that only starts a child request is accepted when that exists.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::NodeId,
+    machine::event::Event,
+    requests::{
+        event::{AfterTry, WorkflowEvent},
+        job::is_child,
+    },
+};
+
+use crate::{
+    Committed, Invariant,
+    claims::{Claims, Try},
+};
+
+#[derive(Default)]
+pub(crate) struct ResumedAfterDrain {
+    claims: Claims,
+    delegated: BTreeSet<Try>,
+    /// The log index up to which a node was last unavailable; `u64::MAX` while it is.
+    unavailable_until: BTreeMap<NodeId, u64>,
+}
+
+impl Invariant for ResumedAfterDrain {
+    fn name(&self) -> &'static str {
+        "a try that does not count was not accepted, or stopped by a drain or a shutdown"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in &committed.events {
+            match event {
+                Event::NodeDrained { node, draining: true } => {
+                    self.unavailable_until.insert(*node, u64::MAX);
+                }
+                Event::NodeLeaving { incarnation } => {
+                    self.unavailable_until.insert(incarnation.node, u64::MAX);
+                }
+                Event::NodeDrained { node, draining: false } => {
+                    self.unavailable_until.insert(*node, committed.index);
+                }
+                Event::NodeJoined(joined) => {
+                    let node = joined.incarnation.node;
+                    let is_drained = committed.after.record(node).is_some_and(|record| record.draining);
+                    if let Some(unavailable_until) =
+                        self.unavailable_until.get_mut(&node).filter(|_| !is_drained)
+                    {
+                        *unavailable_until = committed.index.min(*unavailable_until);
+                    }
+                }
+                Event::Workflow(event) => self.record(committed.index, event)?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ResumedAfterDrain {
+    fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
+        // Other invariants judge the claims themselves.
+        drop(self.claims.record(index, event));
+        if let WorkflowEvent::TryDelegated { request, job, .. } = event {
+            self.delegated
+                .extend(self.claims.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no)));
+        }
+        let WorkflowEvent::TryEnded(ended) = event else { return Ok(()) };
+        if ended.then != AfterTry::Resumed {
+            return Ok(());
+        }
+        let spec = self.claims.spec(ended.request, ended.job);
+        let name = (ended.request, spec.id, ended.try_no);
+        let lacks_its_child = is_child(&spec.job_type) && !self.delegated.contains(&name);
+        let Some(claim) = self.claims.of(&name) else { return Ok(()) };
+        let unavailable_until = self.unavailable_until.get(&claim.owner.node).copied().unwrap_or(0);
+        if claim.is_offered || lacks_its_child || unavailable_until >= claim.index {
+            return Ok(());
+        }
+        Err(format!("index {index} ends {name:?}, claimed as {claim:?}, without a drain: {:?}", ended.report))
+    }
+}

@@ -1,0 +1,172 @@
+//! A job uses all its retries, each after the wait in its spec. Only idempotent jobs run again without using
+//! one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use capstan_model::{
+    ids::RequestId,
+    requests::{
+        build::chain::{JobPlace, JobSpec, SequencePlace, ValidChain},
+        command::TryEnd,
+        event::{AfterTry, EndedTry, WorkflowEvent},
+        spec::{Backoff, Wait},
+        terms::Terms,
+    },
+    time::Timestamp,
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+#[derive(Default)]
+pub(crate) struct RetriesAreUsed {
+    claims: Claims,
+    requests: BTreeMap<RequestId, Progress>,
+}
+
+/// The progress of a request's jobs.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Tries that used a retry in the present try of their sequence.
+    spent: BTreeMap<JobPlace, u32>,
+    /// The earliest time for a job's next try.
+    waits: BTreeMap<JobPlace, Timestamp>,
+    failing: BTreeSet<SequencePlace>,
+    /// Resets of each sequence in the present try of the sequence around it.
+    resets: BTreeMap<SequencePlace, u32>,
+    rejected: BTreeSet<JobPlace>,
+    is_stopped: bool,
+}
+
+/// The command that created a request.
+struct Created<'a> {
+    chain: &'a ValidChain,
+    terms: &'a Terms,
+}
+
+impl Invariant for RetriesAreUsed {
+    fn name(&self) -> &'static str {
+        "a failed job is retried as often as its spec allows, each time after the wait"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut first = Ok(());
+        let now = committed.after.log_time();
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let request = event.request();
+            let chain = &self.claims.created(request).chain;
+            let created = Created { chain, terms: self.claims.terms(request) };
+            let recorded = self.requests.entry(request).or_default().record(&created, now, event);
+            first =
+                first.and(recorded.map_err(|found| {
+                    format!("index {}, log time {now:?}: {found}: {event:?}", committed.index)
+                }));
+            if matches!(event, WorkflowEvent::RequestEnded { .. }) {
+                self.requests.remove(&request);
+            }
+        }
+        first
+    }
+}
+
+impl Progress {
+    fn record(&mut self, created: &Created<'_>, now: Timestamp, event: &WorkflowEvent) -> Result<(), String> {
+        let Created { chain, terms } = created;
+        match event {
+            WorkflowEvent::TryStarted { job, .. } => match self.waits.remove(job) {
+                Some(until) if now < until => return Err(format!("it had to wait until {until:?}")),
+                _ => {}
+            },
+            WorkflowEvent::TryEnded(ended) => return self.ended(created, now, ended),
+            WorkflowEvent::SequenceFailed { sequence, .. } => {
+                self.failing.insert(*sequence);
+            }
+            WorkflowEvent::SequenceReset { sequence, retry_at, .. } => {
+                let spec = chain.sequence(*sequence);
+                self.failing.retain(|inner| !chain.encloses(*sequence, *inner));
+                for job in chain.members(*sequence) {
+                    self.spent.remove(job);
+                    self.waits.remove(job);
+                }
+                let waits = self.resets.get(sequence).copied().unwrap_or(0);
+                self.resets.retain(|inner, _| !chain.encloses(*sequence, *inner));
+                self.resets.insert(*sequence, waits + 1);
+                self.waits.extend(retry_at.map(|until| (spec.begin, until)));
+                let wait = wait_after(waits, spec.retry_wait.as_ref(), terms.sequences.get(sequence));
+                return is_due(*retry_at, now, wait);
+            }
+            WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
+                self.rejected.insert(*job);
+            }
+            WorkflowEvent::ChildRejected { job, .. } => {
+                self.rejected.insert(*job);
+            }
+            WorkflowEvent::RequestStopped { .. } | WorkflowEvent::RequestTimedOut { .. } => {
+                self.is_stopped = true;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn ended(&mut self, created: &Created<'_>, now: Timestamp, ended: &EndedTry) -> Result<(), String> {
+        let Created { chain, terms } = created;
+        let (job, spec) = (ended.job, chain.job(ended.job));
+        let spent = self.spent.get(&job).copied().unwrap_or(0);
+        let backoff = terms.jobs.get(&job).and_then(|terms| terms.backoff.as_ref());
+        let wait = wait_after(spent, spec.retry_wait.as_ref(), backoff);
+        let follows = match ended.then {
+            AfterTry::RetryAt(until) => is_due(Some(until), now, wait),
+            AfterTry::RetryNow => is_due(None, now, wait),
+            // A step may count as complete after its last failure.
+            AfterTry::Failed | AfterTry::Complete if self.may_retry(chain, ended) && spent < spec.retry => {
+                Err(format!("it has failed for good after {spent} of {} retries", spec.retry))
+            }
+            AfterTry::RunAgain if !spec.idempotent => Err("it is not idempotent".to_owned()),
+            _ => Ok(()),
+        };
+        match ended.then {
+            AfterTry::RetryAt(until) => {
+                self.waits.insert(job, until);
+                self.spent.insert(job, spent + 1);
+            }
+            AfterTry::Failed | AfterTry::RetryNow => {
+                self.spent.insert(job, spent + 1);
+            }
+            AfterTry::Complete | AfterTry::Stopped | AfterTry::Resumed | AfterTry::RunAgain => {}
+        }
+        follows
+    }
+
+    /// Whether another try may follow a failed one: not for a `noop`, not if the job could not start or was
+    /// rejected, and not if it was stopped or its sequence will be reset.
+    fn may_retry(&self, chain: &ValidChain, ended: &EndedTry) -> bool {
+        let JobSpec { job_type, .. } = chain.job(ended.job);
+        let has_failed = matches!(ended.report.end, TryEnd::Failed | TryEnd::Unknown);
+        let is_failing = chain.enclosing(ended.job).any(|sequence| self.failing.contains(&sequence));
+        let has_started = ended.report.started_at != Timestamp::ZERO;
+        let is_rejected = self.rejected.contains(&ended.job);
+        has_failed && has_started && &**job_type != "noop" && !is_rejected && !self.is_stopped && !is_failing
+    }
+}
+
+/// Fails if the next try is due at another time than the spec requires: `None` without a wait.
+fn is_due(retry_at: Option<Timestamp>, now: Timestamp, wait: Duration) -> Result<(), String> {
+    let due = (!wait.is_zero()).then(|| now.after(wait));
+    if retry_at == due { Ok(()) } else { Err(format!("the next try is due at {due:?}")) }
+}
+
+/// The wait that follows `waits` others, cut to whole nanoseconds after each step.
+fn wait_after(waits: u32, wait: Option<&Wait>, backoff: Option<&Backoff>) -> Duration {
+    let first = wait.map_or(Duration::ZERO, Wait::duration);
+    let Some(Backoff { factor, wait_max }) = backoff else { return first };
+    let grown = (0..waits).fold(first, |wait, _| {
+        let nanos = wait.as_nanos() * u128::from(factor.thousandths()) / 1_000;
+        Duration::from_nanos(u64::try_from(nanos).expect("the simulation's waits are short"))
+    });
+    wait_max.as_ref().map_or(grown, |max| grown.min(max.duration()))
+}

@@ -1,0 +1,139 @@
+//! A sequence is retried as a whole, as often as its retries allow, and only when none of its jobs runs. It
+//! is never retried after an approval inside was rejected.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::RequestId,
+    requests::{
+        build::chain::{JobPlace, SequencePlace, ValidChain},
+        event::{AfterTry, EndedTry, WorkflowEvent},
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+/// A failure concerns the innermost sequence that has a retry left.
+#[derive(Default)]
+pub(crate) struct SequencesRetry {
+    claims: Claims,
+    requests: BTreeMap<RequestId, Progress>,
+}
+
+/// The progress of a request's sequences.
+#[derive(Debug, Default)]
+struct Progress {
+    running: BTreeSet<JobPlace>,
+    failing: BTreeSet<SequencePlace>,
+    resets: BTreeMap<SequencePlace, u32>,
+    /// The sequence that the next event must record as failed.
+    due: Option<SequencePlace>,
+    /// Sequences around a rejected approval.
+    rejected: BTreeSet<SequencePlace>,
+    /// Whether the next try to end is a rejected approval.
+    is_rejection: bool,
+    is_stopped: bool,
+}
+
+impl Invariant for SequencesRetry {
+    fn name(&self) -> &'static str {
+        "a sequence is retried as a whole, as often as its retries allow, once none of its jobs runs"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let mut first = Ok(());
+        for event in committed.workflow() {
+            // Other invariants judge the claims themselves.
+            drop(self.claims.record(committed.index, event));
+            let request = event.request();
+            let chain = &self.claims.created(request).chain;
+            let progress = self.requests.entry(request).or_default();
+            let recorded = progress.record(chain, event);
+            first =
+                first.and(recorded.map_err(|found| format!("index {}: {found}: {event:?}", committed.index)));
+            if matches!(event, WorkflowEvent::RequestEnded { .. }) {
+                self.requests.remove(&request);
+            }
+        }
+        first
+    }
+}
+
+impl Progress {
+    fn record(&mut self, chain: &ValidChain, event: &WorkflowEvent) -> Result<(), String> {
+        let due = self.due.take();
+        match event {
+            WorkflowEvent::SequenceFailed { sequence, .. } => {
+                self.failing.insert(*sequence);
+                return if due == Some(*sequence) { Ok(()) } else { Err(format!("{due:?} has failed")) };
+            }
+            _ if due.is_some() => return Err(format!("{due:?} has failed and is not retried")),
+            WorkflowEvent::TryStarted { job, .. } => {
+                self.running.insert(*job);
+                return self.may_start(chain, *job);
+            }
+            WorkflowEvent::TryEnded(ended) => return self.ended(chain, ended),
+            WorkflowEvent::SequenceReset { sequence, .. } => return self.reset(chain, *sequence),
+            WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
+                self.rejected.extend(chain.enclosing(*job));
+                self.is_rejection = true;
+            }
+            WorkflowEvent::RequestStopped { .. } | WorkflowEvent::RequestTimedOut { .. } => {
+                self.is_stopped = true;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn may_start(&self, chain: &ValidChain, job: JobPlace) -> Result<(), String> {
+        if self.is_failing(chain, job) { Err("its sequence has yet to be reset".to_owned()) } else { Ok(()) }
+    }
+
+    fn is_failing(&self, chain: &ValidChain, job: JobPlace) -> bool {
+        chain.enclosing(job).any(|sequence| self.failing.contains(&sequence))
+    }
+
+    fn ended(&mut self, chain: &ValidChain, ended: &EndedTry) -> Result<(), String> {
+        let job = ended.job;
+        let is_noop = &*chain.job(job).job_type == "noop";
+        self.running.remove(&job);
+        if is_noop {
+            self.may_start(chain, job)?;
+        }
+        // A `noop` that failed stays failed.
+        let is_final = ended.then == AfterTry::Failed && !is_noop;
+        let is_rejection = std::mem::take(&mut self.is_rejection);
+        if is_final && !is_rejection && !self.is_stopped && !self.is_failing(chain, job) {
+            let may_retry = |sequence: &SequencePlace| {
+                self.resets_of(*sequence) < chain.sequence(*sequence).retry
+                    && !self.rejected.contains(sequence)
+            };
+            self.due = chain.enclosing(job).find(may_retry);
+        }
+        Ok(())
+    }
+
+    fn reset(&mut self, chain: &ValidChain, sequence: SequencePlace) -> Result<(), String> {
+        let is_outermost =
+            !self.failing.iter().any(|other| *other != sequence && chain.encloses(*other, sequence));
+        let has_failed = self.failing.contains(&sequence);
+        let runs = chain.members(sequence).iter().find(|job| self.running.contains(job)).copied();
+        let resets = self.resets_of(sequence) + 1;
+        self.failing.retain(|inner| !chain.encloses(sequence, *inner));
+        self.resets.retain(|inner, _| !chain.encloses(sequence, *inner));
+        self.resets.insert(sequence, resets);
+        let retry = chain.sequence(sequence).retry;
+        if !has_failed || !is_outermost || runs.is_some() || self.is_stopped || resets > retry {
+            return Err(format!(
+                "reset {resets} of {retry}; failed: {has_failed}, outermost: {is_outermost}, runs: {runs:?}, stopped: {}",
+                self.is_stopped
+            ));
+        }
+        Ok(())
+    }
+
+    fn resets_of(&self, sequence: SequencePlace) -> u32 {
+        self.resets.get(&sequence).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,51 @@
+//! After every entry, a system LRP has an index on each open cell that matches, and none where no reachable cell
+//! matches.
+
+use capstan_model::{
+    ids::NodeId,
+    processes::lrp::actual::{ActualKey, StopCause},
+};
+
+use crate::{Committed, Invariant, labels_are_kept::matches};
+
+#[derive(Default)]
+pub(crate) struct SystemLrpsFollowCells;
+
+impl Invariant for SystemLrpsFollowCells {
+    fn name(&self) -> &'static str {
+        "each matching cell has one index of a system LRP, and no other cell has one"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        let (state, lrps) = (&committed.after, &committed.after.lrps);
+        if lrps.is_unchanged(&committed.before.lrps) && state.labels.is_unchanged(&committed.before.labels) {
+            return Ok(());
+        }
+        for desired in lrps.all_desired() {
+            let (guid, Some(selector)) = (&desired.guid, &desired.definition.everywhere) else { continue };
+            for (node, _) in
+                lrps.cells().filter(|(node, cell)| cell.is_available() && matches(state, *node, selector))
+            {
+                let group =
+                    u32::try_from(node.0).ok().and_then(|index| lrps.group(&ActualKey::new(guid, index)));
+                if group.is_none_or(|group| group.instance.is_none()) {
+                    return Err(format!("at {} {guid} has no index on node {node}", committed.index));
+                }
+            }
+            for (key, group) in lrps.groups_of(guid) {
+                let node = NodeId(key.index.into());
+                let is_kept = group
+                    .instance
+                    .as_ref()
+                    .is_some_and(|actual| actual.stopping() != Some(StopCause::Retired));
+                if is_kept
+                    && !(lrps.cell_on(node).is_some_and(|cell| !cell.silent)
+                        && matches(state, node, selector))
+                {
+                    return Err(format!("at {} {key} is not retired: {group:?}", committed.index));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! A node that is drained, shuts down or is lost gets no request and no job. Only the steps of a workspace
+//! continue on a drained node, because they cannot move.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use capstan_model::{
+    ids::{Incarnation, NodeId, RequestId},
+    machine::event::Event,
+    requests::{
+        event::WorkflowEvent,
+        placement::{hosts::HostOf, offers::Offer},
+        steps::Workspace,
+    },
+};
+
+use crate::{Committed, Invariant, claims::Claims};
+
+#[derive(Default)]
+pub(crate) struct UnavailableGetNothing {
+    claims: Claims,
+    nodes: BTreeMap<NodeId, Availability>,
+    owners: BTreeMap<RequestId, Incarnation>,
+    in_workspace: BTreeSet<RequestId>,
+    /// New children in the workspace of their parent, each with that parent.
+    sharing: BTreeMap<RequestId, RequestId>,
+}
+
+/// The reasons why a node gets no work, if any.
+#[derive(Debug, Clone, Copy)]
+struct Availability {
+    newest: Incarnation,
+    is_drained: bool,
+    /// It shuts down, or was lost.
+    is_leaving: bool,
+}
+
+impl Invariant for UnavailableGetNothing {
+    fn name(&self) -> &'static str {
+        "a node that is drained, shuts down or is lost gets no work"
+    }
+
+    fn observe(&mut self, committed: &Committed) -> Result<(), String> {
+        for event in &committed.events {
+            if let Event::Workflow(event) = event {
+                // Other invariants judge the claims themselves.
+                drop(self.claims.record(committed.index, event));
+            }
+            match event {
+                Event::NodeJoined(joined) => {
+                    let newest = joined.incarnation;
+                    let fresh = Availability { newest, is_drained: false, is_leaving: false };
+                    let known = self.nodes.entry(newest.node).or_insert(fresh);
+                    (known.newest, known.is_leaving) = (newest, false);
+                }
+                Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => {
+                    self.change(incarnation.node, |known| known.is_leaving = true);
+                }
+                Event::NodeDrained { node, draining } => {
+                    self.change(*node, |known| known.is_drained = *draining);
+                }
+                Event::Workflow(WorkflowEvent::RequestCreated { request, terms, .. }) => {
+                    let workspace = terms.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
+                    self.in_workspace.extend((workspace != Workspace::None).then_some(request.id));
+                    if let (Workspace::Of(_) | Workspace::IfAlive(_), Some(parent)) =
+                        (workspace, terms.parent)
+                    {
+                        self.sharing.insert(request.id, parent.request);
+                    }
+                }
+                Event::Workflow(WorkflowEvent::RequestOwned { request, owner, .. }) => {
+                    let of_parent = self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
+                    let is_bound = of_parent == Some(owner);
+                    self.owners.insert(*request, *owner);
+                    self.given(committed.index, *request, Some(owner), is_bound)?;
+                }
+                Event::Workflow(
+                    WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
+                ) => {
+                    let is_bound = self.in_workspace.contains(request);
+                    if self.claims.terms(*request).part(*job).is_none() {
+                        self.given(committed.index, *request, self.owners.get(request), is_bound)?;
+                    } else if let Some(host) = self.claims.host(*request, *job) {
+                        self.given(committed.index, *request, Some(&host.incarnation), host.has_workspace)?;
+                    }
+                }
+                Event::Workflow(WorkflowEvent::HostChanged {
+                    request,
+                    of: HostOf::Workspace,
+                    host: Some(host),
+                }) if host.offer != Some(Offer::Accepted) => {
+                    self.given(committed.index, *request, Some(&host.incarnation), false)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl UnavailableGetNothing {
+    fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Availability)) {
+        if let Some(known) = self.nodes.get_mut(&node) {
+            change(known);
+        }
+    }
+
+    /// `is_bound` says that the work belongs to a workspace on that node.
+    fn given(
+        &self,
+        index: u64,
+        request: RequestId,
+        owner: Option<&Incarnation>,
+        is_bound: bool,
+    ) -> Result<(), String> {
+        let node = owner.and_then(|owner| self.nodes.get(&owner.node));
+        let is_available = node.is_some_and(|node| {
+            Some(&node.newest) == owner && (!node.is_drained || is_bound) && !node.is_leaving
+        });
+        if is_available {
+            return Ok(());
+        }
+        Err(format!("index {index} gives {owner:?} work of request {request}: {node:?}"))
+    }
+}
