@@ -32,7 +32,7 @@ pub use self::{
     context::{
         Parts,
         access::{Access, Credentials},
-        auth::{permission::Permission, secret::DrawnToken},
+        auth::{permission::Permission, secret::GeneratedToken},
         endpoints::Tables,
         ports,
         specs_in_use::SpecsInUse,
@@ -45,7 +45,7 @@ pub use self::{
     },
     openapi::manifest_schema,
     ops::{
-        requests::create::{build as build_request, draw_request_id},
+        requests::create::{build as build_request, generate_request_id},
         volumes::{lost_volumes, stranded_lrps},
     },
     routes::{Route, routes},

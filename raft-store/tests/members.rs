@@ -14,7 +14,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{
         command::Command,
-        versions::{FIRST, MEMBERS, NEWEST, Wish},
+        versions::{FIRST, MEMBERS, NEWEST, UpgradeChoice},
     },
 };
 use capstan_raft_store::{
@@ -283,7 +283,7 @@ async fn the_version_rises_when_all_nodes_are_ready_and_nobody_holds_it() {
     let planned = leading.upgrade().expect("there is a newer version");
     assert_eq!((planned.to, planned.missing, planned.held_by), (NEWEST, vec![], vec![]));
     assert!(planned.at.is_some());
-    following.set_wish(Wish::Hold).expect("it is stored");
+    following.set_wish(UpgradeChoice::Hold).expect("it is stored");
     let holds = |handle: &ClusterHandle| {
         handle.upgrade().is_some_and(|planned| planned.held_by == [following.node_id()])
     };

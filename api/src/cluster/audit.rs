@@ -12,7 +12,7 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::audit::{shown, wanted},
+    ops::audit::{to_wire, wanted},
 };
 
 /// The largest page, and the default.
@@ -23,6 +23,6 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
     let page = archive::read(view, move |view| audit::page(view, &wanted, limit)).await?;
-    let records = page.records.into_iter().map(shown).collect();
+    let records = page.records.into_iter().map(to_wire).collect();
     Ok(at_index(response::json(StatusCode::OK, &AuditPage { records, next: page.next }), index))
 }

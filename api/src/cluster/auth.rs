@@ -18,7 +18,7 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::auth::shown,
+    ops::auth::to_wire,
 };
 
 pub(crate) async fn get(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
@@ -44,6 +44,6 @@ fn status(view: &View, head: &Head<'_>) -> Response {
         Some(Credential::Token(id)) => Some(id.to_string()),
         Some(Credential::None | Credential::Receptor) | None => None,
     };
-    let status = shown(view.state().auth.policy(), &head.caller(), token);
+    let status = to_wire(view.state().auth.policy(), &head.caller(), token);
     at_index(response::json(StatusCode::OK, &status), view.index())
 }

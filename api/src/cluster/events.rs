@@ -11,7 +11,7 @@ use crate::{
         request::Head,
         response::Response,
     },
-    ops::events::{self, filter::EventFilter, shapes::shown},
+    ops::events::{self, filter::EventFilter, shapes::to_wire},
 };
 
 /// Streams events, or lists past ones.
@@ -45,7 +45,8 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
 
 async fn stream(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
     let filter = EventFilter::of(head.query)?;
-    events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| shown(recorded))?).await
+    events::stream(api, head, move |recorded| filter.matches(&recorded.event).then(|| to_wire(recorded))?)
+        .await
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use capstan_model::{
     auth::{AuthCommand, Author, RecordExec},
     ids::NodeId,
-    machine::{command::Command, state::State, versions::BUDGETS},
+    machine::{command::Command, state::State, versions::V4},
     processes::lrp::{
         actual::{ActualKey, InstanceKey},
         guid::ProcessGuid,
@@ -41,7 +41,7 @@ pub(crate) async fn start(
     let start: ExecStart = json_body::read(body)?;
     check(&start)?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    if !view.state().allows(BUDGETS) {
+    if !view.state().allows(V4) {
         return Err(InputError::Workflow(requests::Refusal::NeedsVersion { what: "exec".to_owned() }).into());
     }
     let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;

@@ -27,6 +27,6 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, node: &str) -> Result<Re
     let view = read::view(&api.parts.cluster, head).await?;
     let node = nodes::find(view.state(), node)?;
     let machine =
-        machines::shown(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+        machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     Ok(at_index(response::json(StatusCode::OK, &machine), view.index()))
 }

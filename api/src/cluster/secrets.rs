@@ -8,7 +8,7 @@ use capstan_model::{
         command::{Command, Idempotency},
         rejection::Rejection,
         state::State,
-        versions::BUDGETS,
+        versions::V4,
     },
     secrets::{Key, KeyId, SecretName, SecretsCommand},
 };
@@ -154,7 +154,7 @@ pub(crate) async fn rotate(api: &Context, head: &Head<'_>) -> Result<Response, A
 }
 
 async fn use_new_key(api: &Context, head: &Head<'_>, state: &State) -> Result<Key, ApiError> {
-    if !state.allows(BUDGETS) {
+    if !state.allows(V4) {
         return Err(InputError::from(Refusal::NeedsVersion { what: "a secret".to_owned() }).into());
     }
     let key = api.parts.secret_keys.create().await.map_err(SecretError::NoKey)?;

@@ -19,7 +19,7 @@ use http::StatusCode;
 use crate::{
     context::{
         Context,
-        auth::secret::{self, DrawnToken},
+        auth::secret::{self, GeneratedToken},
     },
     http::{
         error::{ApiError, InputError},
@@ -39,7 +39,7 @@ pub(crate) async fn create_code(api: &Context, head: &Head<'_>) -> Result<Respon
     let Some(by) = token_of(head).filter(|_| is_required) else {
         return Err(InputError::NoSessionNeeded.into());
     };
-    let drawn = DrawnToken::draw(&*api.parts.entropy);
+    let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let create = CreateCode { id: drawn.id, by, hash: drawn.hash() };
     let (expires_at, index) = create_token(api, AuthCommand::CreateCode(Box::new(create)), drawn.id).await?;
     let code = SessionCode { code: drawn.text(), expires_at };
@@ -60,7 +60,7 @@ pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiErro
         None => known(cluster.read(Consistency::Linearizable).await?.state(), &code)
             .ok_or(InputError::NoSuchCode)?,
     };
-    let drawn = DrawnToken::draw(&*api.parts.entropy);
+    let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let open = OpenSession { code, id: drawn.id, hash: drawn.hash() };
     let opened = create_token(api, AuthCommand::OpenSession(Box::new(open)), drawn.id).await;
     let (expires_at, index) = opened.map_err(|error| match error {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use capstan_model::{
-    machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions::BUDGETS},
+    machine::{command::Command, rejection::Rejection, reply::CommandOutput, versions::V4},
     requests::{
         spec::{Finding, JobTypes, Specs, lint},
         spec_store::{PushSpecs, RevertSpecs, SpecFile, SpecsId},
@@ -30,7 +30,7 @@ use crate::{
     },
     ops::{
         secrets,
-        specs::{find, finding, shown, versions},
+        specs::{find, finding, to_wire, versions},
     },
 };
 
@@ -61,7 +61,7 @@ pub(crate) async fn get(api: &Context, head: &Head<'_>, version: &str) -> Result
     };
     let text =
         |(path, text): (&Arc<str>, &Arc<str>)| SpecText { path: path.to_string(), text: text.to_string() };
-    let content = SpecsContent { version: shown(record), files: store.files(record).map(text).collect() };
+    let content = SpecsContent { version: to_wire(record), files: store.files(record).map(text).collect() };
     let mut response = response::json(StatusCode::OK, &content);
     response.headers_mut().insert(ETAG, etag(record.id));
     Ok(at_index(response, view.index()))
@@ -149,7 +149,7 @@ async fn check(files: Vec<SpecFile>) -> Result<Result<(Vec<SpecFile>, Specs), Ve
 /// Refuses specs that this cluster cannot run.
 async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
-    if !api.parts.cluster.view().state().allows(BUDGETS) {
+    if !api.parts.cluster.view().state().allows(V4) {
         return Err(
             InputError::from(Refusal::NeedsVersion { what: format!("the spec of {}", new.name) }).into()
         );

@@ -13,7 +13,7 @@ use http::StatusCode;
 use crate::{
     context::{
         Context,
-        auth::{self, secret::DrawnToken},
+        auth::{self, secret::GeneratedToken},
         read,
     },
     http::{
@@ -31,7 +31,7 @@ const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
-    let drawn = DrawnToken::draw(&*api.parts.entropy);
+    let drawn = GeneratedToken::generate(&*api.parts.entropy);
     let create = CreateToken {
         id: drawn.id,
         caller: name.into(),

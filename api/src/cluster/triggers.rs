@@ -88,7 +88,7 @@ pub(super) async fn fire(
     options: ProposeOptions,
 ) -> Result<Committed, ApiError> {
     create::check_open(api).map_err(InputError::from)?;
-    let id = create::draw_request_id(&*api.parts.clock, &*api.parts.entropy);
+    let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let (started, mut rebuilds) = (Instant::now(), Rebuilds::default());
     loop {
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
@@ -142,6 +142,6 @@ fn find<'a>(view: &'a View, name: &Arc<str>) -> Result<&'a Trigger, Rejection> {
 }
 
 fn show(view: &View, name: &Arc<str>) -> Result<Response, ApiError> {
-    let entry = triggers::shown(view.state(), name, find(view, name)?, TIMES);
+    let entry = triggers::to_wire(view.state(), name, find(view, name)?, TIMES);
     Ok(at_index(response::json(StatusCode::OK, &entry), view.index()))
 }

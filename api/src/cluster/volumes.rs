@@ -22,7 +22,7 @@ use crate::{
         request::{Head, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::volumes::shown,
+    ops::volumes::to_wire,
 };
 
 pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, ApiError> {
@@ -30,7 +30,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
     // There may be thousands of volumes, and the users of each are searched among the work of its cell.
     let listed = busy::elsewhere(move || {
         let state = view.state();
-        let volumes = state.volumes.iter().map(|(name, volume)| shown(state, name, volume)).collect();
+        let volumes = state.volumes.iter().map(|(name, volume)| to_wire(state, name, volume)).collect();
         at_index(response::json(StatusCode::OK, &VolumeList { volumes }), view.index())
     });
     Ok(listed.await.map_err(ArchiveError::from)?)
@@ -84,7 +84,9 @@ async fn propose(
 fn entry(view: &View, name: VolumeName) -> Response {
     let state = view.state();
     match state.volumes.get(name.as_str()) {
-        Some(volume) => at_index(response::json(StatusCode::OK, &shown(state, &name, volume)), view.index()),
+        Some(volume) => {
+            at_index(response::json(StatusCode::OK, &to_wire(state, &name, volume)), view.index())
+        }
         None => refused(Rejection::NoSuchVolume { name }, view.index()),
     }
 }

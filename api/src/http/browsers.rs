@@ -86,7 +86,7 @@ pub(crate) fn check<'n>(
         && !host.is_empty()
         && !names.has(&host)
     {
-        return Err(Refusal::UnknownHost { host: shown(&host) });
+        return Err(Refusal::UnknownHost { host: quote(&host) });
     }
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return Ok(());
@@ -97,9 +97,9 @@ pub(crate) fn check<'n>(
     if is_of_other_site || is_of_other_origin {
         let page = match origin.as_deref() {
             None | Some("null" | "") => "a page of an unknown site".to_owned(),
-            Some(origin) => format!("a page of {}", shown(origin)),
+            Some(origin) => format!("a page of {}", quote(origin)),
         };
-        let host = if host.is_empty() { "this node".to_owned() } else { shown(&host) };
+        let host = if host.is_empty() { "this node".to_owned() } else { quote(&host) };
         return Err(Refusal::OtherOrigin { page, host });
     }
     Ok(())
@@ -154,7 +154,7 @@ fn comparable(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-fn shown(text: &str) -> String {
+fn quote(text: &str) -> String {
     text.chars().take(SHOWN_MAX).collect()
 }
 

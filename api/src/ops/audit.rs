@@ -29,7 +29,7 @@ fn number(text: &str) -> Result<u64, InputError> {
     text.parse().map_err(|_| query::refused("after", text, "is not the number of a record"))
 }
 
-pub(crate) fn shown(record: Record) -> AuditRecord {
+pub(crate) fn to_wire(record: Record) -> AuditRecord {
     AuditRecord {
         number: record.number,
         index: record.index,

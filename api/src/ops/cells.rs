@@ -39,7 +39,7 @@ pub(crate) async fn detail(api: &Context, state: &State, node: NodeId, cell: &Ce
     let hosted = state.lrps.on_cell(cell.incarnation).map(|record| {
         let instance = record.actual.instance();
         let usage = instance.and_then(|instance| measured.get(&instance.instance_guid)).copied();
-        HostedInstance { usage, ..shown(state, record.key, record.presence, record.actual) }
+        HostedInstance { usage, ..to_wire(state, record.key, record.presence, record.actual) }
     });
     CellDetail {
         status: status(state, node, cell),
@@ -98,7 +98,7 @@ fn taken(used: Used) -> CellCapacity {
 }
 
 /// Shows an instance, without the resources that it uses.
-pub(crate) fn shown(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -> HostedInstance {
+pub(crate) fn to_wire(state: &State, key: &ActualKey, presence: Presence, actual: &Actual) -> HostedInstance {
     let evacuating = presence == Presence::Evacuating;
     let group = state.lrps.group(key).filter(|_| evacuating);
     let replacement = group.and_then(|group| group.get(Presence::Ordinary));

@@ -83,7 +83,7 @@ pub(crate) async fn last_matches(
             selection.from = run.limit(from);
             if let Some(end) = run.end {
                 let lines = of_version::read(output, run.node, end, selection).await?;
-                return Ok((run.node, lines.iter().map(shown).collect()));
+                return Ok((run.node, lines.iter().map(to_wire).collect()));
             }
             (run.node, output.read(run.node, selection.clone()).await?)
         }
@@ -91,7 +91,7 @@ pub(crate) async fn last_matches(
     let (mut lines, mut end) = (Vec::new(), End::After(tail));
     loop {
         let is_end = end.cut(&mut page.lines, page.next);
-        lines.extend(page.lines.iter().map(shown));
+        lines.extend(page.lines.iter().map(to_wire));
         if is_end || page.is_last {
             return Ok((node, lines));
         }
@@ -158,7 +158,7 @@ pub(crate) fn holder(state: &State, key: &ActualKey) -> Option<NodeId> {
     on(Presence::Ordinary).or_else(|| on(Presence::Evacuating))
 }
 
-pub(crate) fn shown(line: &OutputLine) -> wire::OutputLine {
+pub(crate) fn to_wire(line: &OutputLine) -> wire::OutputLine {
     wire::OutputLine {
         at: utc(line.at),
         stream: line.stream.into(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     cluster::labels::Selector,
     ids::{Incarnation, NodeId},
-    machine::{state::State, versions::BUDGETS},
+    machine::{state::State, versions::V4},
     requests::request::LiveRequest,
 };
 use capstan_types::cluster::{Machine, MachineKind, MachineList, MachineState};
@@ -100,13 +100,13 @@ pub(crate) fn list(state: &State, filter: &MachineFilter, limit: usize) -> Machi
     let (nodes, next) = filter.page(state, limit, |_| true);
     MachineList {
         unmatched: if nodes.is_empty() { filter.unmatched(state) } else { None },
-        machines: nodes.into_iter().filter_map(|node| shown(state, node)).collect(),
+        machines: nodes.into_iter().filter_map(|node| to_wire(state, node)).collect(),
         next,
     }
 }
 
 /// `None` unless the node belongs to the cluster.
-pub(crate) fn shown(state: &State, node: NodeId) -> Option<Machine> {
+pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
     let incarnation = state.record(node).map(|record| record.incarnation);
     let cell = state.lrps.cell_on(node).map(|cell| cell.incarnation);
     let tasks = cell.map_or(0, |cell| state.tasks.count_on(cell).into());
@@ -150,8 +150,8 @@ pub(crate) fn why_not_called(api: &Context, state: &State, node: NodeId) -> Opti
         | MachineState::Restarting
         | MachineState::Unreachable
         | MachineState::Lost) => Some(format!("node {node} is {}", down.name())),
-        _ if !state.allows(BUDGETS) => Some(format!(
-            "until the upgrade to cluster version {BUDGETS} is final, only node {node} itself can show it"
+        _ if !state.allows(V4) => Some(format!(
+            "until the upgrade to cluster version {V4} is final, only node {node} itself can show it"
         )),
         _ => None,
     }

@@ -21,7 +21,7 @@ const DIGITS_MIN: usize = 4;
 pub(crate) fn versions(store: &SpecStore) -> SpecsList {
     SpecsList {
         current: store.current_id().map(|id| id.to_string()),
-        versions: store.versions().rev().map(|version| shown(version)).collect(),
+        versions: store.versions().rev().map(|version| to_wire(version)).collect(),
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn find<'a>(store: &'a SpecStore, named: &str) -> Result<&'a VersionR
     found.ok_or_else(|| unknown("GET /cluster/v1/specs lists the versions"))
 }
 
-pub(crate) fn shown(version: &VersionRecord) -> SpecsVersion {
+pub(crate) fn to_wire(version: &VersionRecord) -> SpecsVersion {
     SpecsVersion {
         number: version.number.0,
         version: version.id.to_string(),

@@ -15,12 +15,12 @@ use crate::http::times::utc;
 /// Each with its next time.
 pub(crate) fn list(state: &State) -> TriggerList {
     TriggerList {
-        triggers: state.triggers.iter().map(|(name, trigger)| shown(state, name, trigger, 1)).collect(),
+        triggers: state.triggers.iter().map(|(name, trigger)| to_wire(state, name, trigger, 1)).collect(),
     }
 }
 
 /// `times` is the number of due times.
-pub(crate) fn shown(state: &State, name: &str, trigger: &Trigger, times: usize) -> TriggerEntry {
+pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize) -> TriggerEntry {
     let (kind, when) = match &trigger.when {
         When::Cron { cron, zone, .. } => ("cron", format!("{cron} {zone}")),
         When::Webhook { .. } => ("webhook", format!("POST /cluster/v1/hooks/{name}")),

@@ -14,7 +14,7 @@ use capstan_types::cluster::{VolumeEntry, VolumeState};
 
 use crate::ops::machines;
 
-pub(crate) fn shown(state: &State, name: &VolumeName, volume: &Volume) -> VolumeEntry {
+pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> VolumeEntry {
     let Users { lrps, tasks } = volumes::users(state, name);
     VolumeEntry {
         name: name.to_string(),

@@ -18,7 +18,7 @@ use crate::{
         request::{Head, decode_segment},
         response::{Response, empty},
     },
-    ops::lrps::{draw, shapes},
+    ops::lrps::{generate, shapes},
     receptor::response,
 };
 
@@ -39,7 +39,7 @@ pub(crate) async fn of_lrp(api: &Context, head: &Head<'_>, guid: &str) -> Result
     let guid = decode_segment(guid)?.parse().ok();
     let view = read::view(&api.parts.cluster, head).await?;
     let groups = guid.iter().flat_map(|guid| view.state().lrps.groups_of(guid));
-    let shown: Vec<ActualLrp> = groups.filter_map(|(key, group)| shown(key, group)).collect();
+    let shown: Vec<ActualLrp> = groups.filter_map(|(key, group)| to_wire(key, group)).collect();
     Ok(at_index(response::json(StatusCode::OK, &shown), view.index()))
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let path = InstancePath::of(guid, index)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let found = path.key.as_ref().and_then(|key| shown(key, view.state().lrps.group(key)?));
+    let found = path.key.as_ref().and_then(|key| to_wire(key, view.state().lrps.group(key)?));
     let response = match found {
         Some(actual) => response::json(StatusCode::OK, &actual),
         None => {
@@ -72,11 +72,11 @@ pub(crate) async fn kill(
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
     let key = key.ok_or(Refusal::NoSuchIndex { guid, index })?;
-    let command = Command::Lrp(LrpCommand::Kill { key, draw: draw(&*api.parts.entropy) });
+    let command = Command::Lrp(LrpCommand::Kill { key, draw: generate(&*api.parts.entropy) });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }
 
-fn shown(key: &ActualKey, group: &Group) -> Option<ActualLrp> {
+fn to_wire(key: &ActualKey, group: &Group) -> Option<ActualLrp> {
     let (presence, actual) = group.resolved(None)?;
     Some(shapes::actual(key, presence, actual))
 }

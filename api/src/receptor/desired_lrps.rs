@@ -23,7 +23,7 @@ use crate::{
     },
     ops::{
         self,
-        lrps::{draw, enforcement::Requirements, shapes},
+        lrps::{enforcement::Requirements, generate, shapes},
     },
     receptor::response,
 };
@@ -37,7 +37,7 @@ pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Resul
     let required = Requirements { disk_mb, egress_rules: &definition.egress_rules, privileged };
     let created = ops::lrps::enforcement::name_unenforced(empty(StatusCode::CREATED), &required);
     let location = format!("/v1/desired_lrps/{guid}");
-    let draw = draw(&*api.parts.entropy);
+    let draw = generate(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };
     let command = Command::Lrp(LrpCommand::Desire(Arc::new(desire)));
     let proposed = propose(api, head, body, command, created).await;
@@ -77,7 +77,7 @@ pub(crate) async fn update(
     let update = validate::update(&go_json::from_body(body)?).map_err(Refusal::Lrp)?;
     let guid = process_guid(guid)?;
     let if_tag = tag::wanted(head.headers)?;
-    let update = UpdateDesired { guid, update, draw: draw(&*api.parts.entropy), if_tag };
+    let update = UpdateDesired { guid, update, draw: generate(&*api.parts.entropy), if_tag };
     let command = Command::Lrp(LrpCommand::Update(Box::new(update)));
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }

@@ -26,7 +26,7 @@ use crate::{
         request::Head,
         response::{self, Pieces, Response, StreamError},
     },
-    ops::instance_output::{End, end_of, first_page, holder, of_version, shown},
+    ops::instance_output::{End, end_of, first_page, holder, of_version, to_wire},
 };
 
 /// Responds with the selected lines. With `follow` the response continues until the index is gone or runs on
@@ -222,7 +222,7 @@ impl Reader {
 fn encode(lines: &[OutputLine]) -> Bytes {
     let mut encoded = Vec::new();
     for line in lines {
-        serde_json::to_writer(&mut encoded, &shown(line)).expect("wire types are plain data");
+        serde_json::to_writer(&mut encoded, &to_wire(line)).expect("wire types are plain data");
         encoded.push(b'\n');
     }
     encoded.into()

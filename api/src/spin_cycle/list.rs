@@ -39,7 +39,7 @@ pub(crate) async fn list(api: &Context, head: &Head<'_>) -> Result<Response, Api
         return Ok(whole(head, &view, &found));
     };
     if page.limit == Some(limit) {
-        let next = shown(last.place());
+        let next = to_wire(last.place());
         let mut response = whole(head, &view, &found);
         response.headers_mut().insert(headers::NEXT, next);
         return Ok(response);
@@ -68,7 +68,7 @@ fn whole(head: &Head<'_>, view: &View, found: &[RequestSummary]) -> Response {
     requests::response(head, view, &body)
 }
 
-fn shown(place: ArchiveCursor) -> HeaderValue {
+fn to_wire(place: ArchiveCursor) -> HeaderValue {
     HeaderValue::try_from(place.to_string()).expect("a place is shown in digits, letters and a hyphen")
 }
 

@@ -34,7 +34,7 @@ pub(super) async fn page(reading: &Reading) -> Result<Page, ApiError> {
         ("audit", Some(refused)) => Screen::Audit(Err(refused.clone())),
         _ => Screen::You,
     };
-    let status = auth::shown(reading.view.state().auth.policy(), &reading.caller, None);
+    let status = auth::to_wire(reading.view.state().auth.policy(), &reading.caller, None);
     let rights = Operation::ALL.map(|operation| right(reading, operation)).into();
     Ok(ui::page(&Access { status, rights, refused, view, now: reading.now }))
 }
@@ -97,7 +97,7 @@ fn records(view: &View, wanted: &model::AuditFilter, first: Option<u64>) -> Resu
             found = model::page(view, &wanted, ROWS_MAX)?;
         }
     }
-    let records = found.records.into_iter().map(audit::shown).collect();
+    let records = found.records.into_iter().map(audit::to_wire).collect();
     let page = AuditPage { records, next: found.next };
     Ok(Records { page, is_first, newer })
 }

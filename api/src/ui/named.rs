@@ -23,7 +23,7 @@ pub(super) async fn triggers(reading: &Reading) -> Result<Page, ApiError> {
     let specs = reading.api.specs_in_use(state).await?.specs;
     let Named { name, first, more } = select(reading, state.triggers.iter(), |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
-        let entry = ops::triggers::shown(state, name, trigger, 1);
+        let entry = ops::triggers::to_wire(state, name, trigger, 1);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
         ListedTrigger { entry, refused: missing_role(reading, Operation::Start, acl.as_ref()) }
     });
@@ -40,7 +40,7 @@ pub(super) async fn secrets(reading: &Reading) -> Result<Page, ApiError> {
 pub(super) fn volumes(reading: &Reading) -> Page {
     let state = reading.view.state();
     let Named { name, first, more } = select(reading, state.volumes.iter(), |(name, _)| name.as_str());
-    let shown = first.into_iter().map(|(name, volume)| ops::volumes::shown(state, name, volume));
+    let shown = first.into_iter().map(|(name, volume)| ops::volumes::to_wire(state, name, volume));
     volumes::page(&Named { name, first: shown.collect(), more })
 }
 

@@ -37,7 +37,7 @@ const EVENTS_MAX: usize = 10;
 pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> {
     let state = reading.view.state();
     let node = nodes::find(state, id)?;
-    let machine = machines::shown(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+    let machine = machines::to_wire(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     let incarnation = state.record(node).map(|record| record.incarnation);
     let ui = Arc::clone(&reading.ui);
     let of_disk =

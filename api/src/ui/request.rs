@@ -11,7 +11,7 @@ use capstan_model::{
     history::EventPlace,
     ids::{JobId, RequestId, TryNo},
     machine::rows::LoadError,
-    requests::{archive as model, request::LiveRequest, spec::Specs, terms::Terms},
+    requests::{archive as model, request::LiveRequest, spec::Specs, terms::RequestPolicy},
 };
 use capstan_raft_store::handle::View;
 use capstan_types::{
@@ -89,7 +89,7 @@ pub(super) async fn page(reading: &Reading, id: &str) -> Result<Page, ApiError> 
     Ok(ui::page(&shown, &address))
 }
 
-pub(super) fn format_of(terms: &Terms) -> SpecFormat {
+pub(super) fn format_of(terms: &RequestPolicy) -> SpecFormat {
     match &terms.frame {
         None => SpecFormat::Sequences,
         Some(frame) if frame.is_ad_hoc => SpecFormat::AdHoc,

@@ -24,7 +24,7 @@ use crate::{
         error::{ApiError, ArchiveError},
         query,
     },
-    ops::specs::{find, finding, shown, versions},
+    ops::specs::{find, finding, to_wire, versions},
 };
 
 /// # Errors
@@ -113,5 +113,5 @@ fn current(store: &SpecStore) -> String {
 /// Shows a version, without its parent if that was removed.
 fn kept(store: &SpecStore, record: &VersionRecord) -> SpecsVersion {
     let parent = record.parent.filter(|parent| store.version(*parent).is_some());
-    SpecsVersion { parent: parent.map(|parent| parent.to_string()), ..shown(record) }
+    SpecsVersion { parent: parent.map(|parent| parent.to_string()), ..to_wire(record) }
 }

@@ -89,7 +89,7 @@ async fn newest(
     let (mut selection, mut lines) = (ReadOutput { key, from, stream: None, grep: None }, Vec::new());
     loop {
         let page = api.parts.output.read(node, selection.clone()).await?;
-        lines.extend(page.lines.iter().take(LINES_MAX - lines.len()).map(instance_output::shown));
+        lines.extend(page.lines.iter().take(LINES_MAX - lines.len()).map(instance_output::to_wire));
         if page.is_last || lines.len() == LINES_MAX {
             return Ok(lines);
         }

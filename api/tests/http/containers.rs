@@ -11,7 +11,7 @@ use capstan_model::{
     ids::{DiskId, Incarnation, NodeId},
     machine::{
         command::{Command, NodeJoined},
-        versions::BUDGETS,
+        versions::V4,
     },
     processes::lrp::{
         actual::{Door, InstanceKey, NetInfo},
@@ -67,7 +67,7 @@ impl Cluster {
     /// One node without a cell.
     async fn start() -> Self {
         let node = TestNode::start().await;
-        node.raise_to(BUDGETS).await;
+        node.raise_to(V4).await;
         let registry = Arc::new(Registry(Mutex::new(Ok(digest("a")))));
         let (image_tags, other_nodes) = (Arc::clone(&registry) as _, Arc::new(Pulling));
         let api = Api::new(Parts { image_tags, other_nodes, ..parts(&node.cluster) });

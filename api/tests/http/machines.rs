@@ -68,7 +68,7 @@ fn incarnation(node: u64) -> Incarnation {
 impl Cluster {
     async fn start() -> Self {
         let (node, asked) = (TestNode::start().await, Arc::new(Asked::default()));
-        node.raise_to(versions::BUDGETS).await;
+        node.raise_to(versions::V4).await;
         let (instance_usage, output) = (Arc::clone(&asked) as _, Arc::new(node.output.clone()));
         let api = Api::new(Parts { instance_usage, output, ..parts(&node.cluster) });
         let this = Self { node, api, asked };

@@ -128,7 +128,7 @@ async fn answers_about_members_are_as_described() {
     node.call("DELETE", "/cluster/v1/nodes/1", member, &nothing, 409).await;
     node.call("DELETE", "/cluster/v1/nodes/9", member, &nothing, 404).await;
     node.call("POST", "/cluster/v1/nodes/1/lead", lead, &nothing, 202).await;
-    node.node.raise_to(versions::BUDGETS).await;
+    node.node.raise_to(versions::V4).await;
     let (labels, change) = ("/cluster/v1/nodes/{node_id}/labels", json!({ "labels": { "role": "db" } }));
     node.call("PATCH", "/cluster/v1/nodes/1/labels", labels, &change, 200).await;
 }
@@ -236,7 +236,7 @@ async fn answers_about_versions_are_as_described() {
 #[tokio::test]
 async fn responses_about_volumes_are_as_described() {
     let node = Described::start().await;
-    node.node.raise_to(versions::BUDGETS).await;
+    node.node.raise_to(versions::V4).await;
     step(&node.node.cluster, "announce", None, "").await.unwrap();
     let (nothing, cell) = (Value::Null, json!({ "cell": "cell-1" }));
     let (all, path, pattern) =

@@ -83,7 +83,7 @@ async fn no_page_has_the_value_of_a_variable() {
 #[tokio::test]
 async fn a_file_of_steps_shows_in_its_form_its_trigger_and_its_secret() {
     let node = TestNode::start().await;
-    node.raise_to(versions::BUDGETS).await;
+    node.raise_to(versions::V4).await;
     let put = call(&node, Request::put("/cluster/v1/secrets/hook"), "secret-value").await;
     assert_eq!(put.status(), StatusCode::OK, "{}", text(&put));
     let spec = "

@@ -273,7 +273,7 @@ async fn is_usable(address: &str) -> bool {
         && client
             .cluster_status()
             .await
-            .is_ok_and(|status| status.version >= Some(capstan_model::machine::versions::BUDGETS))
+            .is_ok_and(|status| status.version >= Some(capstan_model::machine::versions::V4))
 }
 
 fn no_node(reason: String) -> Failure {

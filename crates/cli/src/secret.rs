@@ -141,7 +141,7 @@ fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
             Cell::maybe(users),
         ]);
     }
-    console.line(table.draw(console))?;
+    console.line(table.render(console))?;
     for secret in secrets {
         for old in &secret.outdated {
             console.note(&format!(

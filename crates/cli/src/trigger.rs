@@ -60,7 +60,7 @@ pub(crate) async fn run(
             return Ok(match &triggers[..] {
                 _ if is_json => console.json(&triggers),
                 [] => console.note("no triggers"),
-                _ => console.line(table(&triggers, now).draw(console)),
+                _ => console.line(table(&triggers, now).render(console)),
             }?);
         }
         TriggerCommand::Show(named) | TriggerCommand::Next(named) => {
@@ -100,7 +100,7 @@ pub(crate) async fn run(
         _ => console.line(format!(
             "{}\n\n{}",
             facts(&trigger, now),
-            deliveries(&trigger, now).draw(console)
+            deliveries(&trigger, now).render(console)
         ))?,
     }
     Ok(())

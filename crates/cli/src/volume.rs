@@ -101,7 +101,7 @@ fn list(volumes: &[VolumeEntry], output: Output, console: &mut Console) -> Resul
                 ];
                 table.row_with(cells, has_names.then(|| [Cell::maybe(volume.cell_name.as_ref())]));
             }
-            console.line(table.draw(console))?;
+            console.line(table.render(console))?;
         }
     }
     Ok(())

@@ -24,7 +24,7 @@ use capstan_model::{
     },
     placement::{
         assignment::{
-            Address, Assignment, Difference, ForeignReport, Report, Wish, changed, changed_networks,
+            Address, Assignment, DesiredState, Difference, ForeignReport, Report, changed, changed_networks,
         },
         auction::{self, Auction, parts, work::work},
     },
@@ -107,11 +107,10 @@ impl World {
         let mut steps = steps_world::World::new();
         steps.is_unchecked = true;
         steps.join(2, 0);
-        if !steps.state().allows(versions::BUDGETS) {
+        if !steps.state().allows(versions::V4) {
             steps.apply(Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
             let keys = [1, 2].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
-            let raise =
-                Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
+            let raise = Raise { to: versions::V4, keys, authority: None, plain_http: PlainHttp::Loopback };
             let entry = Entry::V2 { time: steps.now(), act: Act::Raise(Box::new(raise)) };
             let index = steps.state().index() + 1;
             let applied = capstan_model::machine::apply::apply(&mut steps.replica.state, index, &entry);
@@ -235,12 +234,12 @@ impl World {
     fn reports(&self, worker: usize) -> Vec<Report> {
         let assignment = self.assignment(worker);
         let instances = assignment.instances.iter().filter_map(|(&instance_guid, given)| match given.wish {
-            Wish::Run if given.address == Address::Missing => {
+            DesiredState::Run if given.address == Address::Missing => {
                 Some(attach(given.key.clone(), instance_guid, 64))
             }
-            Wish::Run => Some(running(given.key.clone(), instance_guid)),
-            Wish::Keep => None,
-            Wish::End => Some(Report::Stopped { key: given.key.clone(), instance_guid }),
+            DesiredState::Run => Some(running(given.key.clone(), instance_guid)),
+            DesiredState::Keep => None,
+            DesiredState::End => Some(Report::Stopped { key: given.key.clone(), instance_guid }),
         });
         let tasks = assignment.tasks.values().map(|task| Report::TaskEnded {
             guid: task.guid.clone(),

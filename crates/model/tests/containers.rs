@@ -243,7 +243,7 @@ fn all_new_fields_need_version_4() {
         json!({"label": "1"}),
     ];
     for fields in fields.map(on_host).into_iter().chain([json!({})]) {
-        assert_eq!(since(fields.clone()), versions::BUDGETS, "{fields}");
+        assert_eq!(since(fields.clone()), versions::V4, "{fields}");
     }
     let text = body(&json!({}));
     let validate::ValidDesired { process_guid: guid, definition, changeable } =
@@ -252,7 +252,7 @@ fn all_new_fields_need_version_4() {
         LrpCommand::Desire(Arc::new(Desire { guid, definition: Arc::new(definition), changeable, draw: 1 }));
     let (guid, definition) = task::validate::task(&serde_json::from_str(&text).unwrap()).unwrap();
     let task = TaskCommand::Desire(Arc::new(DesireTask { guid, definition: Arc::new(definition) }));
-    assert_eq!([Command::Lrp(lrp).since(), Command::Task(task).since()], [versions::BUDGETS; 2]);
+    assert_eq!([Command::Lrp(lrp).since(), Command::Task(task).since()], [versions::V4; 2]);
 }
 
 #[test]

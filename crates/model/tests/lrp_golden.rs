@@ -73,7 +73,7 @@ fn stored_bytes_of_lrps_are_as_shipped() {
 
 #[test]
 fn secrets_of_lrps_and_tasks_need_version_4() {
-    assert_eq!(with_secrets().map(|command| command.since()), [capstan_model::machine::versions::BUDGETS; 2]);
+    assert_eq!(with_secrets().map(|command| command.since()), [capstan_model::machine::versions::V4; 2]);
 }
 
 fn first_lrp() -> LrpCommand {
@@ -548,7 +548,7 @@ fn with_containers() -> Vec<String> {
         Command::Lrp(LrpCommand::Apply(apply.clone())),
     ];
     let commands: Vec<Command> = volumes.map(Command::Volume).chain(others).collect();
-    assert!(commands.iter().all(|command| command.since() == capstan_model::machine::versions::BUDGETS));
+    assert!(commands.iter().all(|command| command.since() == capstan_model::machine::versions::V4));
 
     let mut replica = Replica::default();
     let cell = Box::new(Announcement { incarnation: incarnation(2, 1), ..announcement() });

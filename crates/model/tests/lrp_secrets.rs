@@ -58,7 +58,7 @@ fn cluster() -> Replica {
     }
     apply(&mut replica, Command::FoundCluster { cluster: ClusterId(1) }).unwrap();
     let keys = [1, 2].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
-    let raise = Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
+    let raise = Raise { to: versions::V4, keys, authority: None, plain_http: PlainHttp::Loopback };
     let raise = Entry::V2 { time: replica.state.log_time(), act: Act::Raise(Box::new(raise)) };
     replica.apply(replica.state.index() + 1, &raise);
     replica

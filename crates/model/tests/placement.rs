@@ -84,7 +84,7 @@ fn the_fields_of_placement_are_shown_as_they_were_sent_and_need_version_4() {
         let sent = apply(&json!({ field: value })).unwrap();
         let shown = json!(rollout::manifest_after(&State::default(), &sent));
         assert_eq!((&shown[field], shown["instances"].is_null()), (&value, field == "everywhere"));
-        assert_eq!(Command::Lrp(LrpCommand::Apply(Arc::new(sent))).since(), versions::BUDGETS, "{field}");
+        assert_eq!(Command::Lrp(LrpCommand::Apply(Arc::new(sent))).since(), versions::V4, "{field}");
     }
 }
 
@@ -206,7 +206,7 @@ impl World {
         (1..=NODES).for_each(|node| world.restart(node));
         world.apply(Command::FoundCluster { cluster: ClusterId(1) });
         let keys = [1, 2, 3, 4, 9].map(|node: u8| (NodeId(node.into()), KeyHash([node; 32]))).to_vec();
-        let raise = Raise { to: versions::BUDGETS, keys, authority: None, plain_http: PlainHttp::Loopback };
+        let raise = Raise { to: versions::V4, keys, authority: None, plain_http: PlainHttp::Loopback };
         world.append(Entry::V2 { time: world.state().log_time(), act: Act::Raise(Box::new(raise)) });
         (1..=NODES).for_each(|node| world.run(Op::Label { node, role: u8::from(node > 2) }));
         world

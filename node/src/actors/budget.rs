@@ -14,7 +14,7 @@ pub(super) async fn report(cluster: ClusterHandle, bytes_max: u64) {
             let view = cluster.view();
             let record = view.state().nodes.get(&incarnation.node);
             record
-                .filter(|record| record.incarnation == incarnation && view.state().allows(versions::BUDGETS))
+                .filter(|record| record.incarnation == incarnation && view.state().allows(versions::V4))
                 .map(|record| record.state_bytes_max)
         };
         match recorded {

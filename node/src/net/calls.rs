@@ -33,22 +33,22 @@ pub const READ_JOB_OUTPUT: PeerCall<ReadJobOutput, JobOutputRead> = PeerCall::ne
 /// [`capstan_model::machine::versions::MEMBERS`] on.
 pub const MEASURE_INSTANCES: PeerCall<Vec<u128>, Vec<MeasuredInstance>> = PeerCall::new(14, 12);
 /// Wraps another call: the id of the HTTP request that it serves, its number and its content. The reply is
-/// that of the other call. Nodes know it from [`capstan_model::machine::versions::BUDGETS`] on.
+/// that of the other call. Nodes know it from [`capstan_model::machine::versions::V4`] on.
 pub const FOR_HTTP_REQUEST: PeerCall<(String, u32, Bytes), ()> = PeerCall::new(15, 13);
 
 /// Gets a key of the secrets, if the node has it. Nodes know this call from
-/// [`capstan_model::machine::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::V4`] on.
 pub const GET_KEY: PeerCall<KeyId, Option<Key>> = PeerCall::new(16, 14);
 
 /// Makes a node store a new key of the secrets durably. Nodes know this call from
-/// [`capstan_model::machine::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::V4`] on.
 pub const STORE_KEY: PeerCall<Key, Result<(), String>> = PeerCall::new(17, 15);
 
 /// Resolves the tag of an image to its digest. Cells that announce images know this call.
 pub const RESOLVE_IMAGE: PeerCall<String, Result<String, ResolveError>> = PeerCall::new(18, 16);
 
 /// Creates a session of `capstan exec` for a caller, in the instance with this guid. Nodes know this call and
-/// the next two from [`capstan_model::machine::versions::BUDGETS`] on.
+/// the next two from [`capstan_model::machine::versions::V4`] on.
 pub const CREATE_EXEC: PeerCall<(Author, u128, ExecStart), Result<u128, ExecError>> = PeerCall::new(19, 17);
 /// Sends input to a session.
 pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, ExecError>> =
@@ -57,7 +57,7 @@ pub const WRITE_EXEC: PeerCall<(SessionKey, ExecInput), Result<ExecAccepted, Exe
 pub const READ_EXEC: PeerCall<(SessionKey, u64), Result<ExecOutput, ExecError>> = PeerCall::new(21, 19);
 
 /// Takes the heartbeats of workers from a gateway to the leader. Nodes know this call and the next two from
-/// [`capstan_model::machine::versions::BUDGETS`] on.
+/// [`capstan_model::machine::versions::V4`] on.
 pub const WORKER_HEARTBEATS: PeerCall<Batch, Result<Verdicts, String>> = PeerCall::new(22, 20);
 /// Asks the leader for the gateway of a worker.
 pub const FIND_WORKER: PeerCall<NodeId, Result<NodeId, String>> = PeerCall::new(23, 21);
@@ -69,7 +69,7 @@ pub const CALL_WORKER: PeerCall<(NodeId, Numbered, Duration), Result<Numbered, C
 pub const IMAGE_PULLS: PeerCall<(), Vec<u8>> = PeerCall::new(25, 23);
 
 /// Gets the usage history of the instance with this guid, or of the machine, as JSON. Nodes know this call and
-/// the next one from [`capstan_model::machine::versions::BUDGETS`] on.
+/// the next one from [`capstan_model::machine::versions::V4`] on.
 pub const USAGE_HISTORY: PeerCall<Option<u128>, Vec<u8>> = PeerCall::new(26, 24);
 /// Gets the host name of a machine.
 pub const HOST_NAME: PeerCall<(), String> = PeerCall::new(27, 25);

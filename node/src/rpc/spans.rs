@@ -27,7 +27,7 @@ impl Transport for WithRequestIds {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
-        let id = HttpRequestId::current().filter(|_| self.cluster.view().state().allows(versions::BUDGETS));
+        let id = HttpRequestId::current().filter(|_| self.cluster.view().state().allows(versions::V4));
         let request = match (id, request) {
             (Some(id), PeerRequest::Application(Opaque { number, content })) => {
                 FOR_HTTP_REQUEST.request(&(id.as_str().to_owned(), number, content))

@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use capstan_api::DrawnToken;
+use capstan_api::GeneratedToken;
 use capstan_model::{auth::CreateToken, machine::rejection::Rejection};
 use capstan_raft_store::{handle::ClusterHandle, ports::Entropy};
 
@@ -31,7 +31,7 @@ pub(super) async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entrop
     if !data.join(WANTED).exists() {
         return;
     }
-    let drawn = DrawnToken::draw(&*entropy);
+    let drawn = GeneratedToken::generate(&*entropy);
     if let Err(error) = own_token::write(data.join(TOKEN), &drawn).await {
         tracing::error!(%error, file = TOKEN, "cannot write the requested admin token");
         return;
@@ -64,7 +64,7 @@ pub(super) async fn make_first(
     let drawn = match own_token::read(&path) {
         Some(written) => written,
         None => {
-            let drawn = DrawnToken::draw(entropy);
+            let drawn = GeneratedToken::generate(entropy);
             own_token::write(path, &drawn).await?;
             drawn
         }
@@ -72,7 +72,7 @@ pub(super) async fn make_first(
     Ok(create(cluster, &drawn, FIRST).await)
 }
 
-async fn create(cluster: &ClusterHandle, drawn: &DrawnToken, caller: &str) -> Result<(), Rejection> {
+async fn create(cluster: &ClusterHandle, drawn: &GeneratedToken, caller: &str) -> Result<(), Rejection> {
     let token = own_token::create(cluster, |state| CreateToken {
         id: drawn.id,
         caller: caller.into(),

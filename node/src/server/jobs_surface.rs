@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_api::DrawnToken;
+use capstan_api::GeneratedToken;
 use capstan_model::{
     auth::{CreateToken, token::Token},
     machine::state::State,
@@ -45,7 +45,7 @@ pub(super) struct JobsSurface {
     entropy: Arc<dyn Entropy>,
     /// The addresses and credentials of the configuration.
     configured: Surface,
-    token: Option<DrawnToken>,
+    token: Option<GeneratedToken>,
     newest: watch::Sender<Surface>,
 }
 
@@ -81,7 +81,7 @@ impl JobsSurface {
     fn needs_token(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();
-        let is_lasting = |drawn: &DrawnToken| {
+        let is_lasting = |drawn: &GeneratedToken| {
             state.auth.token(drawn.id).is_some_and(|token| lasts(token, state.log_time()))
         };
         // A node with the name and password of `/v1` gets a further credential only if its jobs need one.
@@ -92,7 +92,7 @@ impl JobsSurface {
     }
 
     async fn make_token(&mut self) {
-        let drawn = DrawnToken::draw(&*self.entropy);
+        let drawn = GeneratedToken::generate(&*self.entropy);
         let name = caller_of(self.cluster.node_id());
         let created = own_token::create(&self.cluster, |_: &State| CreateToken {
             id: drawn.id,
@@ -120,7 +120,7 @@ impl JobsSurface {
         let view = self.cluster.view();
         let mut surface = self.configured.within(view.state(), self.cluster.node_id());
         if surface.needs_own_token(view.state()) {
-            surface.token = self.token.as_ref().map(DrawnToken::text);
+            surface.token = self.token.as_ref().map(GeneratedToken::text);
         }
         self.newest.send_replace(surface);
     }

@@ -53,7 +53,7 @@ impl Machine {
             tick.tick().await;
             let (view, now) = (self.cluster.view(), SystemClock.wall());
             let free = self.cluster.space().ok().map(|space| space.free);
-            self.seen().look(free, view.state(), now);
+            self.seen().poll(free, view.state(), now);
         }
     }
 
@@ -80,7 +80,7 @@ impl Machine {
 }
 
 impl MachineSamples {
-    fn look(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
+    fn poll(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
         self.free.extend(free);
         if self.free.len() > LOOKS_MAX {
             self.free.pop_front();
@@ -162,7 +162,7 @@ mod tests {
         commit(&mut state, Command::NodeJoined(joined));
         let mut seen = MachineSamples::default();
         let mut drained = |state: &State, now: u64| {
-            seen.look(None, state, Timestamp(now));
+            seen.poll(None, state, Timestamp(now));
             seen.drained.get(&NodeId(1)).copied()
         };
         assert_eq!(drained(&state, 5), None);

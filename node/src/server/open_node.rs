@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_model::{
     cluster::members::{self, Removed},
-    machine::versions::{self, Wish},
+    machine::versions::{self, UpgradeChoice},
 };
 use capstan_raft_store::handle::ClusterHandle;
 use tracing::info;
@@ -50,7 +50,7 @@ impl OpenNode {
         if !self.founds() {
             return Ok(());
         }
-        let stored = self.cluster.set_wish(Wish::Now);
+        let stored = self.cluster.set_wish(UpgradeChoice::Now);
         stored.map_err(|source| ServerError::Data { path: self.config.data.clone(), source })
     }
 

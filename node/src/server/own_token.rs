@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use capstan_api::DrawnToken;
+use capstan_api::GeneratedToken;
 use capstan_model::{
     auth::{AuthCommand, CreateToken},
     machine::{command::Command, rejection::Rejection, reply::Reply, state::State},
@@ -56,7 +56,7 @@ async fn attempt(cluster: &ClusterHandle, command: &impl Fn(&State) -> Command) 
 
 /// Writes a token to a file. Do so before creating it in the cluster: without the file its secret would be
 /// lost.
-pub(super) async fn write(path: PathBuf, token: &DrawnToken) -> io::Result<()> {
+pub(super) async fn write(path: PathBuf, token: &GeneratedToken) -> io::Result<()> {
     let text = token.text();
     spawn_blocking(move || write_text(&path, &text)).await.map_err(io::Error::other).flatten()
 }
@@ -72,10 +72,10 @@ fn write_text(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Reads the token that an earlier incarnation wrote. `None` if there is none.
-pub(super) fn read(path: &Path) -> Option<DrawnToken> {
+pub(super) fn read(path: &Path) -> Option<GeneratedToken> {
     let text = fs::read_to_string(path).ok()?;
     let (id, secret) = text.trim().split_once('.')?;
-    Some(DrawnToken { id: id.parse().ok()?, secret: secret.to_owned() })
+    Some(GeneratedToken { id: id.parse().ok()?, secret: secret.to_owned() })
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
         let path = folder.path().join("token");
         assert!(read(&path).is_none());
         for _ in 0..2 {
-            let token = DrawnToken::draw(&SystemEntropy);
+            let token = GeneratedToken::generate(&SystemEntropy);
             write(path.clone(), &token).await.unwrap();
             assert_eq!(read(&path).unwrap().text(), token.text());
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

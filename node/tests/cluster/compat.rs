@@ -135,7 +135,7 @@ async fn opens_answers_and_continues(version: u32) {
 
     let caller = Caller::of(&folder, cluster.nodes[0].http);
     the_waiting_request_ends(&caller).await;
-    if version >= versions::BUDGETS {
+    if version >= versions::V4 {
         the_worker_returns(&mut cluster, &caller).await;
         the_waiting_pipelines_end(&caller).await;
     }
@@ -234,7 +234,7 @@ async fn a_restored_cluster_is_released(version: u32) {
     for recorded in answers {
         recorded.is_given_to(&caller).await;
     }
-    if version >= versions::BUDGETS {
+    if version >= versions::V4 {
         // A rotation decrypts every secret.
         user.done(&["secret", "rotate"]).await;
     }

@@ -12,7 +12,7 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_restore_secrets_unless_they_are_taken_without_keys() {
     let mut cluster = Cluster::found().await;
-    cluster.every_status("version 4", |status| status.version >= Some(versions::BUDGETS)).await;
+    cluster.every_status("version 4", |status| status.version >= Some(versions::V4)).await;
     let top = cluster.directory.path().to_owned();
     let [value, scheduled, with, without] =
         ["value", "scheduled", "with", "without"].map(|name| top.join(name).display().to_string());

@@ -87,7 +87,7 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
     };
     let plan = Plan { guardians: true, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
-    cluster.every_status("its version", |status| status.version == Some(versions::BUDGETS)).await;
+    cluster.every_status("its version", |status| status.version == Some(versions::V4)).await;
     let writers = Writers::start(&cluster, WRITERS);
     let beats = Beats::start(&mut cluster, "1", JOBS).await;
     desire(&mut cluster, &serving(3)).await;
@@ -108,7 +108,7 @@ async fn slow_nodes_are_upgraded_one_by_one_from_the_previous_release_and_back_w
             }
         }
     }
-    finalize(&mut cluster, versions::BUDGETS).await;
+    finalize(&mut cluster, versions::V4).await;
     beats.finish();
     assert_eq!(beats.complete(&mut cluster).await, 0, "a restarting node hands over its jobs");
     assert_eq!(pids(&running(&mut cluster, 3, |_| true).await).await, processes);

@@ -8,7 +8,7 @@ use capstan_model::{
         plan::{MemberReport, MembershipChange, RaftMembers},
     },
     ids::{CommandId, NodeId},
-    machine::versions::{Ready, Upgrade, Wish},
+    machine::versions::{Ready, Upgrade, UpgradeChoice},
 };
 use tokio::time::Instant;
 
@@ -27,10 +27,10 @@ impl ClusterHandle {
 
     /// Stores the wish of this node's operators for the next version. The leader learns of it within a
     /// second.
-    pub fn set_wish(&self, wish: Wish) -> io::Result<()> {
+    pub fn set_wish(&self, wish: UpgradeChoice) -> io::Result<()> {
         let is_newest = self.view().state().version() >= self.shared.newest;
         // A stored wish would apply to the version after this one.
-        if wish == Wish::Now && is_newest { Ok(()) } else { self.shared.upgrades.set_wish(wish) }
+        if wish == UpgradeChoice::Now && is_newest { Ok(()) } else { self.shared.upgrades.set_wish(wish) }
     }
 
     /// Leaves lost nodes out of the next version if the cluster gets it within a minute. Replaces the nodes

@@ -16,7 +16,7 @@ use std::{
 
 use capstan_model::{
     ids::NodeId,
-    machine::versions::{self, Ready, Upgrade, Wish},
+    machine::versions::{self, Ready, Upgrade, UpgradeChoice},
     time::Timestamp,
 };
 use openraft::async_runtime::WatchReceiver as _;
@@ -50,7 +50,7 @@ enum Stored {
     V1 {
         newest: u32,
         since: Timestamp,
-        wish: Wish,
+        wish: UpgradeChoice,
         /// The boot count of the last incarnation that ran a program with this file.
         boot: u64,
     },
@@ -85,9 +85,9 @@ impl Upgrades {
             {
                 (since, wish)
             }
-            Some(Stored::V1 { wish: Wish::Hold, .. }) => (now, Wish::Hold),
+            Some(Stored::V1 { wish: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
             // A wish to hurry concerned the upgrade before this one.
-            Some(_) | None => (now, Wish::Wait),
+            Some(_) | None => (now, UpgradeChoice::Wait),
         };
         let own = Ready { node, newest, since, wish, without: vec![] };
         // A program of the first release has no such file.
@@ -98,7 +98,7 @@ impl Upgrades {
         Ok(Self { disk, boot, own: Mutex::new(own), left_out, reports, planned })
     }
 
-    pub(crate) fn set_wish(&self, wish: Wish) -> io::Result<()> {
+    pub(crate) fn set_wish(&self, wish: UpgradeChoice) -> io::Result<()> {
         let mut own = lock(&self.own);
         let changed = Ready { wish, ..own.clone() };
         if changed != *own {
@@ -169,8 +169,8 @@ pub(crate) async fn report(shared: Arc<Shared>, transport: Arc<dyn Transport>) {
     shared.allows_plain();
     *lock(&shared.upgrades.planned) = None;
     // A wish that was made after the raise concerns the version after it.
-    let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == Wish::Now;
-    if is_fulfilled && let Err(error) = shared.upgrades.set_wish(Wish::Wait) {
+    let is_fulfilled = was_below || lock(&shared.upgrades.own).wish == UpgradeChoice::Now;
+    if is_fulfilled && let Err(error) = shared.upgrades.set_wish(UpgradeChoice::Wait) {
         tracing::error!(%error, "cannot store that the cluster version was raised");
     }
 }

@@ -209,7 +209,7 @@ impl<'de> Deserialize<'de> for Rest {
 mod tests {
     use capstan_model::{
         ids::NodeId,
-        machine::versions::{Ready, Wish},
+        machine::versions::{Ready, UpgradeChoice},
         time::Timestamp,
     };
 
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn later_messages_have_numbers_above_those_of_the_program() {
         let (since, without) = (Timestamp(300), vec![NodeId(4)]);
-        let ready = Ready { node: NodeId(3), newest: 2, since, wish: Wish::Now, without };
+        let ready = Ready { node: NodeId(3), newest: 2, since, wish: UpgradeChoice::Now, without };
         check(&PeerRequest::Ready(ready), "400302ac02020104");
         check(&PeerRequest::Members, "41");
         check(&PeerRequest::Lead(NodeId(3)), "4203");

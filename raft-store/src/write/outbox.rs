@@ -152,7 +152,7 @@ impl Outbox {
         if inner.closed {
             return Err(ProposeError::ShuttingDown);
         }
-        sealed.id.seq = if is_keyed { inner.draw_keyed() } else { inner.draw(lane)? };
+        sealed.id.seq = if is_keyed { inner.generate_keyed() } else { inner.generate(lane)? };
         let id = sealed.id;
         let (answer, outcome) = oneshot::channel();
         let waiting = Waiting {
@@ -318,7 +318,7 @@ impl Outbox {
 
 impl Inner {
     /// The next number of the session, if its window has room for it.
-    fn draw(&mut self, lane: Lane) -> Result<u64, ProposeError> {
+    fn generate(&mut self, lane: Lane) -> Result<u64, ProposeError> {
         let unsettled_max = match lane {
             Lane::Client => CLIENT_WINDOW,
             Lane::Progress => UNSETTLED_MAX,
@@ -332,7 +332,7 @@ impl Inner {
 
     /// The next number of a command with a natural key. Their number is bounded by the nodes, tries and
     /// retries that report.
-    fn draw_keyed(&mut self) -> u64 {
+    fn generate_keyed(&mut self) -> u64 {
         self.next_keyed += 1;
         self.next_keyed - 1
     }

@@ -8,7 +8,7 @@ use capstan_api::{Api, Parts};
 use capstan_client::spin_cycle;
 use capstan_model::{
     cluster::settings::PlainHttp,
-    machine::versions::{self, Wish},
+    machine::versions::{self, UpgradeChoice},
     requests::spec::Specs,
 };
 use capstan_node::{
@@ -58,7 +58,7 @@ impl Nodes {
             let (workflows, job_types) = (Arc::new(specs.clone()), Arc::new(jobs.clone()));
             apis.push(Api::new(Parts { workflows, job_types, ..parts }));
         }
-        cluster.node(1).set_wish(Wish::Now)?;
+        cluster.node(1).set_wish(UpgradeChoice::Now)?;
         until("all nodes are ready and have the newest version", || {
             let mut nodes = NODES.map(|node| cluster.node(node));
             nodes.all(|node| node.readiness().is_ready() && node.view().state().version() == versions::NEWEST)

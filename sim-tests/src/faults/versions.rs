@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use capstan_model::machine::versions::{self, Wish};
+use capstan_model::machine::versions::{self, UpgradeChoice};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -47,13 +47,13 @@ impl VersionsFault {
         }
         match self {
             Self::BackAtRaise(target, after_ms) => {
-                versions_load::wish(world, strike.resolve(Target::Leader), Wish::Now).await;
+                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(Duration::from_millis(after_ms)).await;
                 let older = world.old_version();
                 versions_load::install(world, strike.resolve(target), older, Loss::Process);
             }
             Self::LeaderKilledAtRaise(after_ms) => {
-                versions_load::wish(world, strike.resolve(Target::Leader), Wish::Now).await;
+                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(Duration::from_millis(after_ms)).await;
                 let leader = strike.resolve(Target::Leader);
                 world.machines.strike(leader, Loss::Process);
@@ -65,7 +65,7 @@ impl VersionsFault {
                 tokio::time::sleep(2 * DOWN).await;
                 let net = &world.machines.net;
                 net.begin(strike.number, strike.isolate(node));
-                versions_load::wish(world, strike.resolve(Target::Leader), Wish::Now).await;
+                versions_load::wish(world, strike.resolve(Target::Leader), UpgradeChoice::Now).await;
                 tokio::time::sleep(strike.lasts + Duration::from_millis(RAISED_WITHIN_MS)).await;
                 net.end(strike.number);
             }

@@ -12,7 +12,7 @@ use capstan_model::{
     requests::{
         command::CreateRequest,
         event::WorkflowEvent,
-        terms::Terms,
+        terms::RequestPolicy,
         triggers::{Trigger, TriggerEvent, When},
     },
     sometimes,
@@ -80,7 +80,7 @@ impl EndsFireOnce {
         Ok(())
     }
 
-    fn created(&mut self, request: &CreateRequest, terms: &Terms) -> Result<(), String> {
+    fn created(&mut self, request: &CreateRequest, terms: &RequestPolicy) -> Result<(), String> {
         let led_by = terms.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let is_fired = terms.parent.is_none() && terms.retry_of.is_none();
         let waits = |name: &&Arc<str>| {

@@ -10,7 +10,7 @@ use capstan_model::{
         command::Command,
         event::Event,
         rows::{RowChange, Table},
-        versions::{BUDGETS, FIRST, MEMBERS, UPDATES, V5},
+        versions::{FIRST, MEMBERS, UPDATES, V4, V5},
     },
     processes::lrp::command::LrpCommand,
 };
@@ -38,17 +38,17 @@ const LATER_TABLES: &[(Table, u32)] = &[
     (Table::LrpVersion, UPDATES),
     (Table::Rollout, UPDATES),
     (Table::Restart, UPDATES),
-    (Table::Child, BUDGETS),
-    (Table::Secret, BUDGETS),
-    (Table::SecretKeys, BUDGETS),
-    (Table::Triggers, BUDGETS),
-    (Table::Trigger, BUDGETS),
-    (Table::PendingTrigger, BUDGETS),
-    (Table::Volume, BUDGETS),
-    (Table::Worker, BUDGETS),
-    (Table::HighestWorker, BUDGETS),
-    (Table::Labels, BUDGETS),
-    (Table::Host, BUDGETS),
+    (Table::Child, V4),
+    (Table::Secret, V4),
+    (Table::SecretKeys, V4),
+    (Table::Triggers, V4),
+    (Table::Trigger, V4),
+    (Table::PendingTrigger, V4),
+    (Table::Volume, V4),
+    (Table::Worker, V4),
+    (Table::HighestWorker, V4),
+    (Table::Labels, V4),
+    (Table::Host, V4),
 ];
 
 /// A cluster begins at the first version. Its version changes only in an entry without commands, and no
@@ -120,7 +120,7 @@ fn is_ahead(row: &RowChange, version: u32) -> bool {
     let is_second_form = is_of(Table::ActualLrp) && value == Some(&1);
     let is_tagged = value == Some(&0x7f);
     is_second_form && version < UPDATES
-        || is_tagged && version < BUDGETS
+        || is_tagged && version < V4
         || LATER_TABLES.iter().any(|(table, since)| is_of(*table) && version < *since)
 }
 
@@ -143,12 +143,12 @@ fn since(command: &Command) -> u32 {
             | LrpCommand::AnnounceKept { .. },
         ) => UPDATES,
         Command::ReportBudget { .. } | Command::StartChild(_) | Command::Secrets(_) | Command::Trigger(_) => {
-            BUDGETS
+            V4
         }
-        Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => BUDGETS,
+        Command::Auth(AuthCommand::RecordExec(_)) | Command::Volume(_) => V4,
         Command::PlaceParts(placements) if placements.iter().any(|placement| placement.overtakes) => V5,
-        Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => BUDGETS,
-        Command::Lrp(LrpCommand::Rebalance { .. }) => BUDGETS,
+        Command::Workers(_) | Command::PlaceParts(_) | Command::FailUnmatched(_) => V4,
+        Command::Lrp(LrpCommand::Rebalance { .. }) => V4,
         Command::Lrp(LrpCommand::Attach { .. }) | Command::AcceptTry(_) | Command::SetImpaired { .. } => V5,
         _ => FIRST,
     }

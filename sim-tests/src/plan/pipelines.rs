@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use capstan_model::machine::versions::BUDGETS;
+use capstan_model::machine::versions::V4;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{Heal, Plan, WORKER_SEEDS, narrow, swarm};
@@ -52,7 +52,7 @@ pub(super) fn draw(seed: u64) -> Plan {
     match seed % 3 {
         _ if schedule.is_empty() || plan.members.is_on() => {}
         0 if plan.nodes > 1 => {
-            versions = VersionsLoad { old_version: BUDGETS, ..VersionsLoad::draw_some(&mut rng, plan.nodes) }
+            versions = VersionsLoad { old_version: V4, ..VersionsLoad::draw_some(&mut rng, plan.nodes) }
         }
         1 => backups = BackupLoad::draw_some(&mut rng),
         _ => {}

@@ -15,7 +15,7 @@ use capstan_model::{
     },
     machine::{
         command::Command,
-        versions::{FIRST, NEWEST, RAISED_AFTER_SECS, Wish},
+        versions::{FIRST, NEWEST, RAISED_AFTER_SECS, UpgradeChoice},
     },
     processes::lrp::command::{LrpCommand, OfVersion},
     sometimes,
@@ -120,7 +120,7 @@ pub(crate) async fn operate(world: World, load: VersionsLoad, seed: u64) {
                 }
             }
             6..9 => {
-                let wishes = [Wish::Wait, Wish::Hold, Wish::Now];
+                let wishes = [UpgradeChoice::Wait, UpgradeChoice::Hold, UpgradeChoice::Now];
                 wish(&world, node, wishes[rng.random_range(0..wishes.len())]).await;
             }
             _ => try_new_command(&world, node, &mut rng).await,
@@ -140,7 +140,7 @@ pub(crate) fn install(world: &World, node: Place, newest: u32, loss: Loss) {
 }
 
 /// Gives a node the wish of its operator about the next version. An old program has no such call.
-pub(crate) async fn wish(world: &World, node: Place, wish: Wish) {
+pub(crate) async fn wish(world: &World, node: Place, wish: UpgradeChoice) {
     if !has_old_program(world, node) {
         // If its disk has failed, the node stops by itself.
         console::at(world, node, move |handle| async move { handle.set_wish(wish) }).await;
@@ -203,7 +203,7 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
             let found = format!("it is {}, and nodes expect {upgrades:?}", version());
             return world.machines.oracle.violated("a version that all nodes know is raised", found);
         }
-        wish(world, serving[0], Wish::Now).await;
+        wish(world, serving[0], UpgradeChoice::Now).await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -81,7 +81,7 @@ pub(crate) async fn operate(world: World, load: VolumeLoad, seed: u64) {
     let mut client = VolumeClient { world, calls, rng: SmallRng::seed_from_u64(seed) };
     loop {
         sleep(client.rng.random_range(Duration::ZERO..=load.think_max)).await;
-        if client.state().allows(versions::BUDGETS) {
+        if client.state().allows(versions::V4) {
             client.act(load).await;
         }
     }

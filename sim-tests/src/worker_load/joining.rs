@@ -98,7 +98,7 @@ async fn join(world: World, seed: u64) {
 /// `None` if the invitation is not known to be committed.
 async fn invite(world: &World, rng: &mut SmallRng) -> Option<JoinToken> {
     let machines = &world.machines;
-    if !machines.oracle.committed_state().allows(versions::BUDGETS) {
+    if !machines.oracle.committed_state().allows(versions::V4) {
         return None;
     }
     let addresses =

@@ -39,7 +39,7 @@ pub(super) async fn operate(world: World, think_max: Duration, seed: u64) {
     loop {
         sleep(client.rng.random_range(Duration::ZERO..=think_max)).await;
         let state = client.world.machines.oracle.committed_state();
-        if state.allows(versions::BUDGETS) {
+        if state.allows(versions::V4) {
             client.act(&state).await;
         }
     }

@@ -15,7 +15,7 @@ use capstan_model::{
         settings::PlainHttp,
     },
     ids::NodeId,
-    machine::versions::{self, Wish},
+    machine::versions::{self, UpgradeChoice},
     processes::lrp::isolation::Isolation,
     requests::spec_store::SpecFile,
     sometimes,
@@ -228,7 +228,7 @@ impl NodeParts {
         let is_old = handle.view().state().version() < versions::NEWEST;
         if self.node == 1 && is_old && !self.ground.versions.is_on() {
             // If the disk has failed, the node stops by itself.
-            let _ = handle.set_wish(Wish::Now);
+            let _ = handle.set_wish(UpgradeChoice::Now);
         }
     }
 

@@ -10,7 +10,7 @@ use capstan_model::{
         event::{AfterTry, EndedTry, WorkflowEvent},
         placement::hosts::{Host, HostOf},
         steps::Shape,
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 
@@ -41,7 +41,7 @@ pub struct Claims {
 
 struct Known {
     created: Arc<CreateRequest>,
-    terms: Arc<Terms>,
+    terms: Arc<RequestPolicy>,
     owner: Option<Incarnation>,
     epoch: Epoch,
     /// The hosts for the next tries of placed jobs.
@@ -155,7 +155,7 @@ impl Claims {
     }
 
     /// The parts of a request that Spin Cycle does not have.
-    pub fn terms(&self, request: RequestId) -> &Terms {
+    pub fn terms(&self, request: RequestId) -> &RequestPolicy {
         &self.requests[&request].terms
     }
 
@@ -215,6 +215,6 @@ impl Claims {
 }
 
 /// The jobs that are complete from the start under these terms.
-pub fn kept(terms: &Terms) -> impl Iterator<Item = JobPlace> + '_ {
+pub fn kept(terms: &RequestPolicy) -> impl Iterator<Item = JobPlace> + '_ {
     terms.retry_of.iter().flat_map(|retry_of| retry_of.kept.iter().copied())
 }

@@ -10,7 +10,7 @@ use capstan_model::{
         event::{AfterTry, WorkflowEvent},
         request::RequestState,
         steps::{Shape, Workspace},
-        terms::{RetryOf, Terms},
+        terms::{RequestPolicy, RetryOf},
     },
 };
 
@@ -84,7 +84,7 @@ impl CompleteIsKept {
         Ok(())
     }
 
-    fn created(&self, chain: &ValidChain, terms: &Terms) -> Result<(), String> {
+    fn created(&self, chain: &ValidChain, terms: &RequestPolicy) -> Result<(), String> {
         let Some(RetryOf { request: of, kept, .. }) = &terms.retry_of else { return Ok(()) };
         let (ended, complete) = (self.ended.get(of), &self.complete[of]);
         let of_items = self.claims.terms(*of).frame.as_ref().zip(terms.frame.as_ref());

@@ -9,7 +9,7 @@ use capstan_model::{
         build::chain::{JobPlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
         json::JsonMap,
-        terms::{RetryOf, Terms},
+        terms::{RequestPolicy, RetryOf},
     },
 };
 
@@ -80,7 +80,7 @@ fn first_data(
     last: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
     claims: &Claims,
     chain: &ValidChain,
-    terms: &Terms,
+    terms: &RequestPolicy,
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
     let RetryOf { request, kept, .. } = terms.retry_of.as_ref()?;
     let (old, had) = (&claims.created(*request).chain, last.get(request)?);

@@ -8,7 +8,7 @@ use capstan_model::{
     requests::{
         build::chain::{JobPlace, SequencePlace, ValidChain},
         event::{AfterTry, WorkflowEvent},
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 
@@ -94,7 +94,7 @@ impl Jobs {
         &mut self,
         index: u64,
         chain: &ValidChain,
-        terms: &Terms,
+        terms: &RequestPolicy,
         event: &WorkflowEvent,
     ) -> Result<(), String> {
         match event {

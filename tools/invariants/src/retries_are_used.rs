@@ -13,7 +13,7 @@ use capstan_model::{
         command::TryEnd,
         event::{AfterTry, EndedTry, WorkflowEvent},
         spec::{Backoff, Wait},
-        terms::Terms,
+        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -43,7 +43,7 @@ struct Progress {
 /// The command that created a request.
 struct Created<'a> {
     chain: &'a ValidChain,
-    terms: &'a Terms,
+    terms: &'a RequestPolicy,
 }
 
 impl Invariant for RetriesAreUsed {

@@ -4,7 +4,7 @@ use capstan_model::processes::lrp::endpoints::{List, Table};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-use super::shown;
+use super::to_wire;
 
 /// The longest name that `?format=traefik` lists, in bytes.
 pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
@@ -14,7 +14,7 @@ pub const TRAEFIK_NAME_BYTES_MAX: usize = 500;
 pub(super) fn traefik(table: &Table, lists: &[(&str, &List)]) -> Value {
     let service = |(name, list): &(&str, &List)| {
         let first = table.endpoints(list).filter(|endpoint| endpoint.is_first);
-        let url = first.map(|endpoint| json!({ "url": format!("http://{}", shown(endpoint).authority()) }));
+        let url = first.map(|endpoint| json!({ "url": format!("http://{}", to_wire(endpoint).authority()) }));
         let servers: Vec<Value> = url.collect();
         ((*name).to_owned(), json!({ "loadBalancer": { "servers": servers } }))
     };
@@ -36,7 +36,7 @@ fn is_yaml_key(name: &str) -> bool {
 pub(super) fn prometheus(table: &Table, lists: &[(&str, &List)]) -> Value {
     let targets = lists.iter().flat_map(|(name, list)| {
         table.endpoints(list).map(move |endpoint| {
-            let endpoint = shown(endpoint);
+            let endpoint = to_wire(endpoint);
             json!({
                 "targets": [endpoint.authority()],
                 "labels": {

@@ -143,10 +143,10 @@ fn age(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError
 }
 
 fn endpoints(table: &Table, list: &List) -> Vec<cluster::Endpoint> {
-    table.endpoints(list).map(shown).collect()
+    table.endpoints(list).map(to_wire).collect()
 }
 
-fn shown(endpoint: Endpoint<'_>) -> cluster::Endpoint {
+fn to_wire(endpoint: Endpoint<'_>) -> cluster::Endpoint {
     cluster::Endpoint {
         process_guid: endpoint.key.guid.to_string(),
         instance: endpoint.key.index,

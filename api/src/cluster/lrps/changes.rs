@@ -30,9 +30,9 @@ use crate::{
         response::{self, Response, at_index},
     },
     ops::lrps::{
-        apply, draw,
+        apply,
         enforcement::{Requirements, name_unenforced},
-        images,
+        generate, images,
     },
 };
 
@@ -111,7 +111,7 @@ fn of_version(api: &Context, head: &Head<'_>, guid: &str) -> Result<OfVersion, I
         guid: process_guid(guid)?,
         if_version: headers::expected_version(head.headers)?,
         by: head.caller().name,
-        draw: draw(&*api.parts.entropy),
+        draw: generate(&*api.parts.entropy),
     })
 }
 

@@ -22,7 +22,7 @@ use crate::{
         request::Head,
         response::{self, Response, at_index},
     },
-    ops::lrps::{draw, shapes::cell_id},
+    ops::lrps::{generate, shapes::cell_id},
 };
 
 /// Responds as soon as the moves are committed.
@@ -44,7 +44,7 @@ pub(crate) async fn rebalance(api: &Context, head: &Head<'_>, body: &[u8]) -> Re
     if planned.is_empty() {
         return Ok(at_index(response::json(StatusCode::ACCEPTED, &Rebalanced::default()), index));
     }
-    let random = || draw(&*api.parts.entropy);
+    let random = || generate(&*api.parts.entropy);
     let placement = |Move { key, tag, to, .. }: &Move| {
         let instance = InstanceKey { instance_guid: as_uuid_v4(random()), cell: *to };
         Placement { key: key.clone(), tag: *tag, instance }

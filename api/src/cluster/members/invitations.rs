@@ -37,7 +37,7 @@ const ADDRESSES_MAX: usize = 3;
 pub(crate) async fn create(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let create: InvitationCreate = json_body::read_or_default(body)?;
     let cluster = &api.parts.cluster;
-    let mut token = JoinToken { is_worker: create.worker, ..draw(&*api.parts.entropy) };
+    let mut token = JoinToken { is_worker: create.worker, ..generate(&*api.parts.entropy) };
     let command = command(cluster.view().state(), create, &token)?;
     let Committed { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     let CommandOutput::Invited { id } = reply? else { unreachable!("an invitation is answered as one") };
@@ -90,7 +90,7 @@ pub(crate) async fn withdraw(api: &Context, head: &Head<'_>, id: &str) -> Result
 }
 
 /// A token without addresses.
-fn draw(entropy: &dyn Entropy) -> JoinToken {
+fn generate(entropy: &dyn Entropy) -> JoinToken {
     let id = InvitationId(entropy.u64().to_be_bytes());
     JoinToken { id, secret: entropy.u128().to_be_bytes(), addresses: Vec::new(), is_worker: false }
 }

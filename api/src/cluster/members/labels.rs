@@ -35,6 +35,6 @@ pub(crate) async fn change(
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     // Another caller may have removed the machine already.
     let machine =
-        machines::shown(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
+        machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     Ok(at_index(response::json(StatusCode::OK, &machine), index))
 }

@@ -10,7 +10,7 @@ use capstan_model::{
         workers::WorkersCommand,
     },
     ids::NodeId,
-    machine::{command::Command, rejection::Rejection, state::State, versions::BUDGETS},
+    machine::{command::Command, rejection::Rejection, state::State, versions::V4},
 };
 use capstan_raft_store::handle::{Committed, Consistency};
 use capstan_types::cluster::NodeRemoval;
@@ -59,7 +59,7 @@ pub(crate) async fn remove(api: &Context, head: &Head<'_>, id: &str) -> Result<R
         check(state, &voters, node, lost)?;
     }
     // An older cluster has no volumes, and would refuse a command with this field.
-    let lose_volumes = lose_volumes && state.allows(BUDGETS);
+    let lose_volumes = lose_volumes && state.allows(V4);
     let command = if lost {
         MembersCommand::Remove { node, seen, by: head.caller().name, lose_volumes }
     } else {

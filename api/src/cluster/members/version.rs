@@ -4,7 +4,7 @@ use capstan_model::{
     ids::NodeId,
     machine::{
         state::State,
-        versions::{self, Upgrade, Wish},
+        versions::{self, Upgrade, UpgradeChoice},
     },
 };
 use capstan_raft_store::runtime;
@@ -24,8 +24,8 @@ use crate::{
 pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let VersionChange { finalize, hold, without } = json_body::read(body)?;
     let wish = match (finalize, hold) {
-        (true, false) => Wish::Now,
-        (false, true) if without.is_empty() => Wish::Hold,
+        (true, false) => UpgradeChoice::Now,
+        (false, true) if without.is_empty() => UpgradeChoice::Hold,
         _ => {
             let reason = "the body must be {\"finalize\":true} or {\"hold\":true}".to_owned();
             return Err(InputError::Body { reason }.into());
@@ -44,7 +44,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
         let stored = runtime::spawn_blocking(move || cluster.set_wish(wish)).await.flatten();
         stored.map_err(Refusal::ChoiceNotStored)?;
     }
-    let changed = VersionChanged { version, to, held: wish == Wish::Hold && to > version };
+    let changed = VersionChanged { version, to, held: wish == UpgradeChoice::Hold && to > version };
     Ok(response::json(StatusCode::ACCEPTED, &changed))
 }
 
@@ -62,18 +62,23 @@ fn check_lost(state: &State, without: &[NodeId]) -> Result<(), ApiError> {
 
 /// The version that the cluster gets next; the present one if this program knows no newer one. Refuses to
 /// finalize a version that a node does not support, unless the caller leaves that node out.
-fn next(version: u32, upgrade: Option<&Upgrade>, wish: Wish, without: &[NodeId]) -> Result<u32, Refusal> {
+fn next(
+    version: u32,
+    upgrade: Option<&Upgrade>,
+    wish: UpgradeChoice,
+    without: &[NodeId],
+) -> Result<u32, Refusal> {
     if version >= versions::NEWEST {
         return Ok(version);
     }
     match upgrade {
-        Some(Upgrade { to, missing, .. }) if wish == Wish::Now => {
+        Some(Upgrade { to, missing, .. }) if wish == UpgradeChoice::Now => {
             let missing: Vec<NodeId> =
                 missing.iter().copied().filter(|node| !without.contains(node)).collect();
             if missing.is_empty() { Ok(*to) } else { Err(Refusal::VersionUnsupported { to: *to, missing }) }
         }
         Some(upgrade) => Ok(upgrade.to),
-        None if wish == Wish::Now => Err(Refusal::VersionUnconfirmed { to: versions::NEWEST }),
+        None if wish == UpgradeChoice::Now => Err(Refusal::VersionUnconfirmed { to: versions::NEWEST }),
         None => Ok(versions::NEWEST),
     }
 }
@@ -91,18 +96,21 @@ mod tests {
             held_by: vec![],
             without: vec![],
         };
-        assert_eq!(next(1, Some(&upgrade(&[])), Wish::Now, &[]).unwrap(), 2);
-        let refused = next(1, Some(&upgrade(&[3, 4])), Wish::Now, &[NodeId(4)]);
+        assert_eq!(next(1, Some(&upgrade(&[])), UpgradeChoice::Now, &[]).unwrap(), 2);
+        let refused = next(1, Some(&upgrade(&[3, 4])), UpgradeChoice::Now, &[NodeId(4)]);
         assert!(
             matches!(&refused, Err(Refusal::VersionUnsupported { to: 2, missing }) if *missing == [NodeId(3)]),
             "{refused:?}"
         );
-        assert_eq!(next(1, Some(&upgrade(&[3])), Wish::Now, &[NodeId(3)]).unwrap(), 2);
-        assert!(matches!(next(1, None, Wish::Now, &[]), Err(Refusal::VersionUnconfirmed { .. })));
+        assert_eq!(next(1, Some(&upgrade(&[3])), UpgradeChoice::Now, &[NodeId(3)]).unwrap(), 2);
+        assert!(matches!(next(1, None, UpgradeChoice::Now, &[]), Err(Refusal::VersionUnconfirmed { .. })));
         // Holding it needs no other node.
-        assert_eq!(next(1, Some(&upgrade(&[3])), Wish::Hold, &[]).unwrap(), 2);
-        assert_eq!(next(1, None, Wish::Hold, &[]).unwrap(), versions::NEWEST);
+        assert_eq!(next(1, Some(&upgrade(&[3])), UpgradeChoice::Hold, &[]).unwrap(), 2);
+        assert_eq!(next(1, None, UpgradeChoice::Hold, &[]).unwrap(), versions::NEWEST);
         // A response from before the change does not count.
-        assert_eq!(next(versions::NEWEST, Some(&upgrade(&[3])), Wish::Now, &[]).unwrap(), versions::NEWEST);
+        assert_eq!(
+            next(versions::NEWEST, Some(&upgrade(&[3])), UpgradeChoice::Now, &[]).unwrap(),
+            versions::NEWEST
+        );
     }
 }

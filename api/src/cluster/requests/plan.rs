@@ -12,7 +12,7 @@ use capstan_model::{
         },
         command::RequestArg,
         spec::Specs,
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 use capstan_types::cluster::{PlannedJob, RequestPlan};
@@ -35,7 +35,7 @@ pub(super) fn of_retry(
     Ok(plan(&finished.detail.summary.request_type, &retry.args, &retry.terms, jobs))
 }
 
-fn plan(kind: &str, args: &[RequestArg], terms: &Terms, jobs: Vec<PlannedJob>) -> RequestPlan {
+fn plan(kind: &str, args: &[RequestArg], terms: &RequestPolicy, jobs: Vec<PlannedJob>) -> RequestPlan {
     let mut types = BTreeMap::new();
     for job in jobs.iter().filter(|job| !job.kept) {
         *types.entry(job.kind.clone()).or_insert(0) += 1;

@@ -63,7 +63,7 @@ pub(crate) async fn retry(
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
         let id =
-            *drawn.get_or_insert_with(|| create::draw_request_id(&*api.parts.clock, &*api.parts.entropy));
+            *drawn.get_or_insert_with(|| create::generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = create::propose(api, head, retry.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| not_stored(source, request, id))?;
         if !rebuilds.is_due(&committed) {

@@ -60,7 +60,7 @@ pub(crate) async fn run(api: &Context, head: &Head<'_>, body: &[u8]) -> Result<R
     let mut built = built.await?;
     built.request_type = format!("{PREFIX}{}", built.request_type).into();
     built.terms.frame.iter_mut().for_each(|frame| Arc::make_mut(frame).is_ad_hoc = true);
-    let id = create::draw_request_id(&*api.parts.clock, &*api.parts.entropy);
+    let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let mut rebuilds = Rebuilds::default();
     loop {
         allow_children(api, head, &mut built).await?;

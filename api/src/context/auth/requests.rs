@@ -8,7 +8,7 @@ use capstan_model::{
     requests::{
         spec::Specs,
         steps::{Action, Frame},
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 use capstan_raft_store::handle::{Consistency, View};
@@ -113,7 +113,7 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
 
 /// The type of a request, and its steps if it came with its file. A child has the rights of its root.
 async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Option<Arc<Frame>>)>, ApiError> {
-    let of = |request_type: &Arc<str>, terms: &Terms| {
+    let of = |request_type: &Arc<str>, terms: &RequestPolicy| {
         (request_type.clone(), terms.frame.clone().filter(|frame| frame.is_ad_hoc))
     };
     let requests = &view.state().requests;

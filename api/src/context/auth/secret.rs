@@ -5,14 +5,14 @@ use capstan_raft_store::ports::Entropy;
 use sha2::{Digest, Sha256};
 
 /// A new token, with its secret in the clear.
-pub struct DrawnToken {
+pub struct GeneratedToken {
     pub id: TokenId,
     /// 256 random bits as 64 hexadecimal digits.
     pub secret: String,
 }
 
-impl DrawnToken {
-    pub fn draw(entropy: &dyn Entropy) -> Self {
+impl GeneratedToken {
+    pub fn generate(entropy: &dyn Entropy) -> Self {
         let secret = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
         Self { id: TokenId(entropy.u64().to_be_bytes()), secret }
     }

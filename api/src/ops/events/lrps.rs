@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// `at` is `Some` only under `/cluster/v1`.
-pub(crate) fn shown(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
+pub(crate) fn to_wire(event: &LrpEvent, at: Option<UtcTime>) -> Option<Frame> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {
             frame(wire::DESIRED_LRP_CREATED, &DesiredLrpEvent { at, desired_lrp: shapes::desired(desired) })

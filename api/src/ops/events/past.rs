@@ -48,7 +48,7 @@ pub(crate) fn select(
     let is_found = |event: &PublicEvent| filter.matches(event) && is_wanted(event);
     let found = history::find_events(view, range, place, limit, is_found)?;
     let mut causes = Causes::new(view.state(), view);
-    let events = found.events.iter().filter_map(|recorded| shown(view, &mut causes, recorded).transpose());
+    let events = found.events.iter().filter_map(|recorded| to_wire(view, &mut causes, recorded).transpose());
     Ok(EventPage {
         events: events.collect::<Result<_, _>>()?,
         next: found.older.map(|id| id.to_string()),
@@ -56,8 +56,12 @@ pub(crate) fn select(
     })
 }
 
-fn shown(view: &View, causes: &mut Causes<'_>, recorded: &Recorded) -> Result<Option<PastEvent>, LoadError> {
-    let Some(Frame { name, data: json }) = ops::events::shapes::shown(recorded) else { return Ok(None) };
+fn to_wire(
+    view: &View,
+    causes: &mut Causes<'_>,
+    recorded: &Recorded,
+) -> Result<Option<PastEvent>, LoadError> {
+    let Some(Frame { name, data: json }) = ops::events::shapes::to_wire(recorded) else { return Ok(None) };
     // The routes of an LRP may be nested more deeply than `serde_json` reads.
     let data: Value = serde_json::from_slice(&json).unwrap_or_else(|_| String::from_utf8_lossy(&json).into());
     let by = causes.caller_of(recorded)?.map(|by| by.to_string());

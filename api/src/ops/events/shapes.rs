@@ -31,11 +31,11 @@ use crate::{
 };
 
 /// An event as streams and lists show it.
-pub(crate) fn shown(recorded: &Recorded) -> Option<Frame> {
+pub(crate) fn to_wire(recorded: &Recorded) -> Option<Frame> {
     let at = utc(recorded.at);
     Some(match &recorded.event {
         PublicEvent::Lrp(LrpEvent::Updated(news)) => of_update(at, news),
-        PublicEvent::Lrp(event) => return lrps::shown(event, Some(at)),
+        PublicEvent::Lrp(event) => return lrps::to_wire(event, Some(at)),
         PublicEvent::Request(news) => of_request(at, news),
         PublicEvent::Job(news) => of_job(at, news),
         PublicEvent::Node(news) => of_node(at, *news),

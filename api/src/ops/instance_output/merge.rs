@@ -28,7 +28,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 
 pub(crate) use self::cursor::MergeCursor;
 use self::{placements::Placement, source::Source};
-use super::shown;
+use super::to_wire;
 use crate::{
     context::{
         ports::{InstanceOutput, OutputFrom, OutputStream, ReadOutput},
@@ -241,7 +241,7 @@ impl Merge {
             let mut latest = Timestamp::default();
             for line in horizon.map(|horizon| source.release(horizon)).unwrap_or_default() {
                 latest = latest.max(line.at);
-                lines.push((latest, InstanceLine { index: *index, node: node.0, line: shown(&line) }));
+                lines.push((latest, InstanceLine { index: *index, node: node.0, line: to_wire(&line) }));
             }
         }
         lines.sort_by_key(|(at, _)| *at);

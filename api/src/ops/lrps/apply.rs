@@ -18,7 +18,7 @@ use crate::{
         query,
         request::Head,
     },
-    ops::lrps::draw,
+    ops::lrps::generate,
 };
 
 /// Validates a manifest, and returns the command that applies it. `if_version` is the version that the caller
@@ -31,7 +31,7 @@ pub(crate) fn command(
 ) -> Result<Apply, InputError> {
     let valid = validate::extended_manifest(manifest, &manifest.extras).map_err(Refusal::Lrp)?;
     let ValidManifest { process_guid: guid, definition, health, changeable, rules, label } = valid;
-    let (by, draw) = (author(api, head)?, draw(&*api.parts.entropy));
+    let (by, draw) = (author(api, head)?, generate(&*api.parts.entropy));
     Ok(Apply {
         guid,
         definition: Arc::new(definition),

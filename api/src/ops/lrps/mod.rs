@@ -15,6 +15,6 @@ pub(crate) mod versions;
 use capstan_raft_store::ports::Entropy;
 
 /// The random bits of a new epoch.
-pub(crate) fn draw(entropy: &dyn Entropy) -> u128 {
+pub(crate) fn generate(entropy: &dyn Entropy) -> u128 {
     u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
 }

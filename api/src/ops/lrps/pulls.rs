@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capstan_model::{
     ids::NodeId,
-    machine::{state::State, versions::BUDGETS},
+    machine::{state::State, versions::V4},
     processes::lrp::{actual::Phase, guid::ProcessGuid},
 };
 use capstan_types::{Image, cluster::ImagePull};
@@ -31,7 +31,7 @@ pub(super) async fn awaited(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>)
 /// The index, node and image of each container that a reachable cell is starting.
 fn starting(state: &State, guid: &ProcessGuid) -> Vec<(u32, NodeId, String)> {
     // Nodes of older releases run no images.
-    if !state.allows(BUDGETS) {
+    if !state.allows(V4) {
         return Vec::new();
     }
     let starting = state.lrps.groups_of(guid).filter_map(|(key, group)| {

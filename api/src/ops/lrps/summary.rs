@@ -25,7 +25,7 @@ pub(crate) fn summaries(
     limit: usize,
 ) -> Vec<LrpSummary> {
     let (lrps, now) = (&state.lrps, state.log_time().max(wall));
-    let summary = |desired: &Arc<Desired>| shown(desired, &lrps.summary(desired, now));
+    let summary = |desired: &Arc<Desired>| to_wire(desired, &lrps.summary(desired, now));
     if only_problems {
         // An LRP whose instances all run has no problem, and costs nothing here.
         let down = lrps.down_after(after).map(summary);
@@ -35,7 +35,7 @@ pub(crate) fn summaries(
     }
 }
 
-fn shown(desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
+fn to_wire(desired: &Desired, summary: &Summary<'_>) -> LrpSummary {
     let problem = summary.problem.map(|record| problem(record.key, record.actual));
     LrpSummary {
         process_guid: desired.guid.to_string(),

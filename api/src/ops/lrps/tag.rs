@@ -3,7 +3,7 @@
 use capstan_model::processes::lrp::tag::ModificationTag;
 use capstan_types::receptor;
 
-pub(crate) fn shown(tag: ModificationTag) -> receptor::ModificationTag {
+pub(crate) fn to_wire(tag: ModificationTag) -> receptor::ModificationTag {
     receptor::ModificationTag { epoch: uuid(tag.epoch), index: tag.index }
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn of<'a>(
 ) -> BTreeMap<String, LrpUpdate> {
     let updates = lrps.filter_map(|lrp| {
         let rollout = state.lrps.rollout(&lrp.process_guid)?;
-        let (_, update) = shown(state, &lrp.process_guid, rollout)?;
+        let (_, update) = to_wire(state, &lrp.process_guid, rollout)?;
         Some((lrp.process_guid.clone(), update))
     });
     updates.collect()
@@ -34,10 +34,10 @@ pub(crate) fn waiting_or_failed(
     failed_since: Timestamp,
 ) -> impl Iterator<Item = (&Arc<Desired>, LrpUpdate)> {
     let rollouts = state.lrps.rollouts().filter(move |(_, rollout)| needs_a_person(rollout, failed_since));
-    rollouts.filter_map(move |(guid, rollout)| shown(state, guid.as_str(), rollout))
+    rollouts.filter_map(move |(guid, rollout)| to_wire(state, guid.as_str(), rollout))
 }
 
-fn shown<'a>(state: &'a State, guid: &str, rollout: &Rollout) -> Option<(&'a Arc<Desired>, LrpUpdate)> {
+fn to_wire<'a>(state: &'a State, guid: &str, rollout: &Rollout) -> Option<(&'a Arc<Desired>, LrpUpdate)> {
     // Most updates are complete, and cost nothing here.
     if rollout.stage == Stage::Complete && rollout.failed.is_none() {
         return None;

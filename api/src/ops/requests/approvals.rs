@@ -17,12 +17,12 @@ pub(crate) fn pending(state: &State, after: Option<&str>, limit: usize) -> Appro
     let next = rest.peek().and(page.last()).map(|(place, ..)| place.to_string());
     let approvals = page
         .iter()
-        .map(|(_, live, awaited)| shown(state.requests.get(&live.root()).unwrap_or(live), awaited))
+        .map(|(_, live, awaited)| to_wire(state.requests.get(&live.root()).unwrap_or(live), awaited))
         .collect();
     ApprovalList { approvals, next }
 }
 
-fn shown(live: &LiveRequest, awaited: &Awaiting<'_>) -> PendingApproval {
+fn to_wire(live: &LiveRequest, awaited: &Awaiting<'_>) -> PendingApproval {
     PendingApproval {
         request_id: live.id().to_string(),
         request_type: live.created.request_type.to_string(),

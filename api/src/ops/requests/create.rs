@@ -89,7 +89,7 @@ pub(crate) async fn build_and_store(
         built.terms.not_before = not_before;
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
-        let id = *drawn.get_or_insert_with(|| draw_request_id(&*api.parts.clock, &*api.parts.entropy));
+        let id = *drawn.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
         if !rebuilds.is_due(&committed) {
@@ -107,7 +107,7 @@ pub(crate) async fn propose(
 ) -> Result<Committed, ProposeError> {
     let cluster = &api.parts.cluster;
     let parent = head.headers.get("traceparent").and_then(|sent| TraceParent::parse(sent.to_str().ok()?));
-    if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::BUDGETS)) {
+    if let Some(parent) = parent.filter(|_| cluster.view().state().allows(versions::V4)) {
         match cluster.propose(parent.adopt(command.clone()), options.clone()).await {
             // With an added field, the whole command has the larger encoding. A trace must not cost a
             // request.
@@ -168,7 +168,7 @@ pub async fn build(
     // Each step of their builder evaluates expressions. The other builder takes many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let (entropy, kind, args) = (Arc::clone(entropy), kind.to_owned(), args.clone());
-    let begin = move || Builder::new(specs, &kind, &args, move || draw_job_id(&*entropy));
+    let begin = move || Builder::new(specs, &kind, &args, move || generate_job_id(&*entropy));
     let mut builder = if has_steps { runtime::compute(begin).await } else { begin() }.with_machines(state);
     if state.allows(versions::MEMBERS) {
         builder = builder.with_outline();
@@ -185,7 +185,7 @@ pub async fn build(
     }
 }
 
-pub fn draw_request_id(clock: &dyn Clock, entropy: &dyn Entropy) -> RequestId {
+pub fn generate_request_id(clock: &dyn Clock, entropy: &dyn Entropy) -> RequestId {
     let unix_secs = u32::try_from(clock.wall().as_secs()).unwrap_or(u32::MAX);
     RequestId::from_parts(unix_secs, entropy.u64().to_be_bytes())
 }
@@ -195,7 +195,7 @@ pub(crate) fn args_of(args: &serde_json::Map<String, serde_json::Value>) -> Json
     args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value))).collect()
 }
 
-fn draw_job_id(entropy: &dyn Entropy) -> JobId {
+fn generate_job_id(entropy: &dyn Entropy) -> JobId {
     let mut bits = entropy.u64();
     let mut digit = || {
         let digit = JOB_ID_DIGITS[(bits % 62) as usize];

@@ -15,7 +15,7 @@ use capstan_model::{
         outline::{Outline, Step, StepKind, Waits},
         placement::parts::Needs,
         request::LiveRequest,
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 use capstan_raft_store::handle::View;
@@ -40,7 +40,7 @@ pub(crate) fn outline(view: &View, request: RequestId) -> Result<Option<RequestO
 pub(super) fn of_chain(
     view: &View,
     request: RequestId,
-    terms: &Terms,
+    terms: &RequestPolicy,
 ) -> Result<Option<RequestOutline>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, request)? else { return Ok(None) };
     let (state, chain) = (view.state(), &detail.created.chain);
@@ -51,14 +51,14 @@ pub(super) fn of_chain(
         let node = host.map(|host| host.node).or_else(|| *ran_on.get(&chain.job(job).id)?);
         part.needs.name.clone().or_else(|| node.map(|node| state.name(node)))
     };
-    Ok(Some(shown(chain, &detail.jobs, live, state, &machine)))
+    Ok(Some(to_wire(chain, &detail.jobs, live, state, &machine)))
 }
 
 /// The outline of a request that was not started.
 pub(crate) fn outline_of_plan(built: &Built) -> RequestOutline {
     let pending = FinishedJob { state: JobState::Pending, try_no: TryNo(0), mark: None };
     let machine = |job| built.terms.part(job)?.needs.name.clone();
-    let outline = shown(&built.chain, &vec![pending; built.chain.len()], None, &State::default(), &machine);
+    let outline = to_wire(&built.chain, &vec![pending; built.chain.len()], None, &State::default(), &machine);
     match &built.terms.frame {
         Some(frame) => steps::of_plan(frame, outline),
         None => outline,
@@ -66,7 +66,7 @@ pub(crate) fn outline_of_plan(built: &Built) -> RequestOutline {
 }
 
 /// `jobs` has the state of each job by its place in the chain. `machine` names the machine of a placed job.
-fn shown(
+fn to_wire(
     chain: &ValidChain,
     jobs: &[FinishedJob],
     live: Option<&LiveRequest>,

@@ -10,7 +10,7 @@ use capstan_model::{
         build::chain::JobPlace,
         job::{JobState, Mark},
         steps::{Frame, Shape, Step},
-        terms::{StepEnds, Terms},
+        terms::{RequestPolicy, StepEnds},
     },
 };
 use capstan_raft_store::handle::View;
@@ -21,7 +21,11 @@ use super::outline::of_chain;
 /// The newest child of each job of a family, by the job's id.
 type Children = BTreeMap<String, ChildRow>;
 
-pub(super) fn outline(view: &View, request: RequestId, terms: &Terms) -> Result<RequestOutline, LoadError> {
+pub(super) fn outline(
+    view: &View,
+    request: RequestId,
+    terms: &RequestPolicy,
+) -> Result<RequestOutline, LoadError> {
     let children = archive::descendants(view, terms.parent.map_or(request, |parent| parent.root))?;
     let children = children.into_iter().map(|child| (child.job.to_string(), child)).collect();
     Ok(counted(items(view, request, terms, &children)?))
@@ -38,7 +42,7 @@ pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutl
 fn items(
     view: &View,
     request: RequestId,
-    terms: &Terms,
+    terms: &RequestPolicy,
     children: &Children,
 ) -> Result<Vec<OutlineItem>, LoadError> {
     let mut items = of_chain(view, request, terms)?.unwrap_or_default().items;

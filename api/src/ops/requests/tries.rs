@@ -13,10 +13,10 @@ use crate::{http::times::utc, ops::machines};
 /// The tries of a request by their start. `None` for an unknown request.
 pub(crate) fn tries(view: &View, request: RequestId) -> Result<Option<Vec<JobTry>>, LoadError> {
     let tries = archive::tries(view.state(), view, request)?;
-    Ok(tries.map(|tries| tries.iter().map(|tried| shown(view.state(), tried)).collect()))
+    Ok(tries.map(|tries| tries.iter().map(|tried| to_wire(view.state(), tried)).collect()))
 }
 
-fn shown(state: &State, tried: &Try) -> JobTry {
+fn to_wire(state: &State, tried: &Try) -> JobTry {
     JobTry {
         job: tried.job.to_string(),
         try_no: tried.try_no.0,

@@ -36,7 +36,11 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
     let shown = members.map(|(node, member)| {
         let is_blocked = planned.as_ref().is_some_and(|planned| is_blocked(node, planned, seen.get(&node)));
         let replication_error = stalled.remove(&node);
-        MemberStatus { is_blocked, replication_error, ..shown(state, node, member, &raft, planned.as_ref()) }
+        MemberStatus {
+            is_blocked,
+            replication_error,
+            ..to_wire(state, node, member, &raft, planned.as_ref())
+        }
     });
     shown.collect()
 }
@@ -56,7 +60,7 @@ pub(crate) fn next_version(cluster: &ClusterHandle, state: &State) -> Option<Nex
     Some(NextVersion { to, at: at.map(utc), missing: ids(missing), held_by: ids(held_by) })
 }
 
-fn shown(
+fn to_wire(
     state: &State,
     node: NodeId,
     member: &Present,

@@ -22,7 +22,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         console.note(&console.painted_for_error(Shade::Dim, "no job waits for approval"))?;
         return Ok(());
     };
-    console.line(table(&approvals, console).draw(console))?;
+    console.line(table(&approvals, console).render(console))?;
     let decide = format!("capstan request approve {} {}, or reject", oldest.request_id, oldest.job_id);
     console.note(&format!("next: {}", escape::line(&decide)))?;
     Ok(())

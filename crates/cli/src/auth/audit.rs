@@ -55,7 +55,7 @@ pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Conso
             console.note(&console.painted_for_error(Shade::Dim, "no records"))?;
         }
         Output::Table => {
-            console.line(table(&found.records, console).draw(console))?;
+            console.line(table(&found.records, console).render(console))?;
             if let Some(next) = found.next {
                 console.note(&format!("next: for older records add --after {next}"))?;
             }

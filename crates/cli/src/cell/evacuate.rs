@@ -66,7 +66,7 @@ async fn wait_until_empty(
 ) -> Result<(), Failure> {
     let mut evacuation = Evacuation::new(node, &evacuate.id);
     let empty = async {
-        while !evacuation.look(client, console).await? {
+        while !evacuation.poll(client, console).await? {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())

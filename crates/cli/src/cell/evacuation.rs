@@ -36,7 +36,7 @@ impl Evacuation {
     }
 
     /// Looks at the cell, reports changes since the last look, and returns whether all has left that can.
-    pub(crate) async fn look(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
+    pub(crate) async fn poll(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
         let CellDetail { status, hosted, .. } = client.cell(&self.cell_id).await.map_err(about_cell)?;
         let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
         let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);

@@ -28,7 +28,7 @@ pub(super) async fn run(
         Output::Table if cells.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no cells"))?;
         }
-        Output::Table => console.line(table(&cells, (console.now)()).draw(console))?,
+        Output::Table => console.line(table(&cells, (console.now)()).render(console))?,
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     }
     console.line(described(&cell, console))?;
     if !cell.hosted.is_empty() {
-        console.line(format!("\n{}", instances(&cell.hosted, (console.now)()).draw(console)))?;
+        console.line(format!("\n{}", instances(&cell.hosted, (console.now)()).render(console)))?;
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     }
     match options.output {
         Output::Json => console.json(&json!({ "findings": findings }))?,
-        Output::Table => draw(&findings, nodes, console)?,
+        Output::Table => render(&findings, nodes, console)?,
     }
     for response in &responses {
         note_silent(response, console)?;
@@ -76,7 +76,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
-fn draw(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(), Failure> {
+fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(), Failure> {
     for Finding { code: _, problem, evidence, next } in findings {
         let mark = console.painted(Shade::Bad, "!");
         console.line(format!("{mark} {}", escape::line(problem)))?;

@@ -27,7 +27,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
             let nodes: Vec<Value> = answers.iter().map(as_json).collect();
             console.json(&json!({ "nodes": nodes }))?;
         }
-        Output::Table => draw(&answers, console)?,
+        Output::Table => render(&answers, console)?,
     }
     if answers.iter().any(|answer| answer.result.is_ok()) {
         return Ok(());
@@ -42,12 +42,12 @@ fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
     }
 }
 
-fn draw(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+fn render(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     let statuses = statuses_of(answers);
     let Some(newest) = statuses.iter().copied().max_by_key(|status| (status.term, status.leader_id)) else {
         let table = node_table(answers, None);
-        console.line(table.draw(console))?;
-        return draw_remarks(answers, console);
+        console.line(table.render(console))?;
+        return render_remarks(answers, console);
     };
     let leader =
         statuses.iter().copied().find(|s| s.state == Role::Leader && Some(s.node_id) == newest.leader_id);
@@ -67,11 +67,11 @@ fn draw(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> 
     }
     console.line("")?;
     let table = node_table(answers, leader);
-    console.line(table.draw(console))?;
-    draw_remarks(answers, console)
+    console.line(table.render(console))?;
+    render_remarks(answers, console)
 }
 
-fn draw_remarks(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+fn render_remarks(answers: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     for remark in remarks(answers) {
         console.line(format!("{} {remark}", console.painted(Shade::Bad, "!")))?;
     }

@@ -40,7 +40,7 @@ pub(crate) async fn until(
     let (client, started) = (options.client()?, Instant::now());
     let mut others = Vec::new();
     loop {
-        if let Some(status) = look(&client, &others, options).await? {
+        if let Some(status) = poll(&client, &others, options).await? {
             if is_done(&status)? {
                 return Ok(true);
             }
@@ -55,7 +55,7 @@ pub(crate) async fn until(
 
 /// The status from one of the given nodes. If none answers, from one of the `others`, because a removed node
 /// stops.
-async fn look(
+async fn poll(
     client: &Client,
     others: &[String],
     options: &CallOptions,

@@ -92,7 +92,7 @@ pub(super) async fn list(
         ];
         table.row_with(row, (!names.is_empty()).then(|| [listed(machines)]));
     }
-    Ok(console.line(table.draw(console))?)
+    Ok(console.line(table.render(console))?)
 }
 
 async fn of_lrp(

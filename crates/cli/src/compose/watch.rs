@@ -14,7 +14,7 @@ use super::{convert::Condition, due::Activity};
 use crate::{
     failure::Failure,
     lrp::{
-        settle::{check_system_cells, is_settled, look},
+        settle::{check_system_cells, is_settled, poll},
         words,
     },
 };
@@ -104,7 +104,7 @@ impl Watch {
         let has_failed = matches!(update.course_of(version), Course::Failed { .. } | Course::Replaced);
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
         if (has_failed || crashed.is_some())
-            && let Err(failure) = look(client, guid, version).await
+            && let Err(failure) = poll(client, guid, version).await
         {
             let is_hopeless = self.crashes_since.get_or_insert_with(Instant::now).elapsed() > CRASHES_FOR_MAX
                 || (is_alone && crashed.is_some_and(|record| record.crash_count >= CRASHES_ALONE_MAX));

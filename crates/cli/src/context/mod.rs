@@ -114,7 +114,7 @@ fn list(store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failu
             },
         ]);
     }
-    Ok(console.line(table.draw(console))?)
+    Ok(console.line(table.render(console))?)
 }
 
 fn remove(name: &str, store: &Store, is_json: bool, console: &mut Console) -> Result<(), Failure> {

@@ -113,7 +113,7 @@ fn show(
                     Cell::text(&endpoint.zone),
                 ]);
             }
-            console.line(table.draw(console))?;
+            console.line(table.render(console))?;
         }
     }
     Ok(())

@@ -79,7 +79,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
             console.note(&console.painted_for_error(Shade::Dim, "no events"))?;
         }
         Output::Table => {
-            console.line(table(&found.events, now).draw(console))?;
+            console.line(table(&found.events, now).render(console))?;
             if let Some(next) = found.next {
                 console.note(&format!("next: for older events use --before {next}"))?;
             }

@@ -57,7 +57,7 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
     if let Some(one_more) = &explanation.one_more {
         console.line(format!("\n{}", escape::line(&words::one_more(one_more))))?;
         if !one_more.cells.is_empty() {
-            console.line(table(one_more).draw(console))?;
+            console.line(table(one_more).render(console))?;
         }
         if one_more.more_cells > 0 {
             console.line(format!("{} more cells fit no better.", one_more.more_cells))?;

@@ -36,7 +36,7 @@ pub(super) async fn run(
     let now = (console.now)();
     let state = words::update(&found.update, now);
     console.line(escape::line(&format!("{}: {state}", found.process_guid)))?;
-    console.line(format!("\n{}", table(&found, now).draw(console)))?;
+    console.line(format!("\n{}", table(&found, now).render(console)))?;
     Ok(())
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
         Output::Table if desired.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no LRPs"))?;
         }
-        Output::Table => console.line(table(&desired, actual).draw(console))?,
+        Output::Table => console.line(table(&desired, actual).render(console))?,
     }
     Ok(())
 }
@@ -87,7 +87,7 @@ fn show_problems(summaries: &[LrpSummary], output: Output, console: &mut Console
             console.note(&console.painted_for_error(Shade::Good, "no LRP has a problem"))?;
         }
         Output::Table => {
-            console.line(table_of_problems(summaries).draw(console))?;
+            console.line(table_of_problems(summaries).render(console))?;
             let example = escape::line(&summaries[0].process_guid);
             console.note(&format!("next: capstan lrp explain {example}"))?;
         }

@@ -148,7 +148,7 @@ async fn follow(
     let (guid, version) = (&applied.process_guid, applied.version);
     let mut pulls_asked = Instant::now();
     loop {
-        match look(client, guid, version).await {
+        match poll(client, guid, version).await {
             Ok(update) if is_settled(&update, version) => return Ok(update),
             Ok(update) => {
                 let done = Done { count: update.updated, of: update.instances, doing: "updating" };
@@ -185,7 +185,7 @@ pub(crate) async fn pulls(client: &Client, guid: &str) -> Vec<String> {
 
 /// Reads the update. Fails if the version has failed or was replaced, or if an instance has crashed too
 /// often.
-pub(crate) async fn look(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Failure> {
+pub(crate) async fn poll(client: &Client, guid: &str, version: u32) -> Result<LrpUpdate, Failure> {
     let found = client.lrp_versions(guid, Some(1)).await;
     let update = found.map_err(|error| about_update(error, guid))?.update;
     if is_settled(&update, version) {

@@ -122,7 +122,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
     console.line(facts(described.into_iter().chain(attachments(&desired, pinned_to)).chain(next)))?;
     if !actual.is_empty() {
-        console.line(format!("\n{}", instances::table(&actual, &version, &name, now).draw(console)))?;
+        console.line(format!("\n{}", instances::table(&actual, &version, &name, now).render(console)))?;
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ async fn follow(
     console: &mut Console,
 ) -> Result<Rollout, Failure> {
     loop {
-        match look(goal, client, guid).await {
+        match poll(goal, client, guid).await {
             Ok((rollout, _)) if rollout.is_done() => return Ok(rollout),
             Ok((rollout, instances)) => {
                 if goal == Goal::Running {
@@ -90,7 +90,7 @@ async fn follow(
     }
 }
 
-async fn look(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<ActualLrp>), Failure> {
+async fn poll(goal: Goal, client: &Client, guid: &str) -> Result<(Rollout, Vec<ActualLrp>), Failure> {
     let lrp = match goal {
         Goal::Running => client.desired_lrp(guid).await.map_err(about_lrp)?.manifest,
         Goal::Gone => DesiredLrpCreate::default(),

@@ -108,7 +108,7 @@ async fn wait_until_empty(
     let mut evacuation = Evacuation::new(node, &cell_id(NodeId(node)));
     let empty = async {
         loop {
-            match evacuation.look(client, console).await {
+            match evacuation.poll(client, console).await {
                 Ok(false) => tokio::time::sleep(LOOK_EVERY).await,
                 // The node has no cell.
                 Err(Failure::Message(Message { exit: Exit::NotFound, .. })) => return Ok(()),

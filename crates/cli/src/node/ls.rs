@@ -58,7 +58,7 @@ pub(super) async fn run(
         Output::Table if nodes.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no nodes"))?;
         }
-        Output::Table => console.line(table(&nodes).draw(console))?,
+        Output::Table => console.line(table(&nodes).render(console))?,
     }
     Ok(())
 }

@@ -129,7 +129,7 @@ pub(super) async fn run(
         tokio::select! {
             Some((followed, next)) = follower.streams.next() => follower.take(&followed, next, console)?,
             () = sleep_until(look_at), if !is_over => {
-                is_over = match follower.look(console).await {
+                is_over = match follower.poll(console).await {
                     // The cluster has answered before, so this may be a failover.
                     Err(failure) if failure.is_unavailable() => false,
                     looked => looked?,
@@ -151,7 +151,7 @@ fn waits(job: &JobStatus) -> bool {
 impl Follower<'_> {
     /// Follows the tries that run now, and shows those that have ended. Returns whether the request has
     /// ended.
-    async fn look(&mut self, console: &mut Console) -> Result<bool, Failure> {
+    async fn poll(&mut self, console: &mut Console) -> Result<bool, Failure> {
         let id = &self.log.id;
         // This must not wait for a leader, because the streams do not need one either.
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };

@@ -54,7 +54,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         }
         Output::Table => {
             outline::recount_all(&client, requests.iter_mut().collect()).await?;
-            console.line(table(&requests, now).draw(console))?;
+            console.line(table(&requests, now).render(console))?;
         }
     }
     if let Some(next) = next {

@@ -48,7 +48,7 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     for job in rows.into_iter().filter(|job| job.kind != "noop").filter(is_shown) {
         table.row(row(job));
     }
-    console.line(format!("\n{}", table.draw(console)))?;
+    console.line(format!("\n{}", table.render(console)))?;
     Ok(())
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn run(
         Output::Table => {
             outline::recount_all(&client, status.requests.values_mut().collect()).await?;
             let now = (console.now)();
-            console.line(table(&status.jobs, &status.requests, now).draw(console))?;
+            console.line(table(&status.jobs, &status.requests, now).render(console))?;
         }
     }
     Ok(())

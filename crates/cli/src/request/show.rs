@@ -63,14 +63,14 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
         console.line(line)?;
     }
     if !request.args.is_empty() {
-        console.line(format!("\n{}", arg_table(&request.args).draw(console)))?;
+        console.line(format!("\n{}", arg_table(&request.args).render(console)))?;
     }
     let Some(chain) = &request.job_chain else { return Ok(()) };
     let (table, hidden) = match &outline {
         Some(outline) => outline.table(chain, &running, now, show.all),
         None => (job_table(&chain.in_order(), &running, now), 0),
     };
-    console.line(format!("\n{}", table.draw(console)))?;
+    console.line(format!("\n{}", table.render(console)))?;
     if hidden > 0 {
         let note = format!("{hidden} jobs not shown; use --all to show all");
         console.note(&console.painted_for_error(Shade::Dim, &note))?;

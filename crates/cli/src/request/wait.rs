@@ -91,7 +91,7 @@ async fn follow(
     let mut seen = false;
     let mut counted = None;
     loop {
-        match look(client, id, &mut counted).await {
+        match poll(client, id, &mut counted).await {
             Ok(seen_now) if seen_now.request.state.is_final() => return Ok(seen_now.request),
             Ok(seen_now) => {
                 seen = true;
@@ -114,7 +114,7 @@ struct PolledRequest {
 
 /// Reads the request without its chain while it runs: the chain may have ten thousand jobs.
 /// `counted` has the complete jobs of the chain at the last poll, and the counts of the outline for them.
-async fn look(
+async fn poll(
     client: &Client,
     id: &str,
     counted: &mut Option<(u64, (u64, u64))>,

@@ -20,7 +20,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
     let list = options.client()?.settings(ls.freshness.into()).await?;
     match options.output {
         Output::Json => console.json(&list.settings)?,
-        Output::Table => console.line(table(&list.settings).draw(console))?,
+        Output::Table => console.line(table(&list.settings).render(console))?,
     }
     Ok(())
 }

@@ -76,7 +76,7 @@ pub(super) async fn run(
             console.json(&json!({ "request": graph.name, "jobs": jobs }))?;
         }
         Output::Table => {
-            console.line(table(&shown).draw(console))?;
+            console.line(table(&shown).render(console))?;
             console.note(&format!("{} jobs", shown.len()))?;
         }
     }

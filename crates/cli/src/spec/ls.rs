@@ -23,7 +23,7 @@ pub(super) async fn run(_: &Ls, options: &CallOptions, console: &mut Console) ->
         Output::Table if list.versions.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no specs yet"))?;
         }
-        Output::Table => console.line(table(&list, console).draw(console))?,
+        Output::Table => console.line(table(&list, console).render(console))?,
     }
     Ok(())
 }

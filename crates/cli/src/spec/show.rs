@@ -82,6 +82,6 @@ fn show_version(content: &SpecsContent, output: Output, console: &mut Console) -
         table.row([Cell::text(&file.path), Cell::number(file.text.len())]);
     }
     console.line("")?;
-    console.line(table.draw(console))?;
+    console.line(table.render(console))?;
     Ok(())
 }

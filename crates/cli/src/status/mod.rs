@@ -32,7 +32,7 @@ pub(crate) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     let report = Report::of(read::all(options, now).await?, now)?;
     match options.output {
         Output::Json => console.json(&report)?,
-        Output::Table => console.line(screen::draw(&report, console))?,
+        Output::Table => console.line(screen::render(&report, console))?,
     }
     if report.is_healthy() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }

@@ -48,7 +48,7 @@ impl List<'_> {
     }
 }
 
-pub(super) fn draw(report: &Report, console: &Console) -> String {
+pub(super) fn render(report: &Report, console: &Console) -> String {
     let mut lines = vec![counts(report), String::new()];
     let unchecked = unchecked(&report.unchecked, console);
     let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len());

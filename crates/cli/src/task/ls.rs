@@ -31,7 +31,7 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
         }
         Output::Table => {
             let names = CellNames::read(&client, tasks.iter().map(|task| task.cell_id.as_str())).await;
-            console.line(table(&tasks, &names, (console.now)()).draw(console))?;
+            console.line(table(&tasks, &names, (console.now)()).render(console))?;
         }
     }
     Ok(())

@@ -49,7 +49,7 @@ impl Table {
     }
 
     /// Draws the table as the console can show it, without a line break at the end.
-    pub(crate) fn draw(mut self, console: &Console) -> String {
+    pub(crate) fn render(mut self, console: &Console) -> String {
         self.0.force_no_tty();
         if console.terminal.out_colour {
             self.0.enforce_styling();

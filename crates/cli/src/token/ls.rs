@@ -19,7 +19,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         Output::Table if tokens.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no tokens"))?;
         }
-        Output::Table => console.line(table(&tokens, console).draw(console))?,
+        Output::Table => console.line(table(&tokens, console).render(console))?,
     }
     Ok(())
 }

@@ -39,7 +39,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         Output::Table if variables.is_empty() => {
             console.note(&console.painted_for_error(Shade::Dim, "no variables"))?;
         }
-        Output::Table => console.line(table(&variables).draw(console))?,
+        Output::Table => console.line(table(&variables).render(console))?,
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ impl AuthCommand {
                 versions::FIRST
             }
             Self::CreateCode(_) | Self::OpenSession(_) => versions::MEMBERS,
-            Self::RecordExec(_) => versions::BUDGETS,
+            Self::RecordExec(_) => versions::V4,
         }
     }
 }

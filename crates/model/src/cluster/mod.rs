@@ -82,7 +82,7 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
             events.push(Event::SettingChanged(Setting::Voters(odd)));
         }
     }
-    if raise.to >= versions::BUDGETS && is_new(state, at) {
+    if raise.to >= versions::V4 && is_new(state, at) {
         let policy = AuthPolicy { confine_monitoring: true, ..state.auth.policy().clone() };
         events.push(Event::Auth(AuthEvent::PolicyChanged(policy)));
     }

@@ -394,7 +394,7 @@ impl Command {
     /// The cluster version from which on the command may be proposed. Programs of an earlier version cannot
     /// read it, and would refuse a command that others execute.
     pub fn since(&self) -> u32 {
-        let of_fields = if encoding::has_added_field(self) { versions::BUDGETS } else { versions::FIRST };
+        let of_fields = if encoding::has_added_field(self) { versions::V4 } else { versions::FIRST };
         self.variant_since().max(of_fields)
     }
 
@@ -442,7 +442,7 @@ impl Command {
             | Self::FailUnmatched(_)
             | Self::Secrets(_)
             | Self::Workers(_)
-            | Self::Volume(_) => versions::BUDGETS,
+            | Self::Volume(_) => versions::V4,
             Self::AcceptTry(_) | Self::SetImpaired { .. } => versions::V5,
         }
     }

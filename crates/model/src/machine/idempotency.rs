@@ -8,7 +8,7 @@
 //! nothing, so running the command again is safe.
 //!
 //! When the table is full, the caller with the most keys loses its oldest one. Before
-//! [`crate::machine::versions::BUDGETS`], a full table refuses all new keys.
+//! [`crate::machine::versions::V4`], a full table refuses all new keys.
 
 use std::{sync::Arc, time::Duration};
 
@@ -89,7 +89,7 @@ impl IdempotencyKeys {
         Some(if first.answers(call) { first.reply.clone() } else { Err(Rejection::IdempotencyKeyReused) })
     }
 
-    /// The rule for a new key before [`crate::machine::versions::BUDGETS`].
+    /// The rule for a new key before [`crate::machine::versions::V4`].
     pub(crate) fn check_count(&self) -> Result<(), Rejection> {
         if self.len() < KEYS_MAX {
             return Ok(());

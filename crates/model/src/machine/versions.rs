@@ -19,7 +19,7 @@ pub const MEMBERS: u32 = 2;
 pub const UPDATES: u32 = 3;
 /// A budget for State, [added fields](crate::machine::encoding::added), steps, secrets, locks, triggers, containers,
 /// volumes, labels and workers.
-pub const BUDGETS: u32 = 4;
+pub const V4: u32 = 4;
 /// Everything that Capstan 0.3.0 cannot read. It is not released, so its formats may still change.
 pub const V5: u32 = 5;
 /// The newest version that this program knows.
@@ -31,7 +31,7 @@ pub const RAISED_AFTER_SECS: u64 = 24 * 3_600;
 
 /// The operators' choice for the next version, as one node reports it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wish {
+pub enum UpgradeChoice {
     /// Raise it once [`RAISED_AFTER_SECS`] have passed.
     #[default]
     Wait,
@@ -50,7 +50,7 @@ pub struct Ready {
     /// The wall clock of the node when a program with this `newest` first ran there, or ran there again after
     /// an older one.
     pub since: Timestamp,
-    pub wish: Wish,
+    pub wish: UpgradeChoice,
     /// Nodes that its operators leave out, because they are lost for good.
     pub without: Vec<NodeId>,
 }
@@ -96,8 +96,8 @@ pub fn next(
     let with_wish = |wish| {
         known.iter().filter(move |ready| ready.wish == wish).map(|ready| ready.node).collect::<Vec<_>>()
     };
-    let wanted_now = with_wish(Wish::Now);
-    let held_by = if wanted_now.is_empty() { with_wish(Wish::Hold) } else { vec![] };
+    let wanted_now = with_wish(UpgradeChoice::Now);
+    let held_by = if wanted_now.is_empty() { with_wish(UpgradeChoice::Hold) } else { vec![] };
     let at = if !missing.is_empty() || !held_by.is_empty() {
         None
     } else if wanted_now.is_empty() {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     /// Knows versions up to `newest`, since this second.
-    fn ready(node: u64, newest: u32, since: u64, wish: Wish) -> Ready {
+    fn ready(node: u64, newest: u32, since: u64, wish: UpgradeChoice) -> Ready {
         Ready { node: NodeId(node), newest, since: secs(since), wish, without: vec![] }
     }
 
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_version_is_raised_once_every_required_node_has_known_it_for_a_day() {
-        use Wish::{Hold, Now, Wait};
+        use UpgradeChoice::{Hold, Now, Wait};
         let cases: [(&str, u32, &[Ready], Option<Upgrade>); 12] = [
             ("no node reports", 1, &[], None),
             ("no node knows a newer one", 2, &[ready(1, 2, 5, Now), ready(2, 2, 5, Wait)], None),
@@ -199,8 +199,8 @@ mod tests {
     #[test]
     fn operators_can_leave_out_a_lost_node() {
         let planned = |lost: &[u64], without: &[u64]| {
-            let finalizes = Ready { without: nodes(without), ..ready(1, 2, 5, Wish::Now) };
-            let known = [finalizes, ready(2, 2, 9, Wish::Wait)];
+            let finalizes = Ready { without: nodes(without), ..ready(1, 2, 5, UpgradeChoice::Now) };
+            let known = [finalizes, ready(2, 2, 9, UpgradeChoice::Wait)];
             next(1, &nodes(&[1, 2, 3]), &nodes(lost), &known, secs(77))
         };
         let waits = upgrade(2, None, &[3], &[]);

@@ -12,7 +12,7 @@ use super::{
     output::Output,
     request::{LiveRequest, RequestState},
     run::control::Control,
-    terms::{JobData, Terms},
+    terms::{JobData, RequestPolicy},
 };
 use crate::{
     ids::{JobId, RequestId, TryNo},
@@ -140,7 +140,7 @@ const DATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The parts of a finished request that Spin Cycle does not have; absent if there were none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FinishedTermsRow {
-    pub(crate) terms: Arc<Terms>,
+    pub(crate) terms: Arc<RequestPolicy>,
     pub(crate) control: Control,
 }
 

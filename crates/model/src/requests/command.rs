@@ -9,7 +9,7 @@ use super::{
     job::JobState,
     json::{JsonMap, JsonText},
     output::Output,
-    terms::{JobData, Terms},
+    terms::{JobData, RequestPolicy},
     trace::TraceParent,
 };
 use crate::{
@@ -179,7 +179,7 @@ pub struct StopRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWithTerms {
     pub create: Arc<CreateRequest>,
-    pub terms: Arc<Terms>,
+    pub terms: Arc<RequestPolicy>,
     /// The data that its jobs take over from the request that it retries.
     pub data: Arc<JobData>,
 }

@@ -8,7 +8,7 @@ use super::{
     placement::hosts::{Host, HostOf},
     request::RequestState,
     run::{approval::Decision, parallel::ParallelPlace},
-    terms::{JobData, Terms},
+    terms::{JobData, RequestPolicy},
 };
 use crate::{
     ids::{Incarnation, RequestId, TryNo},
@@ -21,7 +21,7 @@ pub enum WorkflowEvent {
     RequestCreated {
         request: Arc<CreateRequest>,
         /// The parts that Spin Cycle does not have.
-        terms: Arc<Terms>,
+        terms: Arc<RequestPolicy>,
         /// The first data of its jobs.
         data: Arc<JobData>,
         at: Timestamp,

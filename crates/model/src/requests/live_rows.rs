@@ -14,7 +14,7 @@ use super::{
     placement::hosts::HostOf,
     request::LiveRequest,
     run::{parallel::ParallelPlace, sequence},
-    terms::Terms,
+    terms::RequestPolicy,
 };
 use crate::{
     ids::{JobId, RequestId},
@@ -82,7 +82,7 @@ impl LiveRequests {
             }
             Some(Table::Terms) => {
                 parts.end()?;
-                let terms: Terms = rows::decode(key, value)?;
+                let terms: RequestPolicy = rows::decode(key, value)?;
                 let live = self.loaded(request)?;
                 terms.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
                 live.set_terms(Arc::new(terms));

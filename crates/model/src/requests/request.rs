@@ -16,7 +16,7 @@ use super::{
         parallel::{ParallelPlace, ParallelProgress},
         sequence::SequenceProgress,
     },
-    terms::Terms,
+    terms::RequestPolicy,
 };
 use crate::{
     ids::{Epoch, Incarnation, JobId, RequestId},
@@ -184,7 +184,7 @@ pub struct LiveRequest {
     /// The command that created it: type, user, args, chain.
     pub created: Arc<CreateRequest>,
     /// The parts that Spin Cycle does not have.
-    pub terms: Arc<Terms>,
+    pub terms: Arc<RequestPolicy>,
     pub progress: Progress,
     /// Its pauses, timeouts and rejections.
     pub control: Control,
@@ -224,7 +224,7 @@ impl LiveRequest {
         }
     }
 
-    pub(super) fn set_terms(&mut self, terms: Arc<Terms>) {
+    pub(super) fn set_terms(&mut self, terms: Arc<RequestPolicy>) {
         self.owner_types = terms.owner_types(self.chain());
         self.child_bytes = terms.parent.map_or(0, |_| terms.bytes_with(self.chain()));
         self.terms = terms;

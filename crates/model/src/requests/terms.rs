@@ -38,7 +38,7 @@ use crate::{
 
 /// Immutable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct RequestPolicy {
     /// The time limit from its start. Time without an owner does not count.
     pub timeout: Option<Wait>,
     /// Only jobs that have any.
@@ -137,7 +137,7 @@ pub enum InvalidTerms {
     },
 }
 
-impl Terms {
+impl RequestPolicy {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -400,18 +400,20 @@ mod tests {
         ValidChain::try_from(ChainParts { jobs, sequences, parallels }).unwrap()
     }
 
-    fn keeping(kept: &[u32]) -> Terms {
+    fn keeping(kept: &[u32]) -> RequestPolicy {
         let kept = kept.iter().copied().map(JobPlace).collect();
-        Terms { retry_of: Some(RetryOf::new(RequestId([1; 12]), kept)), ..Terms::default() }
+        RequestPolicy { retry_of: Some(RetryOf::new(RequestId([1; 12]), kept)), ..RequestPolicy::default() }
     }
 
     #[test]
     fn terms_that_do_not_fit_a_chain_are_refused() {
         let named = |name: &str| Arc::<str>::from(name);
-        let of_job = Terms { jobs: [(JobPlace(5), JobTerms::default())].into(), ..Terms::default() };
+        let of_job =
+            RequestPolicy { jobs: [(JobPlace(5), JobTerms::default())].into(), ..RequestPolicy::default() };
         let factor = crate::requests::spec::Factor::try_from(2_000).unwrap();
         let backoff = Backoff { factor, wait_max: None };
-        let of_sequence = Terms { sequences: [(SequencePlace(1), backoff)].into(), ..Terms::default() };
+        let of_sequence =
+            RequestPolicy { sequences: [(SequencePlace(1), backoff)].into(), ..RequestPolicy::default() };
         let cases = [
             ("terms of no job", of_job, Err(InvalidTerms::Place)),
             ("terms of no sequence", of_sequence, Err(InvalidTerms::Place)),

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::error::{Category, Error};
 
-use super::wrong_value::{self, Format, shown};
+use super::wrong_value::{self, Format, quote};
 
 /// The description of an error, without Rust's names for types.
 pub fn describe(text: &[u8], error: &Error) -> String {
@@ -35,7 +35,7 @@ pub fn describe(text: &[u8], error: &Error) -> String {
     };
     let member = match member_after(read) {
         path if path.is_empty() => String::new(),
-        path => format!(", member {}", shown(&path)),
+        path => format!(", member {}", quote(&path)),
     };
     format!("{place}{member}: {}", reworded(reason))
 }

@@ -14,7 +14,7 @@ pub enum Format {
 pub fn reworded(message: &str, format: Format) -> Option<String> {
     let (problem, expected) = message.rsplit_once(", expected ")?;
     if let Some(found) = problem.strip_prefix("unknown variant ") {
-        return Some(format!("unknown value {}: expected {expected}", shown(found)));
+        return Some(format!("unknown value {}: expected {expected}", quote(found)));
     }
     let found = problem.strip_prefix("invalid type: ").or_else(|| problem.strip_prefix("invalid value: "))?;
     let remedy = if is_quoted(found, expected) { ": remove the quotes" } else { "" };
@@ -35,9 +35,9 @@ fn value(found: &str, format: Format) -> String {
         _ => {
             let named = KINDS.iter().find_map(|(kind, words)| {
                 let value = found.strip_prefix(kind)?;
-                Some(format!("{words}{}", shown(value.trim_matches('`'))))
+                Some(format!("{words}{}", quote(value.trim_matches('`'))))
             });
-            named.unwrap_or_else(|| shown(found))
+            named.unwrap_or_else(|| quote(found))
         }
     }
 }
@@ -77,7 +77,7 @@ fn is_quoted(found: &str, expected: &str) -> bool {
 }
 
 /// Cuts a text that is too long for an error.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     match text.char_indices().nth(SHOWN_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

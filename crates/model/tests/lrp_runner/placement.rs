@@ -37,7 +37,7 @@ impl Runner {
         let (id, hash, key) = (InvitationId([number; _]), SecretHash([number; 32]), KeyHash([number; 32]));
         let invite = InviteWorkers { id, hash, lifetime_secs: 60, uses: 1, terms: WorkerTerms::default() };
         self.apply(ModelCommand::Workers(WorkersCommand::Invite(Box::new(invite))));
-        let newest = versions::BUDGETS;
+        let newest = versions::V4;
         let admit = AdmitWorker { invitation: id, hash, key, name: "worker".into(), newest };
         self.apply(ModelCommand::Workers(WorkersCommand::Admit(Box::new(admit))));
         let (node, _) = self.replica.state.workers.iter().last().unwrap();

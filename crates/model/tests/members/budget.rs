@@ -31,7 +31,7 @@ impl World {
     /// Node 2 has the smallest budget, 1 MiB.
     fn with_budgets() -> Self {
         let mut world = Self::new();
-        world.raise(raise(versions::BUDGETS));
+        world.raise(raise(versions::V4));
         for (node, bytes_max) in [(1, 3 * MIB), (2, MIB), (3, 2 * MIB)] {
             world.reply(report(incarnation(node, 1), bytes_max)).unwrap();
         }

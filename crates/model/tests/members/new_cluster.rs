@@ -245,7 +245,7 @@ fn nothing_runs_before_the_release_and_all_waits_begin_there() {
 #[test]
 fn a_restored_cluster_keeps_its_volumes_on_the_old_nodes_and_moves_them_as_used() {
     let mut world = World::new();
-    world.raise(raise(versions::BUDGETS));
+    world.raise(raise(versions::V4));
     world.add_cell(2);
     let create = VolumeCommand::Create { name: "data".parse().unwrap(), node: NodeId(2) };
     world.accept(1, [Command::Volume(create)]);

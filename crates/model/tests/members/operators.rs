@@ -96,7 +96,7 @@ fn only_administrators_change_members_and_the_audit_names_them() {
     let Err(Rejection::Denied(denied)) = admitted else { panic!("{admitted:?}") };
     assert_eq!(denied.because, DeniedBecause::Internal, "only the cluster admits nodes");
 
-    world.raise(raise(versions::BUDGETS));
+    world.raise(raise(versions::V4));
     let mut by = |author: &Author, command| {
         world.propose(1, Some(author), Command::Workers(command)).replies.remove(0).1
     };

@@ -85,7 +85,7 @@ fn nobody_loses_a_vote_by_the_raise() {
 fn only_a_new_cluster_confines_monitoring_by_itself() {
     let confines = |mut world: World, wait_secs| {
         world.secs += wait_secs;
-        world.raise(raise(versions::BUDGETS));
+        world.raise(raise(versions::V4));
         world.replica.state.auth.policy().confine_monitoring
     };
     assert!(confines(World::first_version(), 0));

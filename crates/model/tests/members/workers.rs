@@ -24,7 +24,7 @@ use crate::{common::incarnation, log_invariants};
 impl World {
     pub(super) fn for_workers() -> Self {
         let mut world = Self::new();
-        world.raise(raise(versions::BUDGETS));
+        world.raise(raise(versions::V4));
         world
     }
 

@@ -49,7 +49,7 @@ fn a_crash_fires_only_with_a_new_reason_or_after_a_recovery() {
     ];
     for (version, fires) in [
         (versions::V5, [true, false, false, true, true, true]),
-        (versions::BUDGETS, [true, true, true, true, true, false]),
+        (versions::V4, [true, true, true, true, true, false]),
     ] {
         let mut world = watched(version);
         assert_eq!(crashes.map(|next| crash(&mut world, next)), fires, "version {version}");

@@ -242,7 +242,7 @@ fn items_spread_evenly_over_the_reachable_machines() {
     // Earlier versions choose owners without regard to cells.
     world.is_unchecked = true;
     world.replica.state.cluster =
-        Some(Cluster { id: ClusterId(1), version: versions::BUDGETS, founded_at: world.now() });
+        Some(Cluster { id: ClusterId(1), version: versions::V4, founded_at: world.now() });
     let cell = Announcement {
         incarnation: incarnation(2, 1),
         zone: "z".into(),

@@ -20,7 +20,7 @@ use capstan_model::{
         request::LiveRequest,
         spec::{Finding, JobTypes, lint},
         steps::{CONTAINER, Data, Scope, Template, Work},
-        terms::Terms,
+        terms::RequestPolicy,
         triggers::{Cause, TriggerCommand, TriggerEvent},
         view::RunningTry,
     },
@@ -149,7 +149,7 @@ pub(super) struct Runner {
     world: World,
     is_slow: bool,
     /// Also those that have ended.
-    created: BTreeMap<RequestId, (Arc<CreateRequest>, Arc<Terms>)>,
+    created: BTreeMap<RequestId, (Arc<CreateRequest>, Arc<RequestPolicy>)>,
 }
 
 impl Default for Runner {
@@ -416,7 +416,7 @@ fn name_of(request: RequestId) -> String {
 }
 
 /// `STEP`, or `STEP/ITEM` inside an `each`.
-fn job_name(created: &CreateRequest, terms: &Terms, job: JobPlace) -> String {
+fn job_name(created: &CreateRequest, terms: &RequestPolicy, job: JobPlace) -> String {
     let item =
         terms.frame.as_ref().and_then(|frame| frame.item(job)).map(|item| format!("/{}", item.to_plain()));
     format!("{}{}", created.chain.job(job).name, item.unwrap_or_default())

@@ -23,7 +23,7 @@ use capstan_model::{
         json::JsonText,
         request::LiveRequest,
         spec::{Backoff, Factor, Wait},
-        terms::{JobTerms, Terms},
+        terms::{JobTerms, RequestPolicy},
         view::Awaiting,
     },
     time::Timestamp,
@@ -333,9 +333,9 @@ impl World {
 }
 
 /// Terms for every other request: a timeout, growing waits, and a timeout for each third job.
-fn terms_of(chain: &ValidChain, number: u8) -> Terms {
+fn terms_of(chain: &ValidChain, number: u8) -> RequestPolicy {
     if number % 2 == 1 {
-        return Terms::default();
+        return RequestPolicy::default();
     }
     let wait = |text: &str| Wait::try_from(Arc::from(text)).unwrap();
     let factor = Factor::try_from(Arc::<str>::from("1.5")).unwrap();
@@ -344,11 +344,11 @@ fn terms_of(chain: &ValidChain, number: u8) -> Terms {
         let timeout = place.0.is_multiple_of(3).then(|| wait("4s"));
         JobTerms { timeout, backoff: Some(backoff.clone()), ..JobTerms::default() }
     };
-    Terms {
+    RequestPolicy {
         timeout: Some(wait("40s")),
         jobs: chain.places().map(|place| (place, job(&place))).collect(),
         sequences: chain.sequences().map(|sequence| (sequence, backoff.clone())).collect(),
         retry_of: None,
-        ..Terms::default()
+        ..RequestPolicy::default()
     }
 }

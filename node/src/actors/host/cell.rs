@@ -10,7 +10,7 @@ use std::{
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use capstan_model::{
     failpoint, mutant,
-    placement::assignment::{Assignment, GivenInstance, Report, Wish},
+    placement::assignment::{AssignedInstance, Assignment, DesiredState, Report},
     processes::{
         lrp::{
             actual::{ActualKey, InstanceKey},
@@ -108,7 +108,7 @@ impl Cell {
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
         // The assignment may still list a task that the shutdown has stopped. It must not start again.
         if self.cell.shutdown.has_begun() {
             return;
@@ -143,7 +143,7 @@ impl Cell {
         if (self.is_announcing || !knows_all_units) && !std::mem::replace(&mut self.has_timer, true) {
             ctx.run_later(LOOK_AGAIN, |cell, ctx| {
                 cell.has_timer = false;
-                cell.look(ctx);
+                cell.reconcile(ctx);
             });
         }
     }
@@ -357,14 +357,14 @@ impl Cell {
     }
 
     /// An instance that the plan has found in the assignment.
-    fn given(&self, instance: InstanceKey) -> Arc<GivenInstance> {
+    fn given(&self, instance: InstanceKey) -> Arc<AssignedInstance> {
         Arc::clone(&self.known.instances[&instance.instance_guid])
     }
 
-    fn own_volume(&self, given: &GivenInstance) -> Option<&VolumeName> {
+    fn own_volume(&self, given: &AssignedInstance) -> Option<&VolumeName> {
         given.bindings.as_ref().filter(|bindings| bindings.has_own_volume)?;
         let (name, volume) = own_volume::in_use(self.known.volumes.iter(), &given.key)?;
-        (volume.is_attached || given.wish != Wish::Run).then_some(name)
+        (volume.is_attached || given.wish != DesiredState::Run).then_some(name)
     }
 
     /// With the volume of the index.
@@ -431,6 +431,6 @@ impl Handler<CellMessage> for Cell {
             CellMessage::KeptOver => self.kept_ending -= 1,
             CellMessage::RemovalOver(name) => self.removals.finish(&name),
         }
-        self.look(ctx);
+        self.reconcile(ctx);
     }
 }

@@ -87,7 +87,7 @@ async fn dispatch(mut tools: HostTools, owner: Option<&Addr<Owner>>) {
                 if changed.is_err() {
                     return;
                 }
-                placed.look(link.assignment());
+                placed.reconcile(link.assignment());
                 if let Some(cell) = &cell {
                     // With a full mailbox, the cell looks anyway.
                     drop(cell.try_send(CellMessage::AssignmentChanged));

@@ -34,7 +34,7 @@ impl Placed {
     }
 
     /// Takes a newer assignment. The sequences look only at the tries that have changed.
-    pub(crate) fn look(&mut self, now: Arc<Assignment>) {
+    pub(crate) fn reconcile(&mut self, now: Arc<Assignment>) {
         let before = self.known.replace(Arc::clone(&now));
         let mut changed = BTreeMap::<RequestId, Vec<JobId>>::new();
         for (request, job) in before.changed_tries(&now) {

@@ -153,7 +153,7 @@ impl Converger {
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
         if self.is_proposing {
             return;
         }
@@ -234,7 +234,7 @@ impl Converger {
         }
         self.timer = Some(ctx.run_later(wait, |converger, ctx| {
             converger.timer = None;
-            converger.look(ctx);
+            converger.reconcile(ctx);
         }));
     }
 }
@@ -244,7 +244,7 @@ impl Actor for Converger {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.changes.wake(ctx.address(), || ConvergerMessage::StateChanged);
-        self.look(ctx);
+        self.reconcile(ctx);
     }
 }
 
@@ -253,10 +253,10 @@ impl Handler<ConvergerMessage> for Converger {
 
     fn handle(&mut self, message: ConvergerMessage, ctx: &mut Self::Context) {
         match message {
-            ConvergerMessage::StateChanged => self.look(ctx),
+            ConvergerMessage::StateChanged => self.reconcile(ctx),
             ConvergerMessage::Proposed => {
                 self.is_proposing = false;
-                self.look(ctx);
+                self.reconcile(ctx);
             }
             ConvergerMessage::TermEnded => ctx.stop(),
         }

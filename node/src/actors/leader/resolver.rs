@@ -48,7 +48,7 @@ impl Resolver {
         Self { tools, changes, calling: BTreeSet::new() }
     }
 
-    fn look(&mut self, ctx: &Context<Self>) {
+    fn reconcile(&mut self, ctx: &Context<Self>) {
         let view = self.tools.cluster.view();
         let room = CALLS_MAX - self.calling.len();
         let waiting = view.state().callbacks().filter(|task| !self.calling.contains(&task.guid));
@@ -114,7 +114,7 @@ impl Actor for Resolver {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.changes.wake(ctx.address(), || ResolverMessage::StateChanged);
-        self.look(ctx);
+        self.reconcile(ctx);
     }
 }
 
@@ -123,10 +123,10 @@ impl Handler<ResolverMessage> for Resolver {
 
     fn handle(&mut self, message: ResolverMessage, ctx: &mut Self::Context) {
         match message {
-            ResolverMessage::StateChanged => self.look(ctx),
+            ResolverMessage::StateChanged => self.reconcile(ctx),
             ResolverMessage::Over(guid) => {
                 self.calling.remove(&guid);
-                self.look(ctx);
+                self.reconcile(ctx);
             }
             ResolverMessage::TermEnded => ctx.stop(),
         }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, WrapFuture};
-use capstan_api::{build_request, draw_request_id};
+use capstan_api::{build_request, generate_request_id};
 use capstan_model::{
     failpoint,
     machine::{command::Command, rejection::Rejection, state::State, versions},
@@ -91,7 +91,7 @@ impl Rounds {
     async fn round(&mut self) -> Duration {
         let view = self.tools.cluster.view();
         let state = view.state();
-        if !state.allows(versions::BUDGETS) || state.is_held() {
+        if !state.allows(versions::V4) || state.is_held() {
             return STAMP_AGE_MAX;
         }
         if self.declare(state).await {
@@ -249,7 +249,7 @@ impl Rounds {
         let built =
             built.map_err(|error| (error.to_string(), matches!(error, BuildError::NotCreated { .. })))?;
         let built = Built { specs: state.specs.current_id(), ..built };
-        Ok(built.with_terms(draw_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
+        Ok(built.with_terms(generate_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
     }
 
     async fn propose(&self, command: TriggerCommand) -> Result<Result<(), Rejection>, ProposeError> {

@@ -64,7 +64,7 @@ impl Steward {
         Self { term, tools, is_busy: false, blocked: None }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
         if self.is_busy {
             return;
         }
@@ -236,11 +236,11 @@ impl Actor for Steward {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look(ctx);
-        ctx.run_interval(LOOK_EVERY, Self::look);
+        self.reconcile(ctx);
+        ctx.run_interval(LOOK_EVERY, Self::reconcile);
         if self.tools.cluster.view().state().version() == versions::FIRST {
             for after in EARLY_LOOKS {
-                ctx.run_later(after, Self::look);
+                ctx.run_later(after, Self::reconcile);
             }
         }
     }

@@ -65,7 +65,7 @@ impl Owner {
         Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
     }
 
-    fn look(&mut self, touched: &ChangedRequests) {
+    fn reconcile(&mut self, touched: &ChangedRequests) {
         failpoint!("actor: the owner looks");
         let view = self.cluster.view();
         self.link.follow_requests(view.state());
@@ -109,8 +109,8 @@ impl Actor for Owner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look(&ChangedRequests::All);
-        ctx.run_interval(LOOK_EVERY, |owner, _ctx| owner.look(&ChangedRequests::All));
+        self.reconcile(&ChangedRequests::All);
+        ctx.run_interval(LOOK_EVERY, |owner, _ctx| owner.reconcile(&ChangedRequests::All));
     }
 }
 
@@ -119,7 +119,7 @@ impl Handler<OwnerMessage> for Owner {
 
     fn handle(&mut self, message: OwnerMessage, _ctx: &mut Self::Context) {
         match message {
-            OwnerMessage::Changed(touched) => self.look(&touched),
+            OwnerMessage::Changed(touched) => self.reconcile(&touched),
             OwnerMessage::Ended(key, outcome) => {
                 match self.requests.get(&key.request) {
                     Some(request) => deliver(request, RequestMessage::Ended(key, outcome)),

@@ -60,7 +60,7 @@ impl Request {
         }
     }
 
-    fn look(&mut self) {
+    fn reconcile(&mut self) {
         failpoint!("actor: a request looks");
         let view = self.cluster.view();
         let live = view.state().requests.get(&self.id);
@@ -75,11 +75,11 @@ impl Request {
                     self.pass_on(sequence, SequenceMessage::JobsChanged(jobs));
                 }
             }
-            None => self.look_at_all(live),
+            None => self.reconcile_all(live),
         }
     }
 
-    fn look_at_all(&mut self, live: &LiveRequest) {
+    fn reconcile_all(&mut self, live: &LiveRequest) {
         let work = by_sequence(live, live.work());
         self.sequences.retain(|sequence, actor| {
             let keep = work.contains_key(sequence);
@@ -126,7 +126,7 @@ impl Actor for Request {
     type Context = Context<Self>;
 
     fn started(&mut self, _ctx: &mut Self::Context) {
-        self.look();
+        self.reconcile();
     }
 }
 
@@ -135,10 +135,10 @@ impl Handler<RequestMessage> for Request {
 
     fn handle(&mut self, message: RequestMessage, ctx: &mut Self::Context) {
         match message {
-            RequestMessage::JobsChanged => self.look(),
+            RequestMessage::JobsChanged => self.reconcile(),
             RequestMessage::AnythingChanged => {
                 self.known = None;
-                self.look();
+                self.reconcile();
             }
             RequestMessage::Ended(key, outcome) => self.ended(key, outcome),
             RequestMessage::NothingLeft => {

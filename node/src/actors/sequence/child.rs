@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use capstan_api::{build_request, draw_request_id};
+use capstan_api::{build_request, generate_request_id};
 use capstan_model::requests::{
     archive,
     build::graph::{BuildError, Built, CreateError},
@@ -139,7 +139,7 @@ impl Delegation<'_> {
             retry = found.map_err(|error| error.to_string())?;
         }
         let (id, user) =
-            (draw_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
+            (generate_request_id(&*self.tools.clock, &*self.tools.entropy), live.created.user.clone());
         Ok(match retry {
             Some(retry) => retry.for_cluster(self.view.state()).with_terms(id, user),
             None => built.with_terms(id, user),

@@ -123,15 +123,15 @@ impl Sequence {
     }
 
     /// Compares all tries with the state, in which only these jobs have work.
-    fn look_at_all(&mut self, mut jobs: Vec<JobId>, ctx: &mut Context<Self>) {
+    fn reconcile_all(&mut self, mut jobs: Vec<JobId>, ctx: &mut Context<Self>) {
         jobs.extend(self.held.keys().chain(self.waking.keys()).map(|key| key.job));
         jobs.sort_unstable();
         jobs.dedup();
-        self.look(&jobs, ctx);
+        self.reconcile(&jobs, ctx);
     }
 
     /// Compares the tries of some jobs with the state.
-    fn look(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
         failpoint!("actor: a sequence looks");
         let snapshot = self.tools.snapshot();
         let Wanted { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
@@ -144,7 +144,7 @@ impl Sequence {
         for step in plan(&wanted, &due, &held, &waking) {
             match step {
                 SequenceAction::Start(key) if buggify!("buggify: a start is put off") => {
-                    ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.look(&[key.job], ctx));
+                    ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
                 }
                 SequenceAction::Start(key) => self.start(key, wanted[&key], &snapshot, ctx),
                 SequenceAction::Stop(key) => {
@@ -180,7 +180,7 @@ impl Sequence {
             return self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
         }
         if !snapshot.is_ready(&**job_type) {
-            ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.look(&[key.job], ctx));
+            ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
             return;
         }
         let held = hold(Stage::Preparing);
@@ -270,7 +270,7 @@ impl Sequence {
                 if let Some(held) = self.held.get_mut(&key) {
                     held.stage = Stage::Reporting;
                 }
-                self.look(&[key.job], ctx);
+                self.reconcile(&[key.job], ctx);
             }
             Err(refused @ StartRefused::TooLarge { .. }) => {
                 self.ended(key, Outcome::unmade(&refused.to_string()), ctx);
@@ -284,7 +284,7 @@ impl Sequence {
                 ctx.run_later(TRY_AGAIN, move |actor, ctx| {
                     if matches!(actor.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
                         actor.held.remove(&key);
-                        actor.look(&[key.job], ctx);
+                        actor.reconcile(&[key.job], ctx);
                     }
                 });
             }
@@ -347,8 +347,8 @@ impl Handler<SequenceMessage> for Sequence {
 
     fn handle(&mut self, message: SequenceMessage, ctx: &mut Self::Context) {
         match message {
-            SequenceMessage::JobsChanged(jobs) => self.look(&jobs, ctx),
-            SequenceMessage::AnythingChanged(jobs) => self.look_at_all(jobs, ctx),
+            SequenceMessage::JobsChanged(jobs) => self.reconcile(&jobs, ctx),
+            SequenceMessage::AnythingChanged(jobs) => self.reconcile_all(jobs, ctx),
             SequenceMessage::Ended(key, outcome) => {
                 if matches!(self.held.get(&key), Some(Held { stage: Stage::Process { .. }, .. })) {
                     self.ended(key, outcome, ctx);
@@ -357,17 +357,17 @@ impl Handler<SequenceMessage> for Sequence {
             SequenceMessage::Prepared(key, prepared) => self.prepared(key, prepared, ctx),
             SequenceMessage::ChildRefused(key, reason) => self.ended(key, Outcome::refused(reason), ctx),
             SequenceMessage::StartAnswered(key, answer) => self.start_answered(key, answer, ctx),
-            SequenceMessage::Reported(key) => self.look(&[key.job], ctx),
+            SequenceMessage::Reported(key) => self.reconcile(&[key.job], ctx),
             SequenceMessage::Woken(key) => {
                 // After a pause it may wait again.
                 if matches!(self.waking.get(&key), Some(None)) {
                     self.waking.remove(&key);
                 }
-                self.look(&[key.job], ctx);
+                self.reconcile(&[key.job], ctx);
             }
             SequenceMessage::NothingLeft => {
                 self.dismissed = true;
-                self.look_at_all(Vec::new(), ctx);
+                self.reconcile_all(Vec::new(), ctx);
             }
         }
         // The processes that still run have their order to stop. The executor kills them after the grace.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use capstan_api::ports::SecretError;
 use capstan_model::{
     mutant,
-    placement::assignment::{GivenJob, JobInput, Report},
+    placement::assignment::{AssignedJob, JobInput, Report},
     requests::{
         build::graph::CreateError,
         command::{StartChild, TryEnd, TryId},
@@ -60,7 +60,7 @@ impl Prepared {
 }
 
 /// `None` if the cluster no longer wants the try.
-pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<GivenJob>) -> Option<Prepared> {
+pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJob>) -> Option<Prepared> {
     if job.is_offer && !mutant!("offer-started-unaccepted") {
         accept(tools, id).await?;
     }
@@ -106,7 +106,7 @@ async fn accept(tools: &TryTools, id @ TryId { request, job, try_no, epoch, .. }
 struct Preparation<'a> {
     tools: &'a TryTools,
     key: TryKey,
-    job: &'a GivenJob,
+    job: &'a AssignedJob,
 }
 
 impl Preparation<'_> {

@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duratio
 
 use capstan_model::{
     ids::{JobId, RequestId},
-    placement::assignment::{Assignment, GivenJob},
+    placement::assignment::{AssignedJob, Assignment},
     requests::{command::TryId, output::STREAM_BYTES_MAX},
 };
 use capstan_raft_store::handle::View;
@@ -95,13 +95,13 @@ impl TryTools {
 
 impl Snapshot {
     /// The job of a try, and the bytes of each of its streams that may be kept. `None` if the try is not wanted.
-    pub(super) fn job(&self, id: TryId) -> Option<(Arc<GivenJob>, usize)> {
+    pub(super) fn job(&self, id: TryId) -> Option<(Arc<AssignedJob>, usize)> {
         match self {
             Self::Owner(view) => {
                 let state = view.state();
                 let running =
                     state.running_try(id.incarnation, id.request, id.job).filter(|it| it.id == id)?;
-                Some((Arc::new(GivenJob::of(state, &running)), running.stream_bytes_max))
+                Some((Arc::new(AssignedJob::of(state, &running)), running.stream_bytes_max))
             }
             // The server that proposes the report cuts the streams further if needed.
             Self::Host(assignment) => {

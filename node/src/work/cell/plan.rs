@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_model::{
     ids::Incarnation,
     mutant,
-    placement::assignment::{Assignment, Standing, Wish},
+    placement::assignment::{Assignment, DesiredState, Standing},
     processes::lrp::{
         actual::{ActualKey, InstanceKey},
         guid::Guid,
@@ -68,7 +68,7 @@ pub(crate) enum Held {
 
 /// A unit that the cluster gives to this cell.
 struct Given {
-    wish: Wish,
+    wish: DesiredState,
     /// The name of its processes for the guardian.
     guid: u128,
 }
@@ -85,11 +85,15 @@ pub(crate) fn plan(
     let mut wished: Vec<CellAction> = given
         .iter()
         .filter_map(|(unit, Given { wish, guid })| match (wish, held.get(unit)) {
-            (Wish::Run | Wish::Keep, None) if kept.contains(guid) => Some(CellAction::Continue(unit.clone())),
-            (Wish::Run, None) => Some(CellAction::Start(unit.clone())),
-            (Wish::Keep | Wish::End, None) => Some(CellAction::Disown(unit.clone())),
-            (Wish::End, Some(Held::Active)) => Some(CellAction::Stop(unit.clone())),
-            (Wish::Run | Wish::Keep, Some(_)) | (Wish::End, Some(Held::Stopping)) => None,
+            (DesiredState::Run | DesiredState::Keep, None) if kept.contains(guid) => {
+                Some(CellAction::Continue(unit.clone()))
+            }
+            (DesiredState::Run, None) => Some(CellAction::Start(unit.clone())),
+            (DesiredState::Keep | DesiredState::End, None) => Some(CellAction::Disown(unit.clone())),
+            (DesiredState::End, Some(Held::Active)) => Some(CellAction::Stop(unit.clone())),
+            (DesiredState::Run | DesiredState::Keep, Some(_)) | (DesiredState::End, Some(Held::Stopping)) => {
+                None
+            }
         })
         .collect();
     if mutant!("cell-stop-not-passed-on") {
@@ -127,7 +131,7 @@ fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, Given> {
     });
     let tasks = assignment.tasks.values().map(|task| {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };
-        (unit, Given { wish: Wish::Run, guid: task.instance_guid() })
+        (unit, Given { wish: DesiredState::Run, guid: task.instance_guid() })
     });
     instances.chain(tasks).collect()
 }
@@ -327,7 +331,7 @@ mod tests {
     fn an_idle_instance_keeps_its_record_until_it_has_to_stop() {
         let mut world = World::with_work();
         let task = (world.task(), Held::Active);
-        world.raise_to(versions::BUDGETS);
+        world.raise_to(versions::V4);
         let net = Arc::new(NetInfo { is_idle: true, ..NetInfo::default() });
         world.lrp(LrpCommand::Running { key: key(), instance: INSTANCE, net });
         assert_eq!(world.plan([task.clone()]), []);

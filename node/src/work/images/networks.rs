@@ -18,7 +18,7 @@ use std::{
 
 use capstan_container::request::{Door, Instance, NetworkFile};
 use capstan_model::{
-    placement::assignment::{Address, Networks, Wish},
+    placement::assignment::{Address, DesiredState, Networks},
     processes::lrp::network::{self, Host, Members, Peer},
 };
 use capstan_raft_store::ports::Entropy;
@@ -116,7 +116,9 @@ fn update(written: &mut Networks, directory: &Path, link: &dyn Link) -> io::Resu
         }
     }
     // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
-    if assignment.standing.is_cell && assignment.instances.values().all(|given| given.wish != Wish::End) {
+    if assignment.standing.is_cell
+        && assignment.instances.values().all(|given| given.wish != DesiredState::End)
+    {
         *written = networks;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -160,7 +162,7 @@ mod tests {
     use capstan_api::ports::SecretError;
     use capstan_model::{
         ids::Incarnation,
-        placement::assignment::{Assignment, GivenInstance, Report, Standing},
+        placement::assignment::{AssignedInstance, Assignment, Report, Standing},
         processes::lrp::actual::ActualKey,
         secrets::SecretName,
     };
@@ -211,10 +213,10 @@ mod tests {
         assert!(has_file(&assignment), "the cell is not announced");
         assignment.standing.is_cell = true;
         let key = ActualKey::new(&"web".parse().unwrap(), 0);
-        let stopping = GivenInstance {
+        let stopping = AssignedInstance {
             key,
             version: 1,
-            wish: Wish::End,
+            wish: DesiredState::End,
             net: None,
             bindings: None,
             stop_ms: None,

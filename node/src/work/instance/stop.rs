@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use capstan_model::placement::assignment::GivenInstance;
+use capstan_model::placement::assignment::AssignedInstance;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -25,8 +25,8 @@ impl Default for StopRules {
     }
 }
 
-impl From<&GivenInstance> for StopRules {
-    fn from(given: &GivenInstance) -> Self {
+impl From<&AssignedInstance> for StopRules {
+    fn from(given: &AssignedInstance) -> Self {
         given.stop_ms.map_or_else(Self::default, |(after, within)| Self {
             after: Duration::from_millis(after),
             within: Duration::from_millis(within),

@@ -8,7 +8,7 @@ fn open(disk: &VolatileDisk, boot: u64, newest: u32, now: u64) -> Upgrades {
 }
 
 /// A report that leaves no node out.
-fn ready(node: NodeId, newest: u32, since: u64, wish: Wish) -> Ready {
+fn ready(node: NodeId, newest: u32, since: u64, wish: UpgradeChoice) -> Ready {
     Ready { node, newest, since: Timestamp(since), wish, without: vec![] }
 }
 
@@ -19,22 +19,26 @@ fn peers(disk: &VolatileDisk) -> KnownPeers {
 #[test]
 fn the_first_run_of_a_program_is_remembered_with_the_wish() {
     let disk = VolatileDisk::default();
-    open(&disk, 6, 2, 300).set_wish(Wish::Hold).unwrap();
-    assert_eq!(open(&disk, 7, 2, 900).own_report(), ready(ME, 2, 300, Wish::Hold));
+    open(&disk, 6, 2, 300).set_wish(UpgradeChoice::Hold).unwrap();
+    assert_eq!(open(&disk, 7, 2, 900).own_report(), ready(ME, 2, 300, UpgradeChoice::Hold));
     let bytes = disk.read(FILE, 0, 100).unwrap();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, "e282eca70002ac020107", "stored wishes must stay readable");
     let newer = open(&disk, 8, 3, 1_000).own_report();
-    assert_eq!(newer, ready(ME, 3, 1_000, Wish::Hold), "another program starts anew and keeps the hold");
+    assert_eq!(
+        newer,
+        ready(ME, 3, 1_000, UpgradeChoice::Hold),
+        "another program starts anew and keeps the hold"
+    );
 }
 
 #[test]
 fn after_a_return_to_the_old_program_the_time_starts_anew() {
     let disk = VolatileDisk::default();
-    open(&disk, 1, 2, 300).set_wish(Wish::Now).unwrap();
-    assert_eq!(open(&disk, 2, 2, 400).own_report().wish, Wish::Now);
+    open(&disk, 1, 2, 300).set_wish(UpgradeChoice::Now).unwrap();
+    assert_eq!(open(&disk, 2, 2, 400).own_report().wish, UpgradeChoice::Now);
     open(&disk, 3, versions::FIRST, 500);
-    let anew = ready(ME, 2, 600, Wish::Wait);
+    let anew = ready(ME, 2, 600, UpgradeChoice::Wait);
     assert_eq!(open(&disk, 4, 2, 600).own_report(), anew);
     assert_eq!(open(&disk, 5, 2, 700).own_report(), anew);
 }
@@ -50,7 +54,7 @@ fn a_program_of_the_first_release_leaves_no_file() {
 async fn a_node_counts_as_ready_while_it_reports() {
     let disk = VolatileDisk::default();
     let (upgrades, peers) = (open(&disk, 1, 2, 300), peers(&disk));
-    let other = ready(NodeId(2), 2, 400, Wish::Wait);
+    let other = ready(NodeId(2), 2, 400, UpgradeChoice::Wait);
     lock(&upgrades.reports).insert(other.node, (other.clone(), Instant::now()));
     assert_eq!(upgrades.ready(&peers), [upgrades.own_report(), other]);
     tokio::time::advance(REPORTED_WITHIN * 2).await;
@@ -61,8 +65,8 @@ async fn a_node_counts_as_ready_while_it_reports() {
 async fn nodes_are_left_out_for_a_while() {
     let upgrades = open(&VolatileDisk::default(), 1, 2, 300);
     upgrades.leave_out(vec![NodeId(3)]);
-    upgrades.set_wish(Wish::Now).unwrap();
+    upgrades.set_wish(UpgradeChoice::Now).unwrap();
     assert_eq!(upgrades.own_report().without, [NodeId(3)]);
     tokio::time::advance(LEFT_OUT_FOR).await;
-    assert_eq!(upgrades.own_report(), ready(ME, 2, 300, Wish::Now), "it may have returned");
+    assert_eq!(upgrades.own_report(), ready(ME, 2, 300, UpgradeChoice::Now), "it may have returned");
 }

@@ -10,7 +10,7 @@ use capstan_model::{
     ids::{ClusterId, CommandId, DiskId, Incarnation, JobId, NodeId, RequestId, TryNo},
     machine::{
         command::{Command, Sealed, Settled},
-        versions::{self, Ready, Upgrade, Wish},
+        versions::{self, Ready, Upgrade, UpgradeChoice},
     },
     processes::lrp::actual::ActualKey,
     time::Timestamp,
@@ -159,7 +159,7 @@ fn requests() -> Vec<(&'static str, PeerRequest)> {
         node: NodeId(2),
         newest: versions::NEWEST,
         since: Timestamp(1),
-        wish: Wish::default(),
+        wish: UpgradeChoice::default(),
         without: vec![NodeId(3)],
     };
     vec![

@@ -24,7 +24,7 @@ pub(crate) fn desired(desired: &Desired) -> wire::DesiredLrp {
     wire::DesiredLrp {
         manifest: desired.manifest(),
         extras: desired.definition.sandbox.to_extras(),
-        modification_tag: tag::shown(desired.tag),
+        modification_tag: tag::to_wire(desired.tag),
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn actual(key: &ActualKey, presence: Presence, actual: &Actual) -> wi
         placement_error: placement_error(&actual.phase),
         since: unix_nanos(actual.since),
         evacuating: presence == Presence::Evacuating,
-        modification_tag: tag::shown(actual.tag),
+        modification_tag: tag::to_wire(actual.tag),
     }
 }
 

@@ -9,7 +9,7 @@ use super::{Acl, AuthPolicy, Caller, Operation, roles_that_grant};
 
 /// A caller lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{} may not do this ({operation}): {because}", shown(caller))]
+#[error("{} may not do this ({operation}): {because}", quote(caller))]
 pub struct Denied {
     /// Empty for a caller without a name.
     pub caller: Arc<str>,
@@ -46,7 +46,7 @@ pub enum DeniedBecause {
     Confined,
 }
 
-fn shown(caller: &str) -> String {
+fn quote(caller: &str) -> String {
     if caller.is_empty() { "a caller without a token".to_owned() } else { format!("caller {caller:?}") }
 }
 

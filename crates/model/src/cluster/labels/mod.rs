@@ -2,7 +2,7 @@
 //!
 //! Only invitations and administrators set labels. A machine proposes nothing but its first name, so an
 //! untrusted worker cannot attract work that is meant for others. The rows exist from
-//! [`crate::machine::versions::BUDGETS`] on.
+//! [`crate::machine::versions::V4`] on.
 
 mod handle;
 mod live;

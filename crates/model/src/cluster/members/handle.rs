@@ -182,7 +182,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         return Err(Rejection::OtherKind);
     }
     // Earlier binaries do not know this rule.
-    if state.allows(versions::BUDGETS) {
+    if state.allows(versions::V4) {
         check_room(state, invitation.replaces)?;
     }
     check_size("the address of a node", &admit.address, ADDRESS_BYTES_MAX)?;

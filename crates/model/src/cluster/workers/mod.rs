@@ -8,7 +8,7 @@
 //! 3. An administrator proposes `Remove`, which drains the worker and may revoke its key.
 //! 4. The leader proposes `Forget` once the work is gone. No row remains, and the id is never used again.
 //!
-//! The rows exist from [`crate::machine::versions::BUDGETS`] on.
+//! The rows exist from [`crate::machine::versions::V4`] on.
 
 mod command;
 mod handle;

@@ -53,7 +53,7 @@ where
         if let Some(earlier) = earlier {
             return earlier;
         }
-        if self.state.allows(versions::BUDGETS) {
+        if self.state.allows(versions::V4) {
             let (at, room) = (self.state.log_time, (self.state.usage, self.state.budget()));
             self.state.idempotency.make_room(&call.scope.caller, at, room, &mut self.sink)?;
         } else {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
-use super::{Assignment, GivenInstance, GivenTry, Standing, Wish};
+use super::{AssignedInstance, AssignedTry, Assignment, DesiredState, Standing};
 use crate::{
     ids::{JobId, RequestId},
     processes::{
@@ -29,10 +29,10 @@ pub struct Difference {
     pub index: u64,
     standing: Option<Standing>,
     name: Option<Arc<str>>,
-    instances: Changes<u128, Arc<GivenInstance>>,
+    instances: Changes<u128, Arc<AssignedInstance>>,
     programs: Changes<(ProcessGuid, u32), Program>,
     tasks: Changes<Guid, Arc<Task>>,
-    tries: Changes<(RequestId, JobId), Arc<GivenTry>>,
+    tries: Changes<(RequestId, JobId), Arc<AssignedTry>>,
     workspaces: Option<BTreeSet<RequestId>>,
     volumes: Changes<VolumeName, Volume>,
     networks: Changes<Arc<str>, Arc<Members>>,
@@ -61,7 +61,9 @@ impl Assignment {
             networks: changes(&self.networks, &newer.networks),
         };
         if mutant!("stop-not-in-difference") {
-            difference.instances.retain(|(_, now)| now.as_ref().is_none_or(|now| now.wish != Wish::End));
+            difference
+                .instances
+                .retain(|(_, now)| now.as_ref().is_none_or(|now| now.wish != DesiredState::End));
             difference.tries.retain(|(_, now)| now.as_ref().is_none_or(|now| !now.stop_requested));
         }
         difference

@@ -16,7 +16,7 @@ use crate::{
 
 /// The demand of the cluster on an instance or a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wish {
+pub enum DesiredState {
     /// It has to run. The cell starts it if needed.
     Run,
     /// It has to keep running. The cell must not start it again.
@@ -27,10 +27,10 @@ pub enum Wish {
 
 /// An instance that the cluster lists on a cell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenInstance {
+pub struct AssignedInstance {
     pub key: ActualKey,
     pub version: u32,
-    pub wish: Wish,
+    pub wish: DesiredState,
     /// The address under which the cluster lists it as healthy.
     pub net: Option<Arc<NetInfo>>,
     pub bindings: Option<Arc<Bindings>>,
@@ -51,7 +51,7 @@ pub enum Address {
     Granted(u32),
 }
 
-impl GivenInstance {
+impl AssignedInstance {
     /// With the guid of the instance. `None` if the cell has nothing to do for the record.
     pub(super) fn of(
         lrps: &Lrps,
@@ -61,9 +61,13 @@ impl GivenInstance {
         let (instance, wish, net) = match &actual.phase {
             // Only its record is left.
             Phase::Running { stopping: None, .. } if actual.is_idle() => return None,
-            Phase::Claimed { instance, stopping: None } => (instance, Wish::Run, None),
-            Phase::Running { instance, stopping: None, net } => (instance, Wish::Keep, Some(net.clone())),
-            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => (instance, Wish::End, None),
+            Phase::Claimed { instance, stopping: None } => (instance, DesiredState::Run, None),
+            Phase::Running { instance, stopping: None, net } => {
+                (instance, DesiredState::Keep, Some(net.clone()))
+            }
+            Phase::Claimed { instance, .. } | Phase::Running { instance, .. } => {
+                (instance, DesiredState::End, None)
+            }
             Phase::Unclaimed { .. } | Phase::Crashed => return None,
         };
         let is_member = || {
@@ -71,7 +75,7 @@ impl GivenInstance {
         };
         let address = match &actual.attachment {
             Some(attachment) if has_addresses => Address::Granted(attachment.address),
-            None if has_addresses && wish == Wish::Run && is_member() => Address::Missing,
+            None if has_addresses && wish == DesiredState::Run && is_member() => Address::Missing,
             _ => Address::None,
         };
         let given = Self {

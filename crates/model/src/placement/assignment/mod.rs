@@ -24,9 +24,9 @@ pub(crate) use self::difference::diff;
 pub use self::{
     changed::{changed, changed_networks},
     difference::Difference,
-    instances::{Address, GivenInstance, Wish},
+    instances::{Address, AssignedInstance, DesiredState},
     report::{ForeignReport, REPORT_BYTES_MAX, Report},
-    tries::{GivenJob, GivenTry, JobInput},
+    tries::{AssignedJob, AssignedTry, JobInput},
 };
 use crate::{
     ids::{Incarnation, JobId, NodeId, RequestId},
@@ -59,12 +59,12 @@ pub struct Assignment {
     /// The name of the machine, for its jobs.
     pub name: Arc<str>,
     /// By the guid of the instance; without idle ones.
-    pub instances: OrdMap<u128, Arc<GivenInstance>>,
+    pub instances: OrdMap<u128, Arc<AssignedInstance>>,
     /// The programs of the instances that need not stop, by LRP and version.
     pub programs: OrdMap<(ProcessGuid, u32), Program>,
     pub tasks: OrdMap<Guid, Arc<Task>>,
     /// Only placed tries. The owner of a request finds its other tries in State.
-    pub tries: OrdMap<(RequestId, JobId), Arc<GivenTry>>,
+    pub tries: OrdMap<(RequestId, JobId), Arc<AssignedTry>>,
     /// The requests whose workspaces the machine has to keep.
     pub workspaces: BTreeSet<RequestId>,
     pub volumes: OrdMap<VolumeName, Volume>,
@@ -120,11 +120,13 @@ impl Assignment {
 
     fn refresh_cell(&mut self, state: &State, me: Incarnation) {
         let has_addresses = addresses::are_known_to(state, me.node);
-        let instances =
-            state.lrps.on_cell(me).filter_map(|record| GivenInstance::of(&state.lrps, record, has_addresses));
+        let instances = state
+            .lrps
+            .on_cell(me)
+            .filter_map(|record| AssignedInstance::of(&state.lrps, record, has_addresses));
         set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
         // The LRP of a stopping instance may be gone, and another one may have its guid.
-        let running = self.instances.values().filter(|given| given.wish != Wish::End);
+        let running = self.instances.values().filter(|given| given.wish != DesiredState::End);
         let versions: BTreeSet<_> = running.map(|given| given.program_key()).collect();
         let with_program = |key: (ProcessGuid, u32)| state.lrps.program(&key.0, key.1).map(|it| (key, it));
         set_all(&mut self.programs, versions.into_iter().filter_map(with_program));
@@ -137,7 +139,7 @@ impl Assignment {
         let known = self.tries.clone();
         let tries = state.placed_under(me).map(|running| {
             let key = (running.id.request, running.id.job);
-            (key, GivenTry::refreshed(known.get(&key), state, &running))
+            (key, AssignedTry::refreshed(known.get(&key), state, &running))
         });
         set_all(&mut self.tries, tries);
         self.workspaces = state.workspaces_of(me).collect();

@@ -177,7 +177,7 @@ impl Report {
                 check_value(&outcome)?;
                 let task = state.tasks.get(guid.as_str()).filter(|task| task.created_at == created_at);
                 let cell = sender(from, task.and_then(|task| task.cell()))?;
-                let created_at = state.allows(versions::BUDGETS).then_some(created_at);
+                let created_at = state.allows(versions::V4).then_some(created_at);
                 Command::Task(TaskCommand::Ended { guid, cell, outcome, created_at })
             }
             Self::TryEnded { request, job, try_no, epoch, report } => {

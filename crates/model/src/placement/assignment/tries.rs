@@ -20,15 +20,15 @@ use crate::{
 
 /// A try that a host has to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenTry {
+pub struct AssignedTry {
     pub id: TryId,
     pub stop_requested: bool,
-    pub job: Arc<GivenJob>,
+    pub job: Arc<AssignedJob>,
 }
 
 /// Everything that a machine needs to start a try.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GivenJob {
+pub struct AssignedJob {
     pub name: Arc<str>,
     pub job_type: Arc<str>,
     /// That of its request.
@@ -57,19 +57,19 @@ pub enum JobInput {
     Child,
 }
 
-impl GivenTry {
+impl AssignedTry {
     /// Reuses the input of the same try in an earlier assignment.
     pub(super) fn refreshed(known: Option<&Arc<Self>>, state: &State, running: &RunningTry<'_>) -> Arc<Self> {
         let RunningTry { id, stop_requested, .. } = *running;
         match known.filter(|known| known.id == id && !known.job.may_change()) {
             Some(known) if known.stop_requested == stop_requested => known.clone(),
             Some(known) => Arc::new(Self { id, stop_requested, job: known.job.clone() }),
-            None => Arc::new(Self { id, stop_requested, job: Arc::new(GivenJob::of(state, running)) }),
+            None => Arc::new(Self { id, stop_requested, job: Arc::new(AssignedJob::of(state, running)) }),
         }
     }
 }
 
-impl GivenJob {
+impl AssignedJob {
     pub fn of(state: &State, running: &RunningTry<'_>) -> Self {
         let spec = running.spec;
         let input = match StepTry::of(state, running.live, running.place) {

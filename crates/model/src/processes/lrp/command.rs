@@ -213,13 +213,13 @@ impl LrpCommand {
             Self::Attach { .. } => versions::V5,
             Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
             Self::Apply(apply) if apply.definition.sandbox.extras.is_some() => versions::V5,
-            Self::Rebalance { .. } => versions::BUDGETS,
-            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
+            Self::Rebalance { .. } => versions::V4,
+            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
             Self::Apply(apply)
                 if apply.definition.action.is_image_command()
                     || matches!(apply.health, Some(Health::Command { .. })) =>
             {
-                versions::BUDGETS
+                versions::V4
             }
             Self::Desire(_)
             | Self::Update(_)

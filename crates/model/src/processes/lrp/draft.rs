@@ -197,7 +197,7 @@ impl Draft {
     /// Takes an instance that has to stop out of RUNNING. Diego's routers send traffic to every RUNNING
     /// record, and must drop this one during `stop.after`. Only LRPs with versions have that delay.
     fn withdraw(&mut self, key: &ActualKey, instance: InstanceKey, cause: StopCause) {
-        if self.allows(versions::BUDGETS) && self.lrps.rollout(key.guid.as_str()).is_some() {
+        if self.allows(versions::V4) && self.lrps.rollout(key.guid.as_str()).is_some() {
             let at = self.at;
             self.change(key, |actual| {
                 actual.phase = Phase::Claimed { instance, stopping: Some(cause) };

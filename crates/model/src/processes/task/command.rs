@@ -24,7 +24,7 @@ pub enum TaskCommand {
         /// The incarnation that received the task.
         cell: Incarnation,
         outcome: Outcome,
-        /// Tells the task from a later one with the same guid. Set from [`versions::BUDGETS`] on.
+        /// Tells the task from a later one with the same guid. Set from [`versions::V4`] on.
         #[serde(default, skip_serializing_if = "added::is_unset", with = "added")]
         created_at: Option<Timestamp>,
     },
@@ -97,7 +97,7 @@ impl TaskCommand {
     pub(crate) fn since(&self) -> u32 {
         match self {
             Self::Desire(desire) if desire.definition.sandbox.extras.is_some() => versions::V5,
-            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::BUDGETS,
+            Self::Desire(desire) if desire.definition.action.is_image_command() => versions::V4,
             Self::Desire(_)
             | Self::Cancel { .. }
             | Self::Delete { .. }

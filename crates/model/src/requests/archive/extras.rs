@@ -17,7 +17,7 @@ use crate::{
         build::request_retry::{Finished, FinishedData},
         decision_key, retries_key,
         run::{approval::Decision, control::Control},
-        terms::{JobData, Terms},
+        terms::{JobData, RequestPolicy},
     },
 };
 
@@ -25,7 +25,7 @@ use crate::{
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Extras {
     /// Its timeouts, its growing waits, and the request that it retries.
-    pub terms: Arc<Terms>,
+    pub terms: Arc<RequestPolicy>,
     /// Whether it is paused, or was when it ended, and whether it timed out.
     pub control: Control,
     /// The decisions on its approvals, by job and then by try.
@@ -92,7 +92,7 @@ pub fn finished_for_retry(rows: &dyn RowReader, id: RequestId) -> Result<Option<
 }
 
 /// The terms of a request, live or finished; empty for an unknown one.
-pub fn terms(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<Terms>, LoadError> {
+pub fn terms(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Arc<RequestPolicy>, LoadError> {
     match state.requests.get(&id) {
         Some(live) => Ok(live.terms.clone()),
         None => Ok(get::<FinishedTermsRow>(rows, Table::FinishedTerms, id)?.unwrap_or_default().terms),

@@ -18,7 +18,7 @@ use crate::{
         finished_key,
         job::JobState,
         steps::Workspace,
-        terms::{StepEnds, Terms},
+        terms::{RequestPolicy, StepEnds},
         view::RequestDetail,
     },
 };
@@ -94,7 +94,7 @@ pub fn retry_of_child(
 pub(super) fn ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
-    terms: &Terms,
+    terms: &RequestPolicy,
 ) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
     let has_groups = terms.frame.iter().flat_map(|frame| &frame.steps).any(|step| !step.inner().is_empty());
     let newest = if has_groups { newest_children(rows, detail.summary.id, terms)? } else { BTreeMap::new() };
@@ -104,7 +104,7 @@ pub(super) fn ends(
 fn all_ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
-    terms: &Terms,
+    terms: &RequestPolicy,
     newest: &BTreeMap<JobId, RequestId>,
     is_wanted: fn(JobState) -> bool,
 ) -> Result<BTreeMap<JobPlace, StepEnds>, LoadError> {
@@ -131,7 +131,7 @@ fn all_ends(
 fn newest_children(
     rows: &dyn RowReader,
     request: RequestId,
-    terms: &Terms,
+    terms: &RequestPolicy,
 ) -> Result<BTreeMap<JobId, RequestId>, LoadError> {
     let all = descendants(rows, terms.parent.map_or(request, |parent| parent.root))?;
     Ok(all.into_iter().map(|child| (child.job, child.id)).collect())
@@ -145,7 +145,7 @@ fn children(parent: &RequestDetail, newest: &BTreeMap<JobId, RequestId>) -> BTre
 fn finished_with_terms(
     rows: &dyn RowReader,
     id: RequestId,
-) -> Result<Option<(RequestDetail, Arc<Terms>)>, LoadError> {
+) -> Result<Option<(RequestDetail, Arc<RequestPolicy>)>, LoadError> {
     let FinishedTermsRow { terms, .. } = get(rows, Table::FinishedTerms, id)?.unwrap_or_default();
     Ok(finished_request(rows, id)?.map(|detail| (detail, terms)))
 }

@@ -210,7 +210,7 @@ impl ValidChain {
     }
 
     /// By place.
-    pub(crate) fn parallel_specs(&self) -> &[ParallelSpec] {
+    pub fn parallel_specs(&self) -> &[ParallelSpec] {
         self.parallels.specs()
     }
 

@@ -19,7 +19,7 @@ use crate::{
         outline::{Outline, StepKind},
         spec::{Backoff, Specs, Wait},
         steps::{self, Action, Step},
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 
@@ -72,7 +72,7 @@ fn add_children(
 /// Each after those that it depends on.
 type Jobs = Vec<(JobPlace, PlannedJob)>;
 
-fn jobs(chain: &ValidChain, terms: &Terms, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
+fn jobs(chain: &ValidChain, terms: &RequestPolicy, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
     let args = RequestArg::by_name(args);
     let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
     for spec in chain.jobs() {

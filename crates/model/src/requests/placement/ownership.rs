@@ -73,7 +73,7 @@ pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnati
 /// The owner of a request: of the live servers that offer the types of the jobs that it has to run, a
 /// reachable and unimpaired one with the most free slots, then the fewest requests, then the lowest id.
 fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
-    let avoids_unreachable = machines.allows(versions::BUDGETS);
+    let avoids_unreachable = machines.allows(versions::V4);
     able(machines, request.owner_types())
         .min_by_key(|record| {
             let incarnation = record.incarnation;

@@ -20,7 +20,7 @@ use crate::{
         job::is_noop,
         request::LiveRequest,
         steps::Workspace,
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 
@@ -125,7 +125,7 @@ impl PartList {
     }
 }
 
-impl Terms {
+impl RequestPolicy {
     /// `None` for a job that runs on the owner.
     pub fn part(&self, job: JobPlace) -> Option<&Part> {
         self.parts.get(self.jobs.get(&job)?.part?.0 as usize)

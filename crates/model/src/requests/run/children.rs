@@ -27,7 +27,7 @@ use crate::{
         json::{JsonMap, JsonText},
         request::{LiveRequest, RequestState},
         steps::{STATE, Shape, Step},
-        terms::Terms,
+        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -202,7 +202,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> D
         ..(**create).clone()
     });
     let priority = terms.priority.or(live.terms.priority);
-    let terms = Arc::new(Terms {
+    let terms = Arc::new(RequestPolicy {
         parent: Some(parent),
         priority,
         origin: live.terms.origin.clone(),

@@ -19,7 +19,7 @@ use crate::{
         job::{Job, Phase, is_noop, takes_slot},
         placement::ownership,
         request::{LiveRequest, RequestState},
-        terms::{JobData, Terms},
+        terms::{JobData, RequestPolicy},
     },
     time::Timestamp,
 };
@@ -93,7 +93,12 @@ impl<'a> Draft<'a> {
     }
 
     /// Stores a new request, without an owner.
-    pub(crate) fn create(&mut self, request: Arc<CreateRequest>, mut terms: Arc<Terms>, data: Arc<JobData>) {
+    pub(crate) fn create(
+        &mut self,
+        request: Arc<CreateRequest>,
+        mut terms: Arc<RequestPolicy>,
+        data: Arc<JobData>,
+    ) {
         if terms.frame.is_some() && self.machines.allows(versions::V5) {
             Arc::make_mut(&mut terms).data_stays = true;
         }

@@ -23,7 +23,7 @@ use crate::{
         placement::ownership,
         request::{LiveRequest, RequestState},
         spec_store,
-        terms::{InvalidTerms, JobData, RetryOf, Terms},
+        terms::{InvalidTerms, JobData, RequestPolicy, RetryOf},
         triggers,
     },
     time::Timestamp,
@@ -54,7 +54,11 @@ pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWit
     create_with(state, at, create, terms, data)
 }
 
-pub(crate) fn check_terms(create: &CreateRequest, terms: &Terms, data: &JobData) -> Result<(), Rejection> {
+pub(crate) fn check_terms(
+    create: &CreateRequest,
+    terms: &RequestPolicy,
+    data: &JobData,
+) -> Result<(), Rejection> {
     let invalid = |invalid: InvalidTerms| Rejection::InvalidTerms { reason: invalid.to_string() };
     terms.check(&create.chain).and_then(|()| data.check(&create.chain)).map_err(invalid)
 }
@@ -67,7 +71,7 @@ fn create_with(
     state: &State,
     at: Timestamp,
     create: &Arc<CreateRequest>,
-    terms: &Arc<Terms>,
+    terms: &Arc<RequestPolicy>,
     data: &Arc<JobData>,
 ) -> Decision {
     check_unused(state, create.id)?;

@@ -8,7 +8,7 @@ use super::{
     grammar::{Category, Node},
     node_order::nodes,
     parse::{Parsed, ParsedSequence},
-    words::shown,
+    words::quote,
     yaml::Text,
 };
 
@@ -43,7 +43,7 @@ pub(super) fn callees_first<'a>(parsed: &'a Parsed, findings: &mut Findings) -> 
         }
     }
     // Each of them gets this list, so all names would need quadratic memory.
-    let cycle = shown(&calls.keys().copied().collect::<Vec<_>>().join(", "));
+    let cycle = quote(&calls.keys().copied().collect::<Vec<_>>().join(", "));
     for name in calls.keys() {
         let sequence = &parsed.sequences[*name];
         let message = format!("part of cyclical dependency among sequences: {cycle}");

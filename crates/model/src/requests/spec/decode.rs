@@ -6,7 +6,7 @@ use super::{
     Level, Position, Rule, grammar,
     nearest::{did_you_mean, nearest},
     options::Mentions,
-    words::shown,
+    words::quote,
     yaml::{Marked, Text, Tree, Value},
 };
 
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
             Some(owner) => format!("; it is a field of {owner}"),
             None => did_you_mean(&key.value, known.iter().copied()),
         };
-        let message = format!("unknown field '{}' is ignored{help}", shown(&key.value));
+        let message = format!("unknown field '{}' is ignored{help}", quote(&key.value));
         self.note(Level::Warning, key.at, message);
     }
 
@@ -203,7 +203,7 @@ impl<T: Decode> Decode for Vec<Marked<Option<T>>> {
         };
         let item = |item: &Tree| match (T::MAIN_FIELD, item.literal(reader.source)) {
             (Some(main), Some(name)) => {
-                let expected = format!("a mapping; write '- {main}: {}'", shown(name));
+                let expected = format!("a mapping; write '- {main}: {}'", quote(name));
                 reader.wrong(item, field, &expected);
                 Marked { value: None, at: item.at }
             }

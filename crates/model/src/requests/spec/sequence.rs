@@ -74,7 +74,7 @@ impl Sequence {
         of_nodes.chain(of_steps).flat_map(SecretRefs::names).chain(of_hooks).collect()
     }
 
-    /// Whether it uses anything that clusters before [`crate::machine::versions::BUDGETS`] would ignore.
+    /// Whether it uses anything that clusters before [`crate::machine::versions::V4`] would ignore.
     pub fn is_beyond_spin_cycle(&self) -> bool {
         let has_options =
             |node: &Node| node.lock.is_some() || node.secrets.is_some() || node.placement.is_some();

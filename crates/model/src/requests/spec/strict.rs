@@ -8,7 +8,7 @@ use super::{
     Position, Rule, Wait,
     decode::Reader,
     did_you_mean,
-    words::shown,
+    words::quote,
     yaml::{Text, Tree, Value},
 };
 use crate::requests::{
@@ -73,7 +73,7 @@ impl Reader<'_> {
         let (first, repeated): (Vec<_>, Vec<_>) =
             entries.iter().partition(|(key, _)| seen.insert(&key.value));
         for (key, _) in repeated {
-            self.fail(Rule::P1, key.at, format!("key '{}' is given twice; remove one", shown(&key.value)));
+            self.fail(Rule::P1, key.at, format!("key '{}' is given twice; remove one", quote(&key.value)));
         }
         first.into_iter().map(|(key, value)| (key, value)).collect()
     }
@@ -102,7 +102,7 @@ impl Reader<'_> {
                 |(_, remedy)| format!("; {remedy}"),
             );
             let help = if help.is_empty() { format!("; the keys are {}", keys.join(", ")) } else { help };
-            self.fail(Rule::P1, key.at, format!("unknown key '{}'{place}{help}", shown(&key.value)));
+            self.fail(Rule::P1, key.at, format!("unknown key '{}'{place}{help}", quote(&key.value)));
         }
         Fields { known, has_unknown: !unknown.is_empty() || !matches!(tree.value, Value::Mapping(_)) }
     }
@@ -198,7 +198,7 @@ impl Reader<'_> {
                 text.chars().take(NAME_BYTES_MAX - 1).map(|c| if is_legal(c) { c } else { '_' }).collect();
             let message = format!(
                 "'{}' cannot name {what}: use up to {NAME_BYTES_MAX} letters, digits and _, as in {}{legal}",
-                shown(text),
+                quote(text),
                 if begins_well { "" } else { "_" },
             );
             self.fail(Rule::P2, name.at, message);
@@ -216,7 +216,7 @@ impl Reader<'_> {
             let rule = format!(
                 "use up to {NAME_BYTES_MAX} letters, digits, _, - and ., and begin with neither - nor ."
             );
-            self.fail(Rule::P2, at, format!("'{}' cannot name {what}: {rule}", shown(name)));
+            self.fail(Rule::P2, at, format!("'{}' cannot name {what}: {rule}", quote(name)));
         }
         name.into()
     }

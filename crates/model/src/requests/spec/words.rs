@@ -22,7 +22,7 @@ pub(super) fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 /// A text as messages show it: escaped, and shortened if it is long.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     const CHARS_MAX: usize = 100;
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", text[..end].escape_debug()),
@@ -36,8 +36,8 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_where_it_is_shown() {
-        assert_eq!(shown("a\nb"), "a\\nb");
-        assert_eq!(shown(&"ä".repeat(100)), "ä".repeat(100));
-        assert_eq!(shown(&"ä".repeat(101)), format!("{}…", "ä".repeat(100)));
+        assert_eq!(quote("a\nb"), "a\\nb");
+        assert_eq!(quote(&"ä".repeat(100)), "ä".repeat(100));
+        assert_eq!(quote(&"ä".repeat(101)), format!("{}…", "ä".repeat(100)));
     }
 }

@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_saphyr::{DuplicateKeyPolicy, Error, Spanned, options::NonFiniteFloatPolicy};
 
-use super::words::shown;
+use super::words::quote;
 use crate::text_file::{Malformed, Position, yaml};
 
 /// A value and its position.
@@ -211,9 +211,9 @@ impl Tree {
             Value::Null => "nothing".to_owned(),
             Value::List(_) => "a list".to_owned(),
             Value::Mapping(_) => "a mapping".to_owned(),
-            Value::Text(text) => format!("text \"{}\"", shown(text)),
+            Value::Text(text) => format!("text \"{}\"", quote(text)),
             Value::Bool(_) | Value::Count(_) | Value::Number(_) => {
-                format!("\"{}\"", shown(self.literal(source).unwrap_or("?")))
+                format!("\"{}\"", quote(self.literal(source).unwrap_or("?")))
             }
         }
     }

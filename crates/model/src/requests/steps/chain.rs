@@ -17,7 +17,7 @@ use crate::{
             approval::MESSAGE_BYTES_MAX,
             parallel::{Expansion, ParallelSpec},
         },
-        terms::{JobTerms, Terms},
+        terms::{JobTerms, RequestPolicy},
     },
 };
 
@@ -38,7 +38,11 @@ pub const ITEMS_MAX: usize = 9_990;
 impl Frame {
     /// The chain and the terms of a request that runs this frame. `scope` has the values that are known
     /// before any of its steps has run.
-    pub(super) fn into_chain(mut self, name: &str, mut scope: Scope) -> Result<(ValidChain, Terms), String> {
+    pub(super) fn into_chain(
+        mut self,
+        name: &str,
+        mut scope: Scope,
+    ) -> Result<(ValidChain, RequestPolicy), String> {
         if self.workspace == Workspace::Own {
             self.workspace_types = self.find_workspace_types();
         }
@@ -73,8 +77,12 @@ impl Frame {
         };
         let sequences = vec![SequenceSpec { begin: JobPlace(0), parent: None, retry: 0, retry_wait: None }];
         let chain = ValidChain::try_from(ChainParts { jobs, sequences, parallels });
-        let terms =
-            Terms { jobs: terms, parts: parts.parts, frame: Some(Arc::new(self)), ..Terms::default() };
+        let terms = RequestPolicy {
+            jobs: terms,
+            parts: parts.parts,
+            frame: Some(Arc::new(self)),
+            ..RequestPolicy::default()
+        };
         Ok((chain.expect("steps need only earlier ones"), terms))
     }
 

@@ -230,7 +230,7 @@ impl Frame {
     }
 
     /// Whether a job is for a machine that `skip_down` leaves out.
-    pub(crate) fn skips(&self, job: JobPlace) -> bool {
+    pub fn skips(&self, job: JobPlace) -> bool {
         matches!(&self.shape, Shape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
     }
 

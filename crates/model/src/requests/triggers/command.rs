@@ -116,6 +116,6 @@ impl TriggerCommand {
     }
 
     pub(crate) fn since(&self) -> u32 {
-        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::BUDGETS }
+        if matches!(self, Self::NoteDelivery { .. }) { versions::V5 } else { versions::V4 }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
         run::control::Pause,
         shortened,
         spec_store::{self, SpecsId},
-        terms::Terms,
+        terms::RequestPolicy,
     },
     time::Timestamp,
 };
@@ -138,7 +138,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     match request {
         Ok(request) => {
             origin.triggers.push(name.clone());
-            let terms = Arc::new(Terms { origin: Some(origin), ..(*request.terms).clone() });
+            let terms = Arc::new(RequestPolicy { origin: Some(origin), ..(*request.terms).clone() });
             (reply, created) = requests::run::handle::create_with_terms(
                 state,
                 at,

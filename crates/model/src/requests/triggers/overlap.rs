@@ -7,7 +7,7 @@ use super::{LastRun, Overlap, Trigger, When, handle::changed};
 use crate::{
     ids::RequestId,
     machine::{event::Event, state::State, versions},
-    requests::{event::WorkflowEvent, terms::Terms},
+    requests::{event::WorkflowEvent, terms::RequestPolicy},
 };
 
 /// The change of a trigger by an event. `state` does not include the event yet.
@@ -32,11 +32,11 @@ pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
 }
 
 /// The request of a schedule beside which a retry with these terms must not start.
-pub(crate) fn overlapped_by_retry(state: &State, terms: &Terms) -> Option<RequestId> {
+pub(crate) fn overlapped_by_retry(state: &State, terms: &RequestPolicy) -> Option<RequestId> {
     state.triggers.get(schedule_of_retry(state, terms)?)?.running()
 }
 
-fn schedule_of_retry<'a>(state: &State, terms: &'a Terms) -> Option<&'a Arc<str>> {
+fn schedule_of_retry<'a>(state: &State, terms: &'a RequestPolicy) -> Option<&'a Arc<str>> {
     let origin = terms.origin.as_ref().filter(|_| terms.retry_of.is_some() && terms.parent.is_none())?;
     origin.triggers.last().filter(|name| is_exclusive(state, name))
 }

@@ -91,5 +91,5 @@ fn files_run_and_are_retried_as_in_the_reference() {
 
 #[test]
 fn uninterrupted_files_run_as_in_the_reference_before_version_5() {
-    compare_all(files() / 5, versions::BUDGETS);
+    compare_all(files() / 5, versions::V4);
 }

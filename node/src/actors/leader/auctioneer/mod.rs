@@ -163,7 +163,7 @@ impl Auctioneer {
         Self { tools, changes, clock, returning, round, counted, is_proposing: false, timer: None }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
         if self.is_proposing {
             return;
         }
@@ -210,7 +210,7 @@ impl Auctioneer {
         }
         self.timer = Some(ctx.run_later(wait, |auctioneer, ctx| {
             auctioneer.timer = None;
-            auctioneer.look(ctx);
+            auctioneer.reconcile(ctx);
         }));
     }
 }
@@ -220,7 +220,7 @@ impl Actor for Auctioneer {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.changes.wake(ctx.address(), || AuctioneerMessage::StateChanged);
-        self.look(ctx);
+        self.reconcile(ctx);
     }
 }
 
@@ -229,10 +229,10 @@ impl Handler<AuctioneerMessage> for Auctioneer {
 
     fn handle(&mut self, message: AuctioneerMessage, ctx: &mut Self::Context) {
         match message {
-            AuctioneerMessage::StateChanged => self.look(ctx),
+            AuctioneerMessage::StateChanged => self.reconcile(ctx),
             AuctioneerMessage::Proposed => {
                 self.is_proposing = false;
-                self.look(ctx);
+                self.reconcile(ctx);
             }
             AuctioneerMessage::TermEnded => ctx.stop(),
         }

@@ -74,7 +74,7 @@ impl Liveness {
         Self { term, began: now, interrupted: now, looked: now, clock, tools, workers, proposed }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn reconcile(&mut self, ctx: &mut Context<Self>) {
         failpoint!("actor: liveness looks");
         if buggify!("buggify: liveness does not look") {
             return;
@@ -116,11 +116,11 @@ impl Liveness {
             }
         }
         if cluster.has_quorum() {
-            self.look_at_workers(view.state(), now, ctx);
+            self.reconcile_workers(view.state(), now, ctx);
         }
     }
 
-    fn look_at_workers(&mut self, state: &State, now: Duration, ctx: &mut Context<Self>) {
+    fn reconcile_workers(&mut self, state: &State, now: Duration, ctx: &mut Context<Self>) {
         let Some(mut table) = self.tools.workers.of_term(self.term) else { return };
         let room = PROPOSED_MAX.saturating_sub(self.proposed.len());
         let steps = self.workers.plan(&mut table, state, now, room, &self.proposed);
@@ -170,8 +170,8 @@ impl Actor for Liveness {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.look(ctx);
-        ctx.run_interval(LOOK_EVERY, Self::look);
+        self.reconcile(ctx);
+        ctx.run_interval(LOOK_EVERY, Self::reconcile);
     }
 }
 

@@ -70,7 +70,7 @@ impl<'a> Active<'a> {
 
     /// Whether the indexes beside the canaries have to return to the good version.
     fn restores_others(&self) -> bool {
-        self.rollout.stage == Stage::Canaries && self.state.allows(versions::BUDGETS)
+        self.rollout.stage == Stage::Canaries && self.state.allows(versions::V4)
     }
 
     /// The indexes that still have the version of an earlier update, which a newer one has replaced.
@@ -198,7 +198,7 @@ impl<'a> Active<'a> {
             _ => {
                 // The good version has nothing to prove.
                 let is_good = self.rollout.good == Some(self.rollout.wanted);
-                let is_proven = is_settled || (is_good && self.state.allows(versions::BUDGETS));
+                let is_proven = is_settled || (is_good && self.state.allows(versions::V4));
                 is_proven && self.moving().next().is_none() && self.progress.outdated.is_empty()
             }
         }

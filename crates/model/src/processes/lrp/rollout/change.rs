@@ -128,7 +128,7 @@ impl Change<'_> {
         self.rollout.stage = Stage::Complete;
         let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
         // An update of no instances proves nothing. See `records::scaled`.
-        let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::BUDGETS);
+        let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::V4);
         if has_run || untried.is_none() {
             self.rollout.good = Some(wanted);
         }

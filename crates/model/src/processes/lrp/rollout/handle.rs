@@ -51,7 +51,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     } else {
         change.redefine(to, changeable);
         change.save();
-        if state.allows(versions::BUDGETS) {
+        if state.allows(versions::V4) {
             change.retry_crashed();
         }
     }

@@ -28,7 +28,7 @@ pub(super) fn worst(active: &Active<'_>) -> Option<(Severity, String)> {
     let found = active.moving().filter_map(|(motion, index)| {
         let key = ActualKey::new(guid, index);
         let actual = active.lrps().group(&key)?.instance.as_ref()?;
-        if actual.stopping().is_some() && active.state.allows(versions::BUDGETS) {
+        if actual.stopping().is_some() && active.state.allows(versions::V4) {
             return None;
         }
         Some((severity(actual)?, !motion.is_wanted(), key))

@@ -98,7 +98,7 @@ fn renew(draft: &mut Draft, key: &ActualKey, version: u32, draw: u128) {
     if actual.is_running() && !mutant!("old-copy-ended-early") {
         draft.remove(key, Presence::Evacuating);
         // A copy that a revert takes back does not have to prove its health again.
-        let since = if draft.allows(versions::BUDGETS) { actual.since } else { draft.at };
+        let since = if draft.allows(versions::V4) { actual.since } else { draft.at };
         draft.keep_evacuating(key, &actual, since, draw);
     }
     draft.renew(key, version);

@@ -3,7 +3,7 @@
 use capstan_types::{Container, Ulimit};
 
 use super::{
-    faults::{Faults, shown},
+    faults::{Faults, quote},
     sandbox::{MOUNTS_MAX, is_host_name},
 };
 
@@ -30,16 +30,16 @@ impl Faults {
         }
         let is_id = |id: &str| !id.is_empty() && id.bytes().all(|b| b.is_ascii_graphic() && b != b':');
         let is_user = user.is_empty() || user.splitn(2, ':').all(is_id);
-        self.must(is_user, "container.user", "USER or USER:GROUP", shown(user));
+        self.must(is_user, "container.user", "USER or USER:GROUP", quote(user));
         let is_dir = dir.is_empty() || (dir.starts_with('/') && !dir.contains('\0'));
-        self.must(is_dir, "container.dir", "an absolute path", shown(dir));
+        self.must(is_dir, "container.dir", "an absolute path", quote(dir));
         let is_hostname = hostname.is_empty() || (hostname.len() <= 64 && is_host_name(hostname));
-        self.must(is_hostname, "container.hostname", "a host name of at most 64 characters", shown(hostname));
+        self.must(is_hostname, "container.hostname", "a host name of at most 64 characters", quote(hostname));
         for (place, entry) in self.entries("container.tmpfs", tmpfs, MOUNTS_MAX) {
             let (path, options) = entry.split_once(':').unwrap_or((entry, ""));
             self.path(&place, path, true);
             let are_options = options.bytes().all(|b| b.is_ascii_alphanumeric() || b"=,%_".contains(&b));
-            self.must(are_options, &place, "PATH or PATH:OPTIONS such as /tmp:size=64m", shown(entry));
+            self.must(are_options, &place, "PATH or PATH:OPTIONS such as /tmp:size=64m", quote(entry));
         }
         self.must(container.shm_mb != Some(0), "container.shm_mb", "at least 1", 0);
         for (name, limit) in ulimits.iter().take(MOUNTS_MAX) {
@@ -50,11 +50,11 @@ impl Faults {
         {
             for (place, name) in self.entries(field, names, MOUNTS_MAX) {
                 let is_known = is_among(CAPABILITIES, &bare(name, "CAP_"));
-                self.must(is_known, &place, "a capability such as NET_ADMIN", shown(name));
+                self.must(is_known, &place, "a capability such as NET_ADMIN", quote(name));
             }
         }
         let is_signal = stop_signal.is_empty() || is_signal(&bare(stop_signal, "SIG"));
-        self.must(is_signal, "container.stop_signal", "a signal such as SIGINT", shown(stop_signal));
+        self.must(is_signal, "container.stop_signal", "a signal such as SIGINT", quote(stop_signal));
     }
 
     /// Checks the words of a command.
@@ -70,7 +70,7 @@ impl Faults {
                 false,
                 "a key of container.ulimits",
                 &format!("one of ({ULIMITS})"),
-                shown(name),
+                quote(name),
             );
         }
         let is_ordered = soft >= -1 && (hard == -1 || (0..=hard).contains(&soft));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{
     action::name,
-    faults::{Faults, Wording, shown},
+    faults::{Faults, Wording, quote},
 };
 use crate::processes::lrp::action::{Action, Download, Kind};
 
@@ -48,7 +48,7 @@ impl Faults {
             is_checksum,
             &format!("{place}.checksum"),
             "sha256: and 64 digits of 0-9 a-f",
-            shown(checksum),
+            quote(checksum),
         );
         found.number(&format!("the size of {place}.headers"), headers.len(), 0..=HEADERS_MAX);
         for (name, value) in headers.iter().take(HEADERS_MAX) {
@@ -58,15 +58,15 @@ impl Faults {
                 is_name,
                 &format!("a key of {place}.headers"),
                 "a name such as Authorization",
-                shown(name),
+                quote(name),
             );
             // The value is not shown, because it may be a credential.
             if value.contains(char::is_control) {
-                found.messages.push(format!("{place}.headers: {} contains a control character", shown(name)));
+                found.messages.push(format!("{place}.headers: {} contains a control character", quote(name)));
             }
         }
         if let Err(name) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
-            found.must(false, &format!("each variable in {place}.headers"), "a key of secrets", shown(&name));
+            found.must(false, &format!("each variable in {place}.headers"), "a key of secrets", quote(&name));
         }
         self.messages.append(&mut found.messages);
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path};
 use capstan_types::{Extras, PathOptions};
 
 use super::{
-    faults::{Faults, shown},
+    faults::{Faults, quote},
     sandbox::{MOUNTS_MAX, Sent, is_host_name, is_image},
 };
 
@@ -37,12 +37,12 @@ impl Faults {
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
             let is_own = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
             let form = "a parameter of the container's namespaces such as net.core.somaxconn";
-            self.must(is_own, "a key of sysctls", form, shown(name));
+            self.must(is_own, "a key of sysctls", form, quote(name));
             self.must(
                 !value.is_empty() && !value.contains(['\0', '\n']),
                 "a value of sysctls",
                 "one line",
-                shown(value),
+                quote(value),
             );
         }
         if extras.cpu_millis != 0 {
@@ -56,7 +56,7 @@ impl Faults {
         for (field, words) in [("group_add", &extras.group_add), ("dns_options", &extras.dns_options)] {
             for (place, word) in self.entries(field, words, MOUNTS_MAX) {
                 let is_word = !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic());
-                self.must(is_word, &place, "one word", shown(word));
+                self.must(is_word, &place, "one word", quote(word));
             }
         }
     }
@@ -73,13 +73,13 @@ impl Faults {
                 joined.insert(&network.name),
                 &place,
                 "a further network",
-                format!("{} again", shown(&network.name)),
+                format!("{} again", quote(&network.name)),
             );
         }
-        self.must(matches!(&**mode, "" | "vip" | "dnsrr"), "endpoint_mode", "vip or dnsrr", shown(mode));
+        self.must(matches!(&**mode, "" | "vip" | "dnsrr"), "endpoint_mode", "vip or dnsrr", quote(mode));
         let is_name = |name: &str| is_host_name(name.strip_suffix('.').unwrap_or(name));
         for (_, (name, addresses)) in self.entries("extra_hosts", &Vec::from_iter(extra_hosts), PATHS_MAX) {
-            self.must(is_name(name), "a key of extra_hosts", "a host name such as db", shown(name));
+            self.must(is_name(name), "a key of extra_hosts", "a host name such as db", quote(name));
             let (field, form) = ("a value of extra_hosts", "a list of IP addresses or host-gateway");
             self.must(!addresses.is_empty(), field, form, "empty");
             for (_, address) in self.entries(field, addresses, MOUNTS_MAX) {
@@ -87,7 +87,7 @@ impl Faults {
                     address == "host-gateway" || address.parse::<IpAddr>().is_ok(),
                     field,
                     form,
-                    shown(address),
+                    quote(address),
                 );
             }
         }
@@ -97,7 +97,7 @@ impl Faults {
                 domain == "." || is_name(domain),
                 &place,
                 "a domain such as example.org",
-                shown(domain),
+                quote(domain),
             );
         }
     }
@@ -146,7 +146,7 @@ impl Faults {
             ),
         ];
         for (field, _, needed) in rules.into_iter().filter(|(_, holds, _)| !holds) {
-            self.messages.push(format!("{field} of {} in paths needs {needed}", shown(path)));
+            self.messages.push(format!("{field} of {} in paths needs {needed}", quote(path)));
         }
     }
 }

@@ -89,14 +89,14 @@ impl Faults {
 
     pub(crate) fn guid(&mut self, field: &str, text: &str) -> Option<Guid> {
         let guid = text.parse().ok();
-        self.must(guid.is_some(), field, "1 to 255 characters of A-Z a-z 0-9 _ -", shown(text));
+        self.must(guid.is_some(), field, "1 to 255 characters of A-Z a-z 0-9 _ -", quote(text));
         guid
     }
 
     pub(super) fn rootfs(&mut self, rootfs: &str) {
         // An empty one breaks two of Diego's rules, so it is named twice. A manifest has a default.
         self.field_unless("rootfs", !rootfs.is_empty());
-        self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", shown(rootfs));
+        self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", quote(rootfs));
     }
 
     pub(super) fn action(&mut self, field: &str, action: Option<&Action>, rootfs: &str) {
@@ -216,7 +216,7 @@ fn egress_fault(place: &str, rule: &EgressRule, text: &str) -> String {
         Some("protocol") => {
             return format!(
                 "{place}.protocol must be tcp or udp or icmp or all but is {}",
-                shown(&rule.protocol)
+                quote(&rule.protocol)
             );
         }
         Some("ports") => ("ports", "numbers from 1 to 65535 and only with tcp or udp"),
@@ -235,7 +235,7 @@ fn env_fault(place: &str, text: &str) -> String {
     format!("{place}: {}", text.strip_prefix("env: ").unwrap_or(text))
 }
 
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }
 }
 

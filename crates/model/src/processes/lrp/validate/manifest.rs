@@ -6,7 +6,7 @@ use capstan_types::{self as wire, DesiredLrpCreate, Extras, LrpManifest, Routes,
 
 use super::{
     Faults, ValidDesired, checked,
-    faults::{SHOWN_CHARS_MAX, Wording, shown},
+    faults::{SHOWN_CHARS_MAX, Wording, quote},
     routes::compact,
 };
 use crate::{
@@ -73,7 +73,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
     }
     let label = own.label.as_deref().unwrap_or_default();
     let is_label = label.len() <= LABEL_BYTES_MAX && !label.contains(char::is_control);
-    faults.must(is_label, "label", &format!("one line of at most {LABEL_BYTES_MAX} bytes"), shown(label));
+    faults.must(is_label, "label", &format!("one line of at most {LABEL_BYTES_MAX} bytes"), quote(label));
     faults.none()?;
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
@@ -123,7 +123,7 @@ impl Faults {
             (Some(path), None, None) => {
                 let is_path =
                     path.starts_with('/') && !path.contains(|c: char| c.is_whitespace() || c.is_control());
-                self.must(is_path, "health.http", "a path such as /ready", shown(path));
+                self.must(is_path, "health.http", "a path such as /ready", quote(path));
                 let port = health.port.or(ports.first().copied());
                 let found = port.map_or_else(|| "missing".to_owned(), given);
                 self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &form, found);
@@ -165,7 +165,7 @@ impl Faults {
             None | Some("start-first") => Order::StartFirst,
             Some("stop-first") => Order::StopFirst,
             Some(other) => {
-                self.must(false, "update.order", "start-first or stop-first", shown(other));
+                self.must(false, "update.order", "start-first or stop-first", quote(other));
                 usual.order
             }
         };
@@ -173,7 +173,7 @@ impl Faults {
             None | Some("revert") => OnFailure::Revert,
             Some("stop") => OnFailure::Stop,
             Some(other) => {
-                self.must(false, "update.on_failure", "revert or stop", shown(other));
+                self.must(false, "update.on_failure", "revert or stop", quote(other));
                 usual.on_failure
             }
         };
@@ -210,7 +210,7 @@ impl Faults {
         let millis = wait.and_then(|wait| u64::try_from(wait.duration().as_millis()).ok());
         let millis = millis.filter(|millis| legal.contains(millis));
         let form = format!("a duration from {} to {}", duration(*legal.start()), duration(*legal.end()));
-        self.must(millis.is_some(), member, &form, shown(text) + unit_hint(text));
+        self.must(millis.is_some(), member, &form, quote(text) + unit_hint(text));
         millis
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_types::{self as wire, Container, DesiredLrpCreate, Extras, Image, TaskCreate};
 use serde::Serialize;
 
-use super::faults::{Faults, Wording, shown};
+use super::faults::{Faults, Wording, quote};
 use crate::{
     cluster::labels::Selector,
     machine::encoding,
@@ -73,7 +73,7 @@ impl Faults {
         found.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
         let policy: RestartPolicy = lrp.restart.convert();
         let is_known = policy != RestartPolicy::Always || matches!(&*lrp.restart, "" | "always");
-        found.must(is_known, "restart", "always or on-failure", shown(&lrp.restart));
+        found.must(is_known, "restart", "always or on-failure", quote(&lrp.restart));
         let fits = lrp.instances <= 1 || !definition.sandbox.has_volumes();
         found.must(fits, "instances", "0 or 1 with a volume", lrp.instances);
         found.placement(lrp, definition);
@@ -86,7 +86,7 @@ impl Faults {
                 guid.len() <= OWNER_BYTES_MAX && !guid.starts_with(['_', '-']),
                 "process_guid",
                 &form,
-                shown(guid),
+                quote(guid),
             );
         }
         self.messages.append(&mut found.messages);
@@ -127,7 +127,7 @@ impl Faults {
         if let Some(Err(fault)) = Image::from_rootfs(rootfs)
             && (is_used || !has_action || self.wording == Wording::Manifest)
         {
-            found.messages.push(format!("rootfs {} is not a valid image: {fault}", shown(rootfs)));
+            found.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
         }
         let has_image = is_image(rootfs);
         for (field, is_set) in [("container", container.is_some()), ("network", network.is_some())] {
@@ -152,13 +152,13 @@ impl Faults {
         let mut seen = BTreeSet::new();
         let mut paths = paths.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
         if let Some(twice) = paths.find(|path| !seen.insert(*path)) {
-            found.messages.push(format!("the path {} occurs twice in volumes and files", shown(twice)));
+            found.messages.push(format!("the path {} occurs twice in volumes and files", quote(twice)));
         }
         found.must(
             cell.is_empty() || parse_cell_id(cell).is_some(),
             "cell",
             "a cell such as cell-2",
-            shown(cell),
+            quote(cell),
         );
         let bytes = if is_used { encoding::encode(definition).len() } else { 0 };
         let form = format!("at most {MANIFEST_BYTES_MAX} bytes");
@@ -204,7 +204,7 @@ impl Faults {
         self.directory_name(&format!("{field}.name"), &network.name);
         // The guid is a name too.
         for (place, name) in self.entries(&format!("{field}.names"), &network.names, NAMES_MAX - 1) {
-            self.must(is_host_name(name), &place, "a host name such as db", shown(name));
+            self.must(is_host_name(name), &place, "a host name such as db", quote(name));
         }
     }
 
@@ -230,7 +230,7 @@ impl Faults {
                 self.messages.push(format!("{place} must have either text or valid base64"));
             }
             let form = "an octal number up to \"0777\"";
-            self.must(mode_of(file).is_some(), &format!("{place}.mode"), form, shown(&file.mode));
+            self.must(mode_of(file).is_some(), &format!("{place}.mode"), form, quote(&file.mode));
         }
     }
 
@@ -238,12 +238,12 @@ impl Faults {
         let mut earlier: Vec<Publish> = vec![];
         for (place, text) in self.entries("publish", publish, FIXED_PORTS_MAX) {
             let Ok(port) = text.parse::<Publish>() else {
-                self.must(false, &place, "[ADDRESS:]HOST_PORT:PORT[/udp] such as \"8080:80\"", shown(text));
+                self.must(false, &place, "[ADDRESS:]HOST_PORT:PORT[/udp] such as \"8080:80\"", quote(text));
                 continue;
             };
             // A host process binds the port itself.
             let form = "the same port twice without an image";
-            self.must(has_image || port.host_port == port.port, &place, form, shown(text));
+            self.must(has_image || port.host_port == port.port, &place, form, quote(text));
             if earlier.iter().any(|other| other.collides_with(&port)) {
                 self.messages.push(format!("{place} repeats the host port {}", port.host_side()));
             }
@@ -286,7 +286,7 @@ impl Faults {
             is_plain && path.len() <= PATH_BYTES && !path.contains(char::is_control),
             field,
             form,
-            shown(path),
+            quote(path),
         );
     }
 
@@ -294,7 +294,7 @@ impl Faults {
         let form = format!(
             "1 to {VOLUME_NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ . - with a letter or digit first"
         );
-        self.must(name.parse::<VolumeName>().is_ok(), field, &form, shown(name));
+        self.must(name.parse::<VolumeName>().is_ok(), field, &form, quote(name));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::faults::{Faults, Wording, shown};
+use super::faults::{Faults, Wording, quote};
 use crate::secrets::{SECRETS_USED_MAX, SecretName, is_reserved_variable};
 
 const KEY_BYTES_MAX: usize = 128;
@@ -16,11 +16,11 @@ impl Faults {
                 && !is_reserved_variable(key);
             let form =
                 "a variable such as DATABASE_URL or CAPSTAN_TOKEN, not one that Capstan keeps for itself,";
-            found.must(is_legal, "a key of secrets", form, shown(key));
+            found.must(is_legal, "a key of secrets", form, quote(key));
         }
         for key in files.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_-.") && !key.starts_with(['.', '-']);
-            found.must(is_legal, "a key of secret_files", "a file name such as tls.key", shown(key));
+            found.must(is_legal, "a key of secret_files", "a file name such as tls.key", quote(key));
         }
         for (field, entries) in [("secrets", env), ("secret_files", files)] {
             found.number(&format!("the size of {field}"), entries.len(), 0..=SECRETS_USED_MAX);

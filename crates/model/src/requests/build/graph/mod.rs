@@ -31,7 +31,7 @@ use crate::{
         spec::Wait,
         spec_store::SpecsId,
         steps::Shape,
-        terms::Terms,
+        terms::RequestPolicy,
     },
 };
 
@@ -112,7 +112,7 @@ pub struct Built {
     pub args: Vec<RequestArg>,
     pub chain: ValidChain,
     /// The parts that Spin Cycle does not have.
-    pub terms: Terms,
+    pub terms: RequestPolicy,
     /// The version of the cluster's specs from which it was built. The caller of the builder sets it, if
     /// known.
     pub specs: Option<SpecsId>,

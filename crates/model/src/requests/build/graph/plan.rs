@@ -21,7 +21,7 @@ use crate::{
         placement::parts::{Needs, PartList, PartPlace, Sharing},
         run::parallel::{Expansion, ParallelSpec},
         spec::{Backoff, Wait},
-        terms::{JobTerms, Terms},
+        terms::{JobTerms, RequestPolicy},
     },
 };
 
@@ -220,7 +220,7 @@ impl<D: FnMut() -> JobId> Plan<D> {
     }
 
     /// Orders the jobs by id. The terms of the request itself are not known here.
-    pub(super) fn into_chain(self) -> (ValidChain, Terms) {
+    pub(super) fn into_chain(self) -> (ValidChain, RequestPolicy) {
         let Self { jobs, mut sequences, backoffs, mut parallels, parts, .. } = self;
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_by_key(|at| jobs[*at].spec.id);
@@ -240,7 +240,12 @@ impl<D: FnMut() -> JobId> Plan<D> {
         }
         let with_terms = jobs.iter().enumerate().filter(|(_, job)| job.terms != JobTerms::default());
         let job_terms = with_terms.map(|(at, job)| (places[at], job.terms.clone())).collect();
-        let terms = Terms { jobs: job_terms, sequences: backoffs, parts: parts.parts, ..Terms::default() };
+        let terms = RequestPolicy {
+            jobs: job_terms,
+            sequences: backoffs,
+            parts: parts.parts,
+            ..RequestPolicy::default()
+        };
         let mut specs: Vec<JobSpec> = jobs
             .into_iter()
             .map(|NewJob { spec, terms: _, successors }| {

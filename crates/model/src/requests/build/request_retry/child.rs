@@ -8,7 +8,7 @@ use crate::requests::{
     job::{JobState, Mark},
     request::RequestState,
     steps::{Frame, Shape, Workspace},
-    terms::{JobData, Terms},
+    terms::{JobData, RequestPolicy},
 };
 
 impl Finished {
@@ -46,7 +46,7 @@ impl Finished {
         let retry_of = self.retry_of(&places);
         // Kept items leave their places to the others, wherever they are in the list.
         let chain = built.chain.without_expansions(&retry_of.kept);
-        let terms = Terms { retry_of: Some(retry_of), ..built.terms.clone() };
+        let terms = RequestPolicy { retry_of: Some(retry_of), ..built.terms.clone() };
         terms.check(&chain).ok()?;
         let data =
             self.kept_data().ok()?.iter().filter_map(|(job, map)| Some((*places.get(&job)?, map.clone())));

@@ -30,7 +30,7 @@ use crate::{
         request::RequestState,
         spec_store::SpecsId,
         steps::{Shape, Workspace},
-        terms::{InvalidTerms, JobData, RetryOf, StepEnds, Terms},
+        terms::{InvalidTerms, JobData, RequestPolicy, RetryOf, StepEnds},
         triggers::Origin,
         view::RequestDetail,
     },
@@ -42,7 +42,7 @@ pub struct Finished {
     /// Its args, chain, and the results of its jobs.
     pub detail: RequestDetail,
     /// The parts that Spin Cycle does not have.
-    pub terms: Arc<Terms>,
+    pub terms: Arc<RequestPolicy>,
     pub data: FinishedData,
     /// By the job of each complete step.
     pub ends: BTreeMap<JobPlace, StepEnds>,
@@ -76,7 +76,7 @@ pub struct RequestRetry {
     pub args: Vec<RequestArg>,
     pub chain: ValidChain,
     /// Its terms, which also name the kept jobs.
-    pub terms: Terms,
+    pub terms: RequestPolicy,
     data: JobData,
     /// The specs from which its graph was built again; `None` for the old chain, which does not depend on
     /// specs.
@@ -164,7 +164,7 @@ impl Finished {
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
         let (request_type, args, chain) = (request_type.clone(), args.clone(), chain.clone());
         let retry_of = Some(self.retry_of(&kept.into_iter().map(|job| (job, job)).collect()));
-        let terms = Terms {
+        let terms = RequestPolicy {
             retry_of,
             parent: None,
             not_before: None,
@@ -200,7 +200,7 @@ impl Finished {
             .find(&approvals::without_approvals(old, complete)?)
             .map_err(|(job, mismatch)| Refused::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
-        let selector = |terms: &Terms, job| terms.part(job).map(|part| part.needs.selector.clone());
+        let selector = |terms: &RequestPolicy, job| terms.part(job).map(|part| part.needs.selector.clone());
         let moved =
             found.iter().find(|(old, new)| selector(&self.terms, **old) != selector(&built.terms, **new));
         if let Some((job, _)) = moved {
@@ -211,7 +211,8 @@ impl Finished {
         }
         let data =
             JobData::new(data.iter().filter_map(|(place, map)| Some((*found.get(&place)?, map.clone()))));
-        let terms = Terms { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
+        let terms =
+            RequestPolicy { retry_of: Some(self.retry_of(&found)), origin: self.origin(), ..built.terms };
         terms.check(&built.chain)?;
         let Built { request_type, args, chain, specs, .. } = built;
         Ok(RequestRetry { request_type, args, chain, terms, data, specs })

@@ -16,7 +16,7 @@ use crate::requests::{
         did_you_mean,
         options::Call,
         strict::Fields,
-        words::shown,
+        words::quote,
         yaml::{self, Text, Tree, Value},
     },
     steps::{Action, Data, Scope, Template},
@@ -166,7 +166,7 @@ impl StepsReader<'_, '_> {
                         self.reader.fail(
                             Rule::P7,
                             path.at,
-                            format!("cannot set '{}': {reason}", shown(&path.value)),
+                            format!("cannot set '{}': {reason}", quote(&path.value)),
                         );
                     }
                 }
@@ -191,7 +191,7 @@ impl StepsReader<'_, '_> {
             }
         });
         read.inspect_err(|reason| {
-            self.reader.fail(Rule::P7, file.at, format!("'{}': {reason}", shown(&name)));
+            self.reader.fail(Rule::P7, file.at, format!("'{}': {reason}", quote(&name)));
         })
         .ok()
     }
@@ -244,7 +244,7 @@ fn check_manifest(manifest: &Data) -> Result<(), String> {
     match names.iter().copied().find(|name| !known.contains(name)) {
         Some(name) => {
             let near = did_you_mean(name, known.iter().copied());
-            Err(format!("a manifest has no field '{}'{near}", shown(name)))
+            Err(format!("a manifest has no field '{}'{near}", quote(name)))
         }
         None if names.is_empty() => Err("expected a manifest such as {name: web, image: nginx}".to_owned()),
         None => Ok(()),
@@ -269,7 +269,7 @@ fn check_script(reader: &mut Reader<'_>, script: &str, tree: &Tree) {
             Some("secrets.") => format!("add secrets: {{{name}: SECRET}}, and write \"${name}\""),
             _ => format!(
                 "add env: {{{name}: \"${{{{ {} }}}}\"}}, and write \"${name}\"",
-                shown(expression).replace("\\'", "'")
+                quote(expression).replace("\\'", "'")
             ),
         };
         reader.fail(

@@ -6,7 +6,7 @@ use super::{Texts, is_steps};
 use crate::requests::spec::{
     Rule,
     decode::Reader,
-    words::shown,
+    words::quote,
     yaml::{self, Tree, Value},
 };
 
@@ -57,7 +57,7 @@ pub(super) fn read(
 ) -> BTreeMap<Arc<str>, Arc<str>> {
     let mut files = BTreeMap::new();
     for named in reader.texts(tree, "files") {
-        let name = shown(&named.value);
+        let name = quote(&named.value);
         let Some(path) = beside(spec, &named.value) else {
             reader.fail(
                 Rule::P7,

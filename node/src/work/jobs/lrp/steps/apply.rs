@@ -45,7 +45,7 @@ async fn wait(
     let (started, mut watch) = (Instant::now(), Watch::default());
     loop {
         let seen = client.lrp_versions(guid, Some(1)).await.map(|versions| (versions.update, ()));
-        if let Some((update, ())) = watch.look(seen, report)? {
+        if let Some((update, ())) = watch.poll(seen, report)? {
             match update.course_of(version) {
                 Course::Complete => {
                     report.done(&format!("{guid}: {update}"));

@@ -121,7 +121,7 @@ async fn wait_running(
     let started = Instant::now();
     let (mut watch, mut steady) = (Watch::default(), Steady::default());
     loop {
-        if let Some((rollout, (desired, instances))) = watch.look(look(client, guid).await, report)? {
+        if let Some((rollout, (desired, instances))) = watch.poll(poll(client, guid).await, report)? {
             if !rollout.is_done() {
                 steady.end();
             } else if steady.see(&instances) >= steady_for(stable_for, &desired, wait_max) {
@@ -147,7 +147,7 @@ async fn wait_running(
     }
 }
 
-async fn look(client: &Client, guid: &str) -> Result<(Rollout, (DesiredLrp, Vec<ActualLrp>)), CallError> {
+async fn poll(client: &Client, guid: &str) -> Result<(Rollout, (DesiredLrp, Vec<ActualLrp>)), CallError> {
     let desired = client.desired_lrp(guid).await?;
     let instances = client.instances_of(guid).await?;
     Ok((Rollout::of_lrp(&desired.manifest, &instances), (desired, instances)))
@@ -169,7 +169,7 @@ async fn delete(
     loop {
         let seen = client.instances_of(guid).await;
         let seen = seen.map(|instances| (Rollout::of(0, &instances), ()));
-        if let Some((rollout, ())) = watch.look(seen, report)? {
+        if let Some((rollout, ())) = watch.poll(seen, report)? {
             if rollout.is_done() {
                 report.done(&format!("all instances of {guid} have stopped"));
                 return Ok(());
@@ -257,7 +257,7 @@ impl Default for Watch {
 
 impl Watch {
     /// Reports progress. `None` means that the cluster cannot answer now, as during a failover.
-    fn look<P: Display, T>(
+    fn poll<P: Display, T>(
         &mut self,
         seen: Result<(P, T), CallError>,
         report: &mut impl Report,
