@@ -1,4 +1,4 @@
-//! The cluster's identity: its id, and the version of the rules it runs under.
+//! The cluster's id and version. The modules below have its machines and its settings.
 
 pub mod labels;
 pub mod members;

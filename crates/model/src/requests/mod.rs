@@ -1,20 +1,7 @@
 //! Requests: their stored form, and the rules by which their jobs run and end.
 //!
-//! [`graph`] expands a request into its chain before anything is stored. A [`command`] leads to [`event`]s in
-//! `handle`; the events change [`LiveRequests`]. Each file has the rules of one subject:
-//!
-//! * `draft`: the consequences of a command
-//! * `ownership`: the node that runs a request
-//! * [`parts`], [`hosts`], `placing`, [`offers`]: jobs that run on other machines than the owner
-//! * `retry`: the end of a try, and the next one
-//! * `sequence`: the sequences around a failed job
-//! * `pacing`: the limit on expansions that run at a time
-//! * `expiry`: timeouts
-//! * `approval`: decisions
-//! * `pause`, `stop`: pausing, resuming and stopping
-//! * `locks`: locks, limits and priorities
-//! * `children`: child requests; `step_ends`: the ends of [steps](crate::requests::steps)
-//! * `kept_jobs`: retries of finished requests, which [`request_retry`] plans
+//! [`build`] expands a [`spec`], or a file of [`steps`], into a chain. A [`command`] leads to [`event`]s by the rules of
+//! [`run`] and [`placement`], and the events change [`LiveRequests`]. A finished request is in the [`archive`].
 //!
 //! Actors and the API read through [`LiveRequests`] and [`view`]. An [`outline`] shows a request as the
 //! author of its specs wrote it.
